@@ -5,6 +5,8 @@ never stopped for this, and the last copy of an imported image stays, unless an 
 damaged layer. The files of an imported image that leaves the store are kept.
 
 Podman stores a layer once, so images that share a damaged layer stay or go together.
+
+A damaged imported image that another host has is removed within KEPT_S, and copied from there.
 """
 
 from __future__ import annotations

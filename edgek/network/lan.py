@@ -3,6 +3,10 @@
 Where the host has an address inside a range, that network wins: edgek has no route or address in
 it, and its rules spare it. A network that merely surrounds a range, such as 10.0.0.0/8, does not
 win, because the host reaches the rest of it and no pod could run otherwise.
+
+A network that wins makes the node Unsettled, and NotReady if it overlaps the host's own pod block.
+If it overlaps another part of the pod range, its clients reach only this host's pods through a
+NodePort.
 """
 
 from __future__ import annotations
@@ -82,7 +86,9 @@ def covers(networks: Iterable[IPv4Network], block: str) -> bool:
 
 
 def choose(config: Config, lans: Sequence[Lan]) -> dict[str, str]:
-    """A new cluster's replacements for the ranges that overlap and that no setting states."""
+    """A new cluster's replacements for the ranges that overlap and that no setting states.
+
+    Each is the first free spare range. A stated `dns_ip` keeps the Service range too."""
     used = [lan.address.network for lan in lans]
     used += [IPv4Network(getattr(config, name)) for name in DEFAULTS]
     pool = address_spans(config.lb_pool)

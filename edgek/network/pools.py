@@ -2,6 +2,7 @@
 
 The allocator, the announcer and the verdicts all ask here. The setting `lb_pool` counts as one more
 pool, which has no name and serves every Service. A Service's own address is a pool for it alone.
+Each host reads its own `lb_pool`, so the setting belongs in every host's `agent.toml`.
 
 A Service gets the first free address of each family: from pools with `serviceAllocation`, lowest
 priority first, then from the others by name, then from `lb_pool`. A change to a pool takes no

@@ -600,7 +600,8 @@ class ActionRunner:
     async def _features_mount(
         self, spec: Container, prepared: Prepared, *, first: bool
     ) -> tuple[Mount, ...]:
-        """Return the mount of the file with its volumes' features, if the container asks for it."""
+        """Return the mount of the file with its volumes' features, if the container asks for it.
+        The mount is read-only."""
         pod, mounts = self._state.pod, prepared.mounts.get(spec.name, ())
         asking = options.listed(pod.metadata.annotations, options.VOLUME_FEATURES)
         if spec.name not in asking or any(m.destination == options.FEATURES_FILE for m in mounts):

@@ -4,7 +4,8 @@
 
 A new container waits for its dependencies, and one that has crashed does not. After a reboot or a
 restore, a service with `restart` waits for at most five minutes, and not for one that is stopped,
-unhealthy, crashing or on an absent host. Without `restart`, it waits as a new one does.
+unhealthy, crashing or on an absent host. Without `restart`, or with "no", it waits as a new one
+does.
 """
 
 from __future__ import annotations

@@ -106,6 +106,7 @@ class ContainerLifecycle:
         self._probes.stop(c.name)
 
     async def _run_pre_stop(self, action: RunPreStop) -> None:
+        """Run the preStop hook. The container stops even if the hook fails."""
         if why := await self._run(action.name, action.id, hooks.PRE_STOP, action.grace_s):
             message = f"PreStopHook failed: {action.name}: {why}"
             self._context.event("Warning", "FailedPreStopHook", message)

@@ -1,6 +1,8 @@
 """Logs each write, session and refusal with who asked for what, and from where.
 
-Bodies, queries and headers are never logged, because they can hold secrets.
+Bodies, queries and headers are never logged, because they can hold secrets. `from` is the
+client's address, a process on the socket, or the node that forwarded the request. With
+`edgek agent --log-level warning`, only refusals are logged.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 loops[?kind=&namespace=&name=]   the reports of the loops on all nodes
 loops?watch=true                 the same with their oscillations, as a line for each change
 measurements/TOPIC               this node's measurement, for members only
+
+A watch sends at most one line a second. Each of an item's `oscillations` has the keys `evidence`
+and `remedy`.
 """
 
 from __future__ import annotations

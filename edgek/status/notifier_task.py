@@ -272,7 +272,9 @@ class Sender:
             entry.decider.delivered(trio.current_time())
 
     async def _save(self, notifier: Notifier, entry: _Entry) -> None:
-        """A store that refuses the record does not hold the message back: a full disk is news."""
+        """A store that refuses the record does not hold the message back: a full disk is news.
+
+        If the agent restarts before the record is stored, it sends that message again."""
         current, mine = self._cache.snapshot.find(notifier.key), entry.decider.record
         if not isinstance(current, Notifier) or current.metadata.uid != notifier.metadata.uid:
             return

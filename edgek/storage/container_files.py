@@ -120,7 +120,7 @@ def _is_trusted_link(directory: int, name: str) -> bool:
 
 
 class _IntoContainer(Receiver):
-    """Writes files as the container's user would."""
+    """Writes files as the container's user would. A user other than root has the umask 022."""
 
     def __init__(self, records: Records, root: str, request: Record) -> None:
         umask = 0o022 if os.getuid() else 0  # As in tar.

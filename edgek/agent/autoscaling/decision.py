@@ -3,7 +3,8 @@
 The sensor that asks for most wins. Each direction has a window: replicas rise to the least that was
 asked for in the one, and fall to the most that was asked for in the other. While a reading is
 missing or partial, the current number counts as asked for. So it does when a history begins, which
-makes a new owner wait for a whole window before it scales down.
+makes a new owner wait for a whole window before it scales down. An agent that has restarted waits
+likewise. `minReplicas` and `maxReplicas` apply even while a sensor fails.
 """
 
 from __future__ import annotations

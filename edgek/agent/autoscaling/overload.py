@@ -31,6 +31,7 @@ class Overload:
         """Return whether it is overloaded. Pods that are not ready yet may still be enough.
 
         `held` is what the status says, whichever node wrote it. Only readings can end it.
+        A dry run is never overloaded, nor is an autoscaler whose minimum equals its maximum.
         """
         most = policy.max_replicas
         at_maximum = current == most > policy.min_replicas

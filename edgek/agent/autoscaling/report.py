@@ -48,7 +48,8 @@ def document(
 
     `askedReplicas` is what the sensors ask for, `desiredReplicas` the decision, and `reason` why
     they differ. `lastAction` has `time`, `from`, `to` and `message`. A series begins with its
-    oldest value. A sensor's `target` is its goal as a number in its `unit`.
+    oldest value. A sensor's `target` is its goal as a number in its `unit`, or null, and
+    `targetIsPerReplica` says whether that goal applies to each replica.
     """
     key, target = autoscaler.key, autoscaler.target_key()
     known = demands or [Demand(None, "it is not being read")] * len(policy.sources)

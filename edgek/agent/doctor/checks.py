@@ -284,6 +284,8 @@ def _kernel(facts: Facts) -> Iterator[Finding]:
 
 
 def _ports(facts: Facts) -> Iterator[Finding]:
+    """Report other programs on the ports that the agent needs now, or would need for an Ingress or
+    a second host."""
     config = facts.config
     in_cluster = bool(facts.peer_ports)
     # The setting, its port, the protocols, and whether pods depend on the port.

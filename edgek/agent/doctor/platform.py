@@ -1,6 +1,9 @@
 """What keeps edgek from working on a kind of host: LXC, SELinux, AppArmor and old distributions.
 
 `edgek install` asks before it changes anything, so nothing here needs edgek's user or Podman.
+The checks for containers are tested in user namespaces. A container of Incus has /dev/fuse, and has
+enough ids unless it is isolated.
+
 Sources: user_namespaces(7), mount_setattr(2), Proxmox's pct.conf(5), Incus's instance options.
 """
 

@@ -30,5 +30,6 @@ def may_change_network(container: Container) -> bool:
 
 def has_own_name_servers(pod: Pod) -> bool:
     """Return whether the pod's VPN client has `dns:`. The cluster's resolver then fails its
-    questions for names outside the cluster, so that its programs ask those servers."""
+    questions for names outside the cluster, so that its programs ask those servers. It does so even
+    before there is a tunnel."""
     return bool(pod.spec.dns_config and pod.spec.dns_config.nameservers and client_of(pod))

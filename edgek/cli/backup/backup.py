@@ -61,6 +61,9 @@ def backup(
 
     The file gets its name only when it is complete, verified and on disk. `edgek restore` reads it.
     `list` shows the points in time that BackupSchedules have saved; see `edgek help backup`.
+
+    With `-o json`, `leftOut` lists the places with data that a backup lacks. `verify` exits with 3
+    for a partial file.
     """
     names_source = any(value is not None for value in source.values())
     if words == ("list",) and passphrase_file is None:  # With one, it is the name of a file.

@@ -74,7 +74,8 @@ def drain(
 ) -> None:
     """Cordon nodes and evict their pods, as fast as the disruption budgets allow.
 
-    The copying of volumes counts against --timeout only if you give that flag.
+    The copying of volumes counts against --timeout only if you give that flag. If you interrupt
+    the command, the current move goes on. Run it again for the other volumes.
     """
     if bandwidth and not move_volumes:
         raise click.UsageError("--bandwidth needs --move-volumes")

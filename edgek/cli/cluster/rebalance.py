@@ -29,6 +29,9 @@ def rebalance(namespace: str, dry_run: bool, timeout_s: float) -> None:
 
     Give the pods a readiness probe, so that no request is lost. The exit code is 1 if a member
     is unreachable or a move does not finish.
+
+    It moves the pods of Deployments, ReplicaSets and ReplicationControllers. Only a cluster
+    administrator may run it.
     """
     client, deadline, said, moved = Client(), Deadline(timeout_s), "", False
     query = urlencode({"namespace": namespace} | ({"dryRun": "All"} if dry_run else {}))

@@ -1,7 +1,8 @@
 """Checks that a folder is the one that a project came from.
 
 A copied folder, or another of the same name, implies the same project name. So does a file that a
-pod has rewritten. A verb in such a folder must not act on the project.
+pod has rewritten. A verb in such a folder must not act on the project. A folder that was
+moved, or is on another machine, is accepted if its Compose files are those of the last apply.
 """
 
 from __future__ import annotations

@@ -29,6 +29,8 @@ edgek attach -it shell         a container that has stdin: true and tty: true
 def attach(stdin: bool, tty: bool, container: str, namespace: str, pod: str) -> None:
     """Connect to the input and output of a container's main process.
 
+    It shows only the output from now on, and `edgek logs` has the rest.
+
     To start another program in the container, use `edgek exec`.
     """
     client = Client()

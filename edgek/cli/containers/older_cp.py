@@ -1,4 +1,7 @@
-"""Copies with the container's own tar, through agents up to 2026.12.3, which have no other way."""
+"""Copies with the container's own tar, through agents up to 2026.12.3, which have no other way.
+
+An interrupted copy leaves half a file in the container.
+"""
 
 from __future__ import annotations
 

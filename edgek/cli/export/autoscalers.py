@@ -41,7 +41,9 @@ class _Conversion:
         self.notes: list[str] = []
 
     def run(self) -> bool:
-        """Return False if none of the sensors has a counterpart."""
+        """Return False if none of the sensors has a counterpart.
+
+        A minimum of 0 stays only if every sensor has one, and one is a queue or a schedule."""
         sensors = [next(iter(sensor.items())) for sensor in self.spec["sensors"]]
         triggers = []
         for number, (name, sensor) in enumerate(sensors):
@@ -154,7 +156,9 @@ class _Conversion:
         return "redis-streams", server | lag
 
     def _authentication(self, number: int, broker: str, queue: Doc) -> str:
-        """Add a TriggerAuthentication if the queue needs one, and return its name."""
+        """Add a TriggerAuthentication if the queue needs one, and return its name.
+
+        It refers to the password or token. A user name goes into a new Secret."""
         meta = {"name": f"{self.meta['name']}-keda-{number}", "namespace": self.meta["namespace"]}
         references = [
             {"parameter": parameter, "name": queue[field]["name"], "key": queue[field]["key"]}

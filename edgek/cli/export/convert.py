@@ -47,7 +47,9 @@ _MANAGED_BY = "endpointslice.kubernetes.io/managed-by"
 
 
 def for_kubernetes(docs: Sequence[Doc], imported: Collection[str]) -> tuple[list[Doc], list[str]]:
-    """Return the manifests in an order that applies, and the notes."""
+    """Return the manifests in an order that applies, and the notes.
+
+    Built-in objects and those that are being deleted are left out."""
     ending = {_title(doc) for doc in docs if doc["metadata"].get("deletionTimestamp")}
     docs = [
         d for d in docs if not ending & {_title(d), f"Namespace {d['metadata'].get('namespace')}"}

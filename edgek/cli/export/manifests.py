@@ -1,5 +1,8 @@
 """Turns a stored object back into a manifest, without what edgek and its controllers added.
 
+It loses its status, uid, finalizers, owners, `managedFields` and edgek's annotations. A claim also
+loses a binding that edgek chose.
+
 A pod's `nodeName` and a bound volume's `claimRef` are kept only if `kubectl apply` or a server-side
 apply stated them. `enableServiceLinks` keeps edgek's default, false.
 """

@@ -31,7 +31,10 @@ def device(paths: tuple[str, ...], name: str | None, shared: bool) -> None:
 
     DEVICE is a path, a pattern or a folder below /dev, or usb:VENDOR:PRODUCT. It need not be
     attached yet. Granting a class again replaces its devices, and restarts
-    the containers that have them.
+    the containers that have them. A class name with a slash is taken as it is.
+
+    The system's disks, NVMe controllers, raw flash, memory, the kernel's log and consoles are
+    refused. The host's own device nodes keep their owners and modes.
     """
     paths = tuple(os.path.normpath(path) for path in paths)
     words = re.findall("[a-z0-9]+", paths[0].removeprefix("/dev/").lower())

@@ -40,7 +40,8 @@ sudo edgek host folder ~/www --uid 33         and with those that have uid 33
     "--user",
     default="",
     metavar="LOGIN",
-    help="Who shares it. The default is its owner or, if that is root, whoever ran sudo.",
+    help="Who shares it. The default is its owner or, if that is root or edgek, whoever ran sudo, "
+    "or else the first --uid.",
 )
 @click.option(
     "--uid",

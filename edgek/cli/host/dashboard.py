@@ -56,6 +56,7 @@ def dashboard(port: int, no_open: bool, remote: bool, ttl_s: int | None) -> None
 
     The login link works once, within two minutes. Press Enter for another one. On a node
     without a screen, the command offers a link for another device instead, as --remote gives.
+    It does not ask a script, nor with --port or --no-open.
     """
     flag = "--remote" if remote else "--ttl"
     remote = remote or ttl_s is not None

@@ -63,7 +63,8 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
     This creates the user edgek, copies the running program to /opt/edgek and installs the systemd
     units. It is safe to repeat. On a host that has edgek it upgrades or repairs the installation,
     and restarts no pod. If the new agent does not become ready, the previous version is put back.
-    On a terminal, it offers to install the system packages that are missing.
+    On a terminal, it offers to install the system packages that are missing, and lets apt remove
+    nothing. With neither a terminal nor --packages, it only prints the command that installs them.
 
     --root needs no root rights. Run it on the target's architecture and, for a wheel, with the
     target's version of Python. Then run `edgek install` once on each host.

@@ -32,7 +32,8 @@ def loops(form: str | None, namespace: str, everywhere: bool) -> None:
     Each line shows what a loop wants, what it sees, what it changes to close the gap, and what it
     did last. `edgek why KIND/NAME` explains one of them.
 
-    In JSON, `lastAction` is null or has `what`, `time` and `agoSeconds`.
+    In JSON, a loop has `kind`, `namespace`, `name`, `state`, `reason`, `desired`, `reading`,
+    `controls` and `lastAction`, which is null or has `what`, `time` and `agoSeconds`.
     """
     response = Client().get(PATH if everywhere else f"{PATH}/{quote(namespace, safe='')}")
     if form:

@@ -43,7 +43,12 @@ edgek status -o json
 )
 @reports.form_option
 def status(name: str, every: bool, watch: bool, project: str, form: str) -> None:
-    """Show the projects and what needs doing, the cluster's state, and the agent's health."""
+    """Show the projects and what needs doing, the cluster's state, and the agent's health.
+
+    In JSON, an entry of `unsettled` has `remedy`, `warnings` and `findings` only if there are any.
+    A finding has `type`, `evidence`, `count`, `since`, `writers`, `remedy`, `quietSeconds` and
+    `remainingSeconds`.
+    """
     if name and project and name != project:
         raise click.UsageError("give either PROJECT or -n PROJECT")
     client, project = Client(), name or project

@@ -82,7 +82,11 @@ def delete(
     dry_run: bool,
     timeout_s: float,
 ) -> None:
-    """Delete objects, and wait until they are gone."""
+    """Delete objects, and wait until they are gone.
+
+    For a Compose project, it also waits until no restore or rollback writes the data. It only warns
+    of the project's containers on an unreachable host, which stop when that host is back.
+    """
     client = Client()
     wanted = chosen(
         client,

@@ -50,6 +50,9 @@ def stop(timeout_s: float, **opts: Any) -> None:
     """Scale workloads to zero, and wait until their pods have ended. Jobs are suspended.
 
     They stay stopped through reboots, and keep their data. `edgek start` undoes it.
+
+    With -f or --all, it also waits until no restore or rollback writes a Compose project's data.
+    If a pod's host is unreachable, the command fails at its timeout.
     """
     client = Client()
     workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]

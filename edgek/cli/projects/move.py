@@ -64,6 +64,9 @@ def move(
     The data is copied while the services run, and they stop only for the rest. The old folder is
     kept. The agents go on if this command is interrupted; run it again to follow them.
     Within one disk, the folder is renamed. One that you have renamed is taken where it is.
+
+    The project gets its grants at the new place, and one that is stopped or down stays so. A move
+    goes on after a reboot. After a failover, name the project's present host to give it a folder.
     """
     if back is not None:
         if words or cancel or namespace:

@@ -66,6 +66,7 @@ def protect(
     It asks for what it needs, tries the repository from every host, and makes the first copies.
     It writes a recovery kit, and proves it by reading from the backup. Keep the kit away from the
     hosts. You can run it again at any time; with the same --to, it makes another backup at once.
+    It exits with 1 if one of the first copies has failed.
     """
     if "" in (address, kit):
         raise click.UsageError(f"--{'to' if address == '' else 'kit'} needs a value")

@@ -88,7 +88,10 @@ edgek volume ls pod/web:/tmp    list a directory in the container of the pod web
 @options.all_namespaces_option
 @reports.form_option
 def ls(target: str, container: str, user: str, namespace: str, everywhere: bool, form: str) -> None:
-    """List files, with their owners as containers see them."""
+    """List files, with their owners as containers see them.
+
+    A user of the host who has no id in containers is shown as 65534.
+    """
     if not target:
         status.show("", namespace, everywhere, form)
         return
@@ -163,6 +166,9 @@ def cp(
     One path is local, and the other is CLAIM:PATH or pod/NAME:PATH. If TARGET is a directory,
     SOURCE is copied into it. A SOURCE that ends in /. stands for its contents. Each file is
     replaced only when its copy is complete.
+
+    In a container, --chown needs root, and a file that is replaced keeps its owner only if the
+    acting user may set it. A read-only mount stays read-only.
     """
     if is_local(source) == is_local(target):
         hint = "for example: edgek volume cp FILE CLAIM:PATH (write ./a:b for a local a:b)"
@@ -221,6 +227,8 @@ def chown(target: str, owner: Owner, namespace: str) -> None:
     The ids are those inside containers. Files that belong to other users of the host can be changed
     only with sudo, on the host that has them. System directories are refused, and symbolic links
     are not followed. The former owner loses the files; `edgek host folder` shares them instead.
+
+    It enters no other file system.
     """
     place = places.parse(target, namespace)
     if place.kind == "pod" and not place.path:

@@ -44,6 +44,10 @@ def move(
 
     The files are copied while the pods run. The pods stop only while the rest is copied and
     verified. The move goes on if this command is interrupted; repeat it to follow the move again.
+    It also goes on after a reboot, and `edgek why pvc/CLAIM` shows its progress.
+
+    A folder or a static volume becomes an ordinary volume on the other node. A move to the folder's
+    node puts the data into the folder again, even if the claim is already on that node.
     """
     if cancel == (len(names) > 1):
         raise click.UsageError("expected CLAIM... NODE, or --cancel CLAIM")

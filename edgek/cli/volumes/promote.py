@@ -55,7 +55,7 @@ def resume(claim: str, namespace: str) -> None:
     """Start a replicated claim's pods after a boot alone.
 
     Use it only if the replica was not promoted. If it was, the pods stop when the hosts meet, and
-    what they wrote stays in the old volume.
+    what they wrote stays in the old volume. The command holds only until the host's next boot.
     """
     name, done = _post("resume", claim, namespace)
     state = "resumed" if done["waited"] else "is not waiting"

@@ -114,7 +114,8 @@ def delete_snapshot(claim: str, names: tuple[str, ...], namespace: str) -> None:
 def restore(claim: str, name: str, namespace: str) -> None:
     """Put a claim back to a snapshot.
 
-    Its pods are stopped and started again, and its present data goes to the trash.
+    Its pods are stopped and started again, and its present data goes to the trash. The snapshot
+    stays. If the agent dies meanwhile, the claim has all of its old data or all of the snapshot's.
     """
     place = parse_claim(claim, namespace)
     done = run("POST", "rollback", place, **locate(place, name))

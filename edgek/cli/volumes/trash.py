@@ -66,7 +66,8 @@ def undelete(claim: str, entry: str, name: str, node: str, namespace: str) -> No
     """Bring a deleted volume back as a bound claim.
 
     If a claim of that name exists and has no volume yet, it gets this one. A replica or a snapshot
-    is taken only if the trash has no volume that is as new.
+    is taken only if the trash has no volume that is as new. If the command is interrupted, run it
+    again.
     """
     client, place = Client(), places.parse(claim, namespace)
     found = [
@@ -114,6 +115,8 @@ edgek volume adopt pvc-1f3a --as shop/data   as the claim data in the namespace 
 @click.pass_context
 def adopt(ctx: click.Context, /, entry: str, name: str, node: str, namespace: str) -> None:
     """Make an orphaned directory the volume of a claim.
+
+    If the command is interrupted, run it again.
 
     ENTRY is its name in `edgek volume trash`, or the start of that name.
     """

@@ -27,6 +27,8 @@ from edgek.controllers.admission.host_names import Named, names_of, sharing
 
 
 def hosts_by_secret(route: Ingress | Gateway | IngressRoute) -> dict[str, list[str]]:
+    """Return the host names to certify, by Secret. An Ingress has those of its `tls` entries. A
+    Gateway has the `hostname` of each listener that refers to a Secret of its own namespace."""
     if isinstance(route, IngressRoute):
         return route.hosts_by_secret()
     if isinstance(route, Ingress):

@@ -5,7 +5,8 @@ restart or takeover makes attempts come faster than the back-off allows.
 
 An ACME CA is asked again after 15 s, and then at intervals of up to 6 hours. Repeated orders for an
 equal certificate wait up to 2 days. The CA's own Retry-After holds for as long as the request is
-the same.
+the same. Other waits are cut short by a change of the Certificate, its issuer or the issuer's
+Secrets.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Keeps a Certificate for each Secret that a route or a Gateway asks an issuer for. Pure.
 
 It is named after the Secret, and has the host names of all routes that share both. None is made
-before its issuer exists, so annotations that an older edgek has stored cause no write.
+before its issuer exists, so annotations that an older edgek has stored cause no write. It is
+deleted once no route asks for it, as when no default issuer is left.
 """
 
 from __future__ import annotations

@@ -1,6 +1,11 @@
 """Decides whether and when a Certificate needs a new certificate, and judges it. Pure.
 
 The decision follows from the Secret and the record alone, so every node comes to the same one.
+A certificate is due at once if its Secret is lost, or if the spec asks for a different one.
+
+The home node's clock decides when a certificate is due, so a clock that is ahead renews early.
+Nothing is issued while it is before 2025. A local issuer's certificate that was signed while the
+clock was ahead is signed again once it is right.
 """
 
 from __future__ import annotations
@@ -45,7 +50,10 @@ class Plan:
         return isinstance(self.job.signer, Order)
 
     def overdue_at(self) -> float:
-        """Return from when a second order is a smaller harm than waiting for the home node."""
+        """Return from when a second order is a smaller harm than waiting for the home node.
+
+        The wait is a day, or a quarter of the time that was left if that is less. Both sides of a
+        long partition may therefore order once each."""
         if self.dates is None:
             return math.inf
         return self.due_at + min(DAY_S, (self.dates.not_after - self.due_at) / 4)

@@ -55,6 +55,7 @@ def of(
 
 
 def ranked(found: Iterable[KnownCopy]) -> list[KnownCopy]:
+    """Return the copies with the best one first. Another cluster's backups come last."""
     every = list(found)
     return sorted(
         every,

@@ -275,7 +275,8 @@ class _Pass:
         return known == known.with_outcome(outcome, self.now)  # The CronJob must see it first.
 
     def _is_over(self, since: float, wait_s: float) -> bool:
-        """A clock that was set back only delays this, because what follows cannot be undone."""
+        """A clock that was set back only delays this, because what follows cannot be undone.
+        One that was set forward brings the Job's deadline and TTL closer."""
         left_s = since + wait_s - self.now
         if left_s > 0:
             self.waits.append(left_s)

@@ -147,8 +147,8 @@ def _may_have_new_owners(obj: Object, snapshot: Snapshot) -> bool:
     A StatefulSet does that when a scale-down is undone or its retention policy changes. The claim
     of an ephemeral volume, whose name begins with that of its pod, never changes its owner.
 
-    A StatefulSet's claim is therefore not deleted on a minority that did not create it, or just
-    after a host returns.
+    A StatefulSet's claim is therefore not deleted on a minority that did not create it, or in the
+    five seconds after a host returns (`node_liveness.BACK_S`).
     """
     if not isinstance(obj, persistentvolumeclaim.PersistentVolumeClaim):
         return False

@@ -61,6 +61,8 @@ def remedy(pod: Pod, lacks: Condition, snapshot: Snapshot) -> str:
 
 
 def why_it_stays(pod: Pod, snapshot: Snapshot) -> str:
+    """Return why the pod cannot move, or "". It has data on its node if it has a local volume, or
+    has run with a writable hostPath outside /dev, /etc, /run and /sys."""
     if pod.metadata.controller_ref() is None or on_node_lost(pod) is OnNodeLost.PER_NODE:
         return "nothing would replace it"
     paths = {v.name: f"{v.host_path.path}/" for v in pod.spec.volumes if v.host_path is not None}

@@ -3,6 +3,7 @@
 The controller sets the pod's status to Failed with reason Evicted. Statuses are kept and replicated
 in memory, so this works with a full disk. The pod's worker then removes the containers, and the
 pod's controller creates a replacement, which the scheduler puts on a node that has room.
+The evicted pod gets its grace period.
 
 After PATIENCE_S of pressure, one pod is evicted every PAUSE_S until the pressure ends: lowest
 priority first, then youngest. A pod is evicted only if a controller will replace it, it does not

@@ -5,6 +5,8 @@ architectures, a node asks (`images/platforms.py`) and puts the answer into its 
 waits for that, because its volumes stay on its first host. Without an answer it goes anywhere, and
 its node deletes it once the answer is known and rules that node out for the replacement.
 
+Registries are asked only if all members have feature level 4.
+
 A misplaced pod stays if it has data on that node, or no workload to replace it.
 """
 

@@ -109,7 +109,8 @@ def decide(
     ranked = scores(pod, fit, topology, volumes.scores([r.name for r in fit]))
     binding = (r.node for r in fit if any(c.volume.node() for c in volumes.choices.get(r.name, ())))
     if avoided := part_time.among(binding):
-        # A volume ties the pod to its host, so only the pod's own preferences count for more.
+        # A volume ties the pod to its host, so a full-time host is preferred. The pod's own
+        # preferences and its related volumes count for more.
         ranked = tuple(sorted(ranked, key=lambda s: (-(s.preference or 0), s.node in avoided)))
     if short:
         ranked = tuple(sorted(ranked, key=lambda score: score.node in short))

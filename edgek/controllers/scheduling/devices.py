@@ -38,6 +38,7 @@ def needs(pod: Pod, nodes: Sequence[Node]) -> Iterator[Need]:
 def of_runtime_class(
     name: str, found: RuntimeClass | None, nodes: Sequence[Node]
 ) -> Iterator[Need]:
+    """Yield what a runtime class needs of a node. Only the handler nvidia affects placement."""
     if handler_of(name, found) == NVIDIA:
         need = _of_class(NVIDIA_GPU)
         # Podman's own runtime may be the handler of a class object, and no Node tells that.

@@ -60,7 +60,9 @@ def is_unexamined(volume: PersistentVolume, snapshot: Snapshot) -> bool:
 def account(volume: PersistentVolume, written_at: float, snapshot: Snapshot) -> tuple[Write, ...]:
     """Record when a superseded volume was last written. It is a loss if that is later than the
     switch knew, as after a partition, or if the switch did not know the volume at all. The
-    two times may come from different hosts, so the result depends on their clocks."""
+    two times may come from different hosts, so the result depends on their clocks.
+
+    The claim reports these writes even if the loss at the switch has been dismissed."""
     claim = claims.claim_named_by(volume, snapshot)
     if claim is None or not is_unexamined(volume, snapshot):
         return ()

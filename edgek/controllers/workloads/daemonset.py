@@ -9,7 +9,7 @@ As with ReplicaSets, a pod's name includes the node that created it. Two owners 
 two pods for one node. Both then keep the same one and delete the other.
 
 A pod that failed is replaced at once. After further failures in a row, it stays for a backoff
-period, which a new template ends.
+period of up to 5 minutes, which a new template ends.
 
 A reachable node without an available pod counts against maxUnavailable, so a broken template stops
 the rollout early. Unlike in Kubernetes, that limit also protects old pods that are ready but

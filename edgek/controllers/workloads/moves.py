@@ -10,7 +10,7 @@ chase each other. If the new pod does not start, both pods stay and no further m
 
 A move also waits until the rollout is over, all pods are available and there is room for one more.
 Pods with local data or a claim for one node stay. So do fenced pods, and the only pod of a
-Deployment with Recreate.
+Deployment with Recreate. The pods of a StatefulSet or Job never move.
 """
 
 from __future__ import annotations

@@ -361,7 +361,8 @@ def _awaits_snapshot(state: State, step: Plan, pod: Pod) -> bool:
 def _broken_in_s(pod: Pod, state: State) -> float:
     """Return the seconds until an outdated pod counts as broken, which may be 0 or infinite.
 
-    A pod of the last complete revision may only be starting slowly, so it gets some time.
+    A pod of the last complete revision may only be starting slowly, so it gets some time. Until a
+    rollout has completed, that is the revision of the first template.
     """
     if podstate.is_ready(pod) or not state.is_reachable(pod):
         return math.inf

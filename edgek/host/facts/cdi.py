@@ -58,7 +58,8 @@ class Specs:
     def present(self) -> dict[str, tuple[str, ...]]:
         """Return, for each kind, one name for each device whose nodes exist.
 
-        NVIDIA lists a GPU by index and by UUID, and `all` stands for the others together."""
+        NVIDIA lists a GPU by index and by UUID, and `all` stands for the others together. So
+        names with the same nodes count as one device, and `all` only if it is the only name."""
         kinds: dict[str, dict[object, Device]] = {}
         for device in sorted(self.named.values(), key=_is_all):
             known = kinds.setdefault(device.kind, {})

@@ -166,7 +166,9 @@ class Devices:
 
     def take(self, uid: str, container: str, wanted: Mapping[str, int]) -> tuple[str, ...]:
         """Assign `wanted` (a count by class) to a container, preferring the devices that it had.
-        Return all their names. Raises Unavailable, and assigns nothing, if too few are free."""
+        Return all their names. Raises Unavailable, and assigns nothing, if too few are free.
+
+        A device with the same `by-id` name as before comes first."""
         had = self._held.pop((uid, container), ())
         self._loose.discard((uid, container))
         same, near = self.names([path for path in had if "/by-id/" in path]), self.names(had)

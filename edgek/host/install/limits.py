@@ -1,4 +1,7 @@
-"""Raises the kernel's limits that a full host would reach. A higher value is left as it is."""
+"""Raises the kernel's limits that a full host would reach. A higher value is left as it is.
+
+The values suit 110 pods or a large volume. After `edgek uninstall`, they last until a reboot.
+"""
 
 from __future__ import annotations
 

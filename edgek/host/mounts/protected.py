@@ -3,7 +3,11 @@
 Root in a container is the agent's user, so file permissions do not protect them. A mount of such a
 place is refused. A mount of one of its parents gets an empty, read-only directory on top of it.
 
-There are two special cases. `state_dir/pods` stays readable for log shippers; the pods' volumes
+The places are `state_dir`, `run_dir`, `manifests_dir`, /etc/edgek, the agent's systemd credentials
+and its /run/user/UID, Podman's storage, each StorageClass's directory, /var/lib/edgek-folders and
+/proc/PID. A pod waits if a hostPath or static volume names one, also through a link or `subPath`.
+
+There are two special cases. `state_dir/pods` is read-only, for log shippers; the pods' volumes
 there are links that lead into the masked part. The host's /proc is replaced by one that shows only
 the container's processes, because /proc/PID/root would open the files of other pods. A hostPID
 pod gets the host's instead, and a user namespace of its own, which closes those links.

@@ -1,5 +1,6 @@
 """Searches the registries' tags for newer versions. It stores nothing, so no update follows.
 
+Only `edgek update` searches. The tags come from the first mirror or registry that lists any.
 Each registry gets one request at a time.
 """
 

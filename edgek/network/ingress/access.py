@@ -4,6 +4,7 @@ A restricted route has a backend of its own, which refuses other clients. That a
 `//admin`, `/%61dmin` and `/x/../admin` match an open route `/`, and most applications read them as
 `/admin`. So each request is looked up twice among the restricted routes, once as it is spelled and
 once normalised, and is refused if the results differ. The path that is passed on never changes.
+A host name with a restricted path also refuses `.` and `..` segments, `%00` and broken escapes.
 """
 
 from __future__ import annotations

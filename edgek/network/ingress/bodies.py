@@ -2,6 +2,7 @@
 
 A body with a length is refused before the backend gets anything. One without is counted by a Lua
 filter as it passes, and the request is aborted before the byte that exceeds the limit is sent.
+The client then gets 413 or a reset.
 """
 
 from __future__ import annotations

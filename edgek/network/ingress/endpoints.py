@@ -97,7 +97,9 @@ class Endpoints:
             yield from map_lines(name, server.endpoints or self._behind(server), keep=keep)
 
     def _behind(self, server: Backend) -> list[tuple[str, int]]:
-        """Return the endpoints of its cluster IP, unless the kernel has to choose among them."""
+        """Return the endpoints of its cluster IP, unless the kernel has to choose among them.
+
+        It has to with `sessionAffinity`, so such a Service's connections are not reused."""
         address = packed(server.address)
         port = self._host_ports.port(port_key(address, TCP, server.port)) if address else None
         targets = sorted(split(port.targets)) if port and not port.affinity_s else ()

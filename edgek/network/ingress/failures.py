@@ -4,9 +4,11 @@ HAProxy logs each request that no server answered to a socket, so the agent does
 is well. A client can cause such a line, so it counts only while the agent's own attempts fail too.
 The agent connects, and if the server took a request without answering, it also sends a request, to
 which any status will do. That finds the cause, and ends the report without further clients.
+A backend gets at least a minute for each request. A restarted agent forgets earlier failures.
 
 HAProxy also logs each 5xx. That is a backend's own affair, but a login server's closes the route.
 So the agent asks it as the proxy would for a visitor, and takes a 5xx for a failure.
+That request has no cookies.
 
 Source: HAProxy 2.6 configuration manual, §8.5 (termination states).
 """

@@ -3,6 +3,7 @@
 HAProxy takes a configuration whole or not at all. The parts at fault are found by bisection, and
 remembered for as long as they are wanted. A refused route is closed, so that its requests do not
 fall through to another. A refused certificate or challenge is left out.
+A closed route answers 503, or 403 if it restricts access.
 """
 
 from __future__ import annotations

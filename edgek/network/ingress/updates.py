@@ -3,6 +3,7 @@
 A reload costs a new worker, and the old one stays for as long as its WebSockets. It is not needed
 if two configurations differ only in the content of one map and of the list of certificates.
 HAProxy replaces a map at once, but not two: between them a restricted path could be in neither.
+More names or paths for a known backend thus need no reload if they are in one map.
 
 Source: HAProxy 2.6 management guide, §9.3.
 """

@@ -136,7 +136,8 @@ class PodNetwork:
 
     async def route_past_tunnel(self, pid: int, networks: Sequence[str]) -> None:
         """Give the pod routes by eth0 to these IPv4 networks and to the cluster's IPv6 addresses.
-        Otherwise only its default route leads there, which a tunnel overrides."""
+        Otherwise only its default route leads there, which a tunnel overrides. The routes go into
+        the main table."""
         gateway, gateway6 = POD_GATEWAYS
         routes = [f"{network} via {gateway}" for network in networks]
         if self._prefix:

@@ -3,6 +3,9 @@
 A rule answers 403 if its ExtensionRef is unknown or broken, or if its route has another
 controller's annotation that restricts access. So does a restricted rule of a route that has host
 names and attaches to no listener.
+
+Each host name gets the first of its listener's certificates that is for it, or else the listener's
+first usable one. Without a usable one, clients get the default certificate.
 """
 
 from __future__ import annotations

@@ -40,6 +40,7 @@ VARIABLES = ("scheme", "host", "http_host", "request_method", "request_uri", "es
 
 Form = Literal["auth-file", "auth-map", "traefik"]
 
+# bcrypt, $5$ and $6$ are accepted, and so are the weak $1$ and {SHA}.
 _HASH = re.compile(
     r"\$2[aby]\$(?P<cost>0[4-9]|[1-3]\d)\$[./\w]{53}|\{SHA\}[+/\w]{27}="
     r"|\$(?=5.*\$.{43}$|6.*\$.{86}$)[56]\$(rounds=(?P<rounds>[1-9]\d{3,8})\$)?[./\w]{1,16}\$[./\w]+"
@@ -69,7 +70,10 @@ def basic(
     remove_header: bool = False,
 ) -> BasicLogin | Problem:
     """`form` is ingress-nginx's `auth-secret-type`, or "traefik". `name` is that of a Secret in
-    the route's `namespace`, which it may begin with."""
+    the route's `namespace`, which it may begin with.
+
+    The lines are under the key `auth` or, for Traefik, under the Secret's only key. With
+    `auth-map`, each user has a key. The type kubernetes.io/basic-auth works too."""
     name = name.removeprefix(f"{namespace}/")
     if "/" in name:
         message = f"the login's Secret {show(name)} is in another namespace"
@@ -214,7 +218,8 @@ def service_of(url: str, namespace: str) -> ObjectKey | None:
 
 def power(url: str, namespace: str, granted: Callable[[ObjectKey], bool]) -> str:
     """Return why only an administrator may name this login server, or "". `granted` tells whether
-    a ReferenceGrant lets the object refer to a Service of another namespace."""
+    a ReferenceGrant lets the object refer to a Service of another namespace. An address outside
+    the cluster is for administrators, because the proxy has the host's network."""
     key = service_of(url, namespace)
     if key is None:
         return "it makes the proxy connect to an address that is no Service"

@@ -78,7 +78,8 @@ def resolve(reference: str, namespace: str, snapshot: Snapshot) -> ObjectKey | P
     """Find the Middleware that an Ingress in `namespace` names as NAMESPACE-NAME.
 
     Both parts can have dashes. A reference that can mean the own namespace always does, so that
-    no later Middleware of another namespace takes its place.
+    no later Middleware of another namespace takes its place. So an Ingress in `media` needs a
+    `chain` to reach a Middleware of the namespace `media-auth`.
     """
     if reference.startswith(f"{namespace}-"):
         return ObjectKey(Middleware.KIND, namespace, reference.removeprefix(f"{namespace}-"))

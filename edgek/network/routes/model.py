@@ -205,7 +205,8 @@ class Routes:
     with the most specific match, then the first.
 
     An Exact path comes first, then the longest Prefix or Pattern, then a match with a method, then
-    the one with the most headers, then the one with the most query parameters.
+    the one with the most headers, then the one with the most query parameters. The length of a
+    Prefix or Pattern is the number of its own characters.
     """
 
     routes: tuple[Route, ...] = ()

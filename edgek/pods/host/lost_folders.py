@@ -2,7 +2,7 @@
 
 The container keeps the directory that it got, and never sees a new one of the same name. Its mount
 table shows what has become of that directory, so the disk is not touched. A folder that is moved
-while the agent is stopped goes unnoticed.
+while the agent is stopped goes unnoticed. Only folders on a local disk are checked.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Those are on a pool or a file server without a grant, on an overlay below a folder, or on a mount
 that its folder's grant does not cover. Such a container often passes its health check, so its pod
 gets a condition. It gets the same if a FUSE program such as mergerfs has ended, because a container
-keeps the dead mount.
+keeps the dead mount. That is noticed only at the next change of the host's mounts.
 """
 
 from __future__ import annotations

@@ -74,7 +74,8 @@ def highest_limits(config: Config) -> dict[str, int]:
 def image_volumes(spec: Container, image: Image) -> tuple[dict[str, Any], list[str]]:
     """Return more fields for the creation request, and the VOLUMEs that are not kept.
 
-    Podman puts a temporary volume at each VOLUME, even below a mount that would keep the data."""
+    Podman puts a temporary volume at each VOLUME, even below a mount that would keep the data.
+    In a pod from a Compose file, these fields make a VOLUME below a writable mount part of it."""
     mounts = {PurePosixPath(m.mount_path): m.read_only for m in spec.volume_mounts}
     paths = {PurePosixPath(posixpath.normpath(path)) for path in image.volumes} - mounts.keys()
     below = {p for p in paths if any(top in p.parents and not ro for top, ro in mounts.items())}

@@ -54,7 +54,9 @@ def _is_starting(pod: Pod, name: str, snapshot: Snapshot) -> bool:
 
 
 def _peers(pod: Pod, name: str, snapshot: Snapshot) -> list[Pod]:
-    """Return the pods whose container of this name can meet a dependency of `pod`."""
+    """Return the pods whose container of this name can meet a dependency of `pod`.
+
+    That is the pod itself if it has such a container, and otherwise those of its namespace."""
     is_own = any(c.name == name for c in pod.spec.containers)
     return [
         peer

@@ -29,7 +29,9 @@ SETUP_S = 1.0  # for the routes and the resolv.conf that a client writes after i
 
 
 class TunnelWatch:
-    """Watches one attempt of the client, and begins again when the agent restarts."""
+    """Watches one attempt of the client, and begins again when the agent restarts.
+
+    So after an upgrade, a running pod that has a tunnel and no kill switch gets one."""
 
     def __init__(
         self, client: ObservedContainer, state: PodState, context: Context, deps: Dependencies

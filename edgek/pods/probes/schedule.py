@@ -191,7 +191,8 @@ class Probes:
     def _note_answer(
         self, track: _Track, result: Result, message: str, is_rejected: bool, now: float
     ) -> None:
-        """Update `failing` and `rejected`. An agent that restarts counts their times anew."""
+        """Update `failing` and `rejected`. An agent that restarts counts their times anew.
+        A readiness probe is rejected only once it has given the same answer for REJECTED_S."""
         if result is Result.SUCCESS:
             track.failing_since = track.answer_since = inf
             self.failing, self.rejected = "", False

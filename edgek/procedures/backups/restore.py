@@ -1,6 +1,6 @@
 """Restores a backup from a file or a repository: all of it, one namespace, or one claim.
 
-It replaces nothing, and so it asks nothing.
+It replaces nothing, and so it asks nothing. A file is checked whole before anything changes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Writes the whole cluster into one encrypted file, which gets its name once it is verified."""
+"""Writes the whole cluster into one encrypted file, which gets its name once it is verified.
+
+The objects are read first, so they are from an earlier moment than the volumes.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,7 @@
 An apply records the answers in a Secret `folder-trust-*` in kube-system. A project without one
 keeps the access that its workloads have, and is asked about its outside files only if they or its
 services have changed. `plan` and `diff` only warn of new manifests and new access to the host.
+Only `apply`, `create`, `replace`, `render` and `convert` ask about such access.
 """
 
 from __future__ import annotations
@@ -98,6 +99,8 @@ class Consent:
         return self._cluster is not None and not (self._record and self._record.has_reads)
 
     def _ask(self, new: list[Need]) -> None:
+        """Every command asks before it reads an outside file or a password from the shell. Only
+        `render`, `convert` and those that change objects ask about a new name or manifest."""
         if all(need.kind in _READS for need in new):
             if self._lacks_reads():
                 self._unproven.update(new)  # `settle` follows before anything is shown or sent.

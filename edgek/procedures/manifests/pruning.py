@@ -1,6 +1,7 @@
 """Labels the objects of a source, and deletes those that it no longer makes.
 
 Here an application is any source: a Python file, a kustomization, a folder or a file.
+The first two are labelled at every apply, and the others only with --prune.
 
 Each installation of an application has its own label, `app.edgek.dev/SOURCE-INSTANCE`. SOURCE is a
 hash of `Loaded.application`. INSTANCE is taken from the objects that exist already, so a run whose

@@ -34,7 +34,9 @@ def point_name(client: Client, options: RestoreOptions, console: Console) -> str
 
 
 def points_up_to(client: Client, project: str, at: str, console: Console) -> list[Point]:
-    """Return the points up to the time that a text names, newest first. At least one is good."""
+    """Return the points up to the time that a text names, newest first. At least one is good.
+
+    A time such as "3 hours ago" counts from the agent's clock."""
     now = datetime.now(UTC)
     with tolerating("NotFound"):  # A deleted project is restored on the agent's own host.
         now = _time_of(projects.history(client, project))

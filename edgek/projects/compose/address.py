@@ -10,7 +10,8 @@ from edgek.projects.compose.draft import Draft, Node, Unit
 
 
 def publish(draft: Draft, addresses: Mapping[Unit, Node]) -> None:
-    """Add a LoadBalancer for each service that has an address, and ports on all addresses."""
+    """Add a LoadBalancer for each service that has an address, and ports on all addresses.
+    It needs no pool and opens no NodePort."""
     for at in {at.path: at for at in addresses.values() if at.value is not None}.values():
         units = [unit for unit, own in addresses.items() if own.path == at.path and _ports(unit)]
         if not isinstance(at.value, str) or ":" in at.value or not is_outside(at.value):

@@ -63,7 +63,10 @@ def _check_unused_claim(draft: Draft, at: Node, used: set[str]) -> None:
 
 
 def _keep_mount(draft: Draft, unit: Unit, at: Node) -> None:
-    """Keep one relative bind mount on the claim or the copy that it has, or refuse it."""
+    """Keep one relative bind mount on the claim or the copy that it has, or refuse it.
+
+    A source without a folder on the host cannot keep a relative host path. The mount then becomes
+    a copy if it is read-only and the source has its files, and is refused otherwise."""
     path = posixpath.normpath(at["source"].value)
     target = at["target"].value
     current = draft.site.host.mount_at(unit.name, target)

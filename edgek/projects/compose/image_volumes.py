@@ -14,7 +14,11 @@ from edgek.projects.compose.draft import Draft, Node, Unit, dns_name
 def mount(draft: Draft, unit: Unit) -> None:
     """Mount a claim at each VOLUME of a service's image that has no mount.
 
-    Call it when the service has its own mounts. Replicas would share a claim, and a Job ends."""
+    Call it when the service has its own mounts. Replicas would share a claim, and a Job ends.
+
+    A VOLUME that a running container already has without a claim is left alone, with a warning,
+    until the service's image changes. No image is pulled for a service whose `nodeName` may be
+    another host."""
     for entry in unit.node["volumes_from"].each():
         _mount_those_of(draft, unit, entry)
     is_passing = unit.workload["kind"] == "Job" and not _lends_volumes(draft, unit)

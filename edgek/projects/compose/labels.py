@@ -1,5 +1,8 @@
 """Translates Traefik's labels into routers and Middlewares.
 
+They are read from `labels` and `deploy.labels`. Each router becomes an Ingress of the same name,
+and each middleware a Middleware of the same name.
+
 What is not understood may restrict access, so it is refused.
 Source: Traefik's reference of its Docker provider.
 

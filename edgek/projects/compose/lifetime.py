@@ -3,6 +3,9 @@
 A service without `restart` that a reboot or edgek interrupts is retried until it has run for ten
 minutes, since its peers may come back later. One that ends by itself is Settled with the exit code
 0, and otherwise Unsettled. It runs again only in a new pod. A restart pulls no image.
+
+While a member is below feature level 4, an apply makes services that always restart and that ignore
+their image's HEALTHCHECK.
 """
 
 from __future__ import annotations

@@ -26,7 +26,9 @@ _LAN = "see `edgek help lan` for an address on the LAN"
 
 
 def connect(draft: Draft, unit: Unit) -> None:
-    """Translate a service's network mode, networks, DNS names, published ports and resolver."""
+    """Translate a service's network mode, networks, DNS names, published ports and resolver.
+
+    With `network_mode: none`, its name still resolves, and a NetworkPolicy blocks its traffic."""
     service = unit.node
     mode = service["network_mode"]
     if mode.value == "host":

@@ -66,7 +66,8 @@ def _tls_entries(draft: Draft, router: Router, hosts: set[str]) -> list[Doc]:
 def _check_order(draft: Draft, first: Router, second: Router) -> None:
     """Warn or refuse if `second` would get requests that Traefik gives to `first`.
 
-    Traefik asks `first` before `second`, whereas the proxy goes by `Match.rank`."""
+    Traefik asks `first` before `second`, whereas the proxy goes by `Match.rank`. The project is
+    refused if `first` has a login or an allow-list, or both have the same host, path and port."""
     for a, b in product(first.matches, second.matches):
         if a.overlap(b) and b.rank() >= a.rank():
             report = draft.refuse if first.restricted or a == b else draft.warn

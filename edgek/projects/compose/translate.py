@@ -127,7 +127,9 @@ def _unit(draft: Draft, key: str) -> Unit:
 
 
 def _check_container_names(draft: Draft, project: Project) -> None:
-    """Refuse two services with one `container_name`. Only warn if both may be running already."""
+    """Refuse two services with one `container_name`. Only warn if both may be running already.
+
+    A command that asks no agent, such as `validate`, cannot tell, so it only warns too."""
     existing = draft.site.host.services
     for clash in project.container_name_clashes():
         if existing is None or existing.issuperset(map(dns_name, clash.services)):

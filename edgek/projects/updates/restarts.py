@@ -8,7 +8,8 @@ and other changes wait while a required object is missing. Metadata, imagePullSe
 that comes together with the policy cause no restart.
 
 Reloader's `auto: "false"` exempts a workload from a policy. In its lists of names, `.*` is a
-wildcard among the objects in use, and any other regular expression matches all of those.
+wildcard among the objects in use, and any other regular expression matches all of those. A plain
+name counts even if the workload does not use that object.
 
 Source: the annotation reference of Stakater's Reloader.
 """

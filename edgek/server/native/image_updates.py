@@ -120,7 +120,9 @@ async def _take(context: Context, request: Request) -> None:
 
 
 def require_rollback_rights(context: Context, members: Iterable[Workload]) -> None:
-    """Raise Forbidden unless the client may restart every member and replace its claims' files."""
+    """Raise Forbidden unless the client may restart every member and replace its claims' files.
+
+    Both `edgek update` and `edgek compose pull` need these rights."""
     if (rights := context.rights) is None or rights.is_administrator:
         return
     for member in members:

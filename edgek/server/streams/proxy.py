@@ -2,6 +2,7 @@
 
 The pod is not trusted. It never sees the client's credentials, its pages run in a sandbox with an
 origin of their own, it cannot set state for the API's origin, and it can redirect only to itself.
+Scripts in that sandbox can call neither the API nor the pod.
 """
 
 from __future__ import annotations

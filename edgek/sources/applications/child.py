@@ -136,6 +136,7 @@ class _Run:
     def _load(self) -> ModuleType:
         sys.dont_write_bytecode = True
         # Last, so that a queue.py or secrets.py beside the file does not replace Python's own.
+        # An installed package's module of the same name wins too.
         if self._question["imports_beside"]:
             sys.path.append(os.path.dirname(os.path.realpath(self._file)))
         module = sys.modules[MODULE] = ModuleType(MODULE)

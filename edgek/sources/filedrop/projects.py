@@ -5,7 +5,8 @@ It is built again when a file that it uses has changed and all of them have sett
 
 Files that arrive before their kustomization count as plain manifests. If a folder loses its
 kustomization, its objects stay and its other files are not applied. To make it a folder of plain
-manifests, remove its link until the objects are gone.
+manifests, remove its link until the objects are gone. The host is Unsettled while the
+kustomization is missing.
 """
 
 from __future__ import annotations

@@ -1,10 +1,12 @@
 """The file drop's loop: read the files that are due, plan, and commit each file separately.
 
 A file that was found by a listing and is younger than SETTLE_S may be half-written, so it is read
-again later. A file that admission refuses is reported, and retried when it is saved again or a
-Namespace or Service changes. Temporary failures (a full disk, a race) are retried with growing
-delays. A change to another node's record also starts a round, because that node may have dropped an
-object. Waiting deletions are kept in the file's record, so they survive a restart.
+again later. A file that admission refuses is reported, and retried when it is saved again, a
+Namespace, Service or Member changes, or a Deployment is deleted.
+
+Temporary failures (a full disk, a race) are retried with growing delays. A change to another node's
+record also starts a round, because that node may have dropped an object. Waiting deletions
+are kept in the file's record, so they survive a restart.
 """
 
 from __future__ import annotations

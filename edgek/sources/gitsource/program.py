@@ -23,7 +23,7 @@ from edgek.sources.gitsource.failures import SMALLER, failure
 from edgek.util import outbound
 
 BYTES_MAX = 100 << 20  # of the download, and of the files in it
-OUTPUT_BYTES_MAX = 4 << 20
+OUTPUT_BYTES_MAX = 4 << 20  # It also limits the list of a commit's files and folders.
 _MEMORY_BYTES_MAX = 192 << 20  # of each process. They count towards the agent's own limit.
 _ERROR_BYTES_KEPT = 16 << 10
 

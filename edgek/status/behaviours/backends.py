@@ -271,7 +271,8 @@ def _closed(
     """Judge a Service whose ready pods answer on none of these ports.
 
     A pod without a readiness probe is ready before it listens. It gets as long as a pod that is not
-    ready, unless it already listens on localhost, or elsewhere and never declared the port.
+    ready, unless it already listens on localhost, or elsewhere and never declared the port. Only in
+    those two cases does a port to which no route leads make the Service Unsettled.
     """
     port, pod = ports[0], ready[0]
     number, sockets = target_port(port, pod), backends.sockets_of(pod)

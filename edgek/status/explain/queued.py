@@ -99,7 +99,9 @@ def _without_home(pod: Pod, snapshot: Snapshot) -> Settled | None:
 
 
 def state_of(uid: str, snapshot: Snapshot) -> str:
-    """Return "Queued:3" or "Pending" for the Job of this uid if all its pods wait, or else ""."""
+    """Return "Queued:3" or "Pending" for the Job of this uid if all its pods wait, or else "".
+
+    A Job that would not fit even if all others ended is Pending, and Unsettled."""
     pods = [pod for pod in snapshot.owned(Pod, uid) if podstate.is_active(pod)]
     if not pods or any(pod.spec.node_name for pod in pods):
         return ""

@@ -9,6 +9,7 @@ limited by the news of its end, which waits longer each time.
 A message is recorded before it is sent and again when it is accepted. If the sender dies between
 the two, the next owner repeats it, so a message can arrive twice but is never lost. Reminders are
 not recorded, because nothing has changed: their times follow from that of the last message.
+So a new or restarted owner may repeat a reminder.
 """
 
 from __future__ import annotations
@@ -195,6 +196,7 @@ class Decider:
         self._news_at = now + max(min(delay_s, GAP_S), asked_s)
 
     def reset_backoff(self) -> None:
+        """End the pause before the next attempt, because the Notifier or its Secret has changed."""
         self._failures, self._news_at, self._retry_at = 0, -math.inf, -math.inf
 
     def note_heartbeat(self, error: str) -> None:

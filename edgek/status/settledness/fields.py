@@ -115,7 +115,9 @@ def _turns_often(changes: tuple[Change, ...]) -> bool:
 def record_scaling(
     scaler: Object, target: ObjectKey, old: int, new: int, snapshot: Snapshot, at: float
 ) -> None:
-    """Record an autoscaler's step. A cycle is a scale-down that it soon undoes."""
+    """Record an autoscaler's step. A cycle is a scale-down that it soon undoes.
+
+    Only cycles in a row begin an oscillation."""
     series = snapshot.history.series(target, SCALING, "AutoscalerOscillation", SCALING_WINDOW_S)
     snapshot.history.edit(scaler.key).series[SCALING] = series
     pending: tuple[float, int] | None = series.notes  # the last scale-down: its time and result

@@ -153,7 +153,10 @@ class Attempt:
 
     async def _send(self, *, is_limited: bool) -> tuple[Run, Parts, list[Saved]]:
         """Read the objects and send the sources, again if a project changes in between. Also return
-        the snapshots that the repository had before."""
+        the snapshots that the repository had before.
+
+        While a restore or a rollback replaces a project's data, this waits for about two minutes,
+        and then goes on without that project."""
         reporter = self._reporter
         for left in reversed(range(ROUNDS_MAX)):
             await reporter.until_allowed()

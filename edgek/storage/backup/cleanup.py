@@ -113,7 +113,8 @@ class Cleanup:
 
     async def _can_wait(self, old: Sequence[Saved]) -> bool:
         """Return whether the expired snapshots are left for a later run. To check and to prune,
-        restic reads every directory, which with many files costs more than the backup."""
+        restic reads every directory, which with many files costs more than the backup. They stay
+        until data is next read back, BATCH_RUNS runs have left some, or the repository is full."""
         is_costly = any(layout.MANY_FILES in each.tags for each in await self.listing())
         runs = {each.get("run") for each in old}
         return is_costly and len(runs) < BATCH_RUNS and not self._is_check_due()

@@ -1,7 +1,9 @@
 """Plans the restore of host folders, both those in a backup and those that it lacks. It is pure.
 
 A folder's files are first restored as a provisioned volume. Its node then puts them at the path of
-`pv.INTO_FOLDER`, and switches the claim to a static volume there.
+`pv.INTO_FOLDER`, and switches the claim to a static volume there. That is the folder's old path,
+whatever this host's name, unless --folder gives another. Data that had left its folder in a
+failover stays an ordinary volume.
 """
 
 from __future__ import annotations

@@ -174,7 +174,10 @@ async def _export(context: Context, image: str, show: Show, send: Send) -> None:
 
 
 async def _resolve_path(context: Context, path: str, repository: str) -> tuple[Path, list[str]]:
-    """Return the real path of an entry of `spec.paths`, and the paths below it to exclude."""
+    """Return the real path of an entry of `spec.paths`, and the paths below it to exclude.
+
+    Raises Unavailable if a share or a disk of /etc/fstab at, above or below the path is not
+    mounted, unless it is below the path and has `noauto`."""
     local = await node_volumes(context)
     inspected = await local.disks.inspect(local.reach(path))  # It fails if a file server is down.
     if problem := checks.disk(inspected):

@@ -3,6 +3,9 @@
 Files are numbered, and the numbers alone decide which are old, so a wrong clock removes no recent
 file. The name also has the cluster's id: a reinstalled host with the same settings must not replace
 the backups of its former cluster with empty ones.
+
+A file is named `edgek-NODE-CLUSTER-NUMBER-TIME.age`. The name ends in `-partial.age` if the backup
+is incomplete, or has read a volume from its replica.
 """
 
 from __future__ import annotations

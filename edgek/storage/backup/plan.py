@@ -397,7 +397,8 @@ def _place_volume(
     token: str,
 ) -> None:
     """Bind a volume to this node if it has data here, or never had any. Any other stays on its
-    node, and is marked so that it is never replaced by an empty directory."""
+    node, and is marked so that it is never replaced by an empty directory. Its pods wait until the
+    old host joins under its old name with its disk, or until the claim is recovered."""
     doc = created[key]
     marks = doc["metadata"]["annotations"]
     ref = doc["spec"].get("claimRef") or {}

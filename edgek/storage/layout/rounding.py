@@ -17,7 +17,7 @@ def free_bytes(free: int, reported: int | None = None) -> int:
 
 def used_bytes(used: int, reported: int | None, capacity: int) -> int:
     """Return the usage to report: the value `reported` earlier if that is close and on the same
-    side of `capacity`, or else `used`."""
+    side of `capacity`, or else `used`. A change below 5% or 1 MiB counts as close."""
     if reported is None or (used > capacity) != (reported > capacity):
         return used
     return reported if abs(used - reported) < max(USED_STEP_BYTES, SHARE * reported) else used

@@ -60,7 +60,8 @@ async def text(
 async def _of_mount(
     mount: Mount, volumes: Directories, *, shared: bool, renew: bool
 ) -> dict[str, bool | None]:
-    """Return the features of the mounted path, or none if its disk cannot be inspected."""
+    """Return the features of the mounted path, or none if its disk cannot be inspected.
+    They are also unknown for a host path or static volume that is mounted with subPathExpr."""
     path = mount.source
     try:
         if mount.host_path and not mount.own and mount.part is not None:

@@ -282,7 +282,8 @@ class Directories:
 
     async def is_blank_folder(self, volume: PersistentVolume) -> bool:
         """Return whether the volume is a folder that has no files and that this host has never
-        used, as on a new host with a former one's name. Raises Unavailable."""
+        used, as on a new host with a former one's name. Such a folder counts as neither a write
+        nor a copy. Raises Unavailable."""
         if not volume.is_folder() or volume.metadata.uid in self.state.static:
             return False
         return not await self.disks.change("has_files", await self.data_of(volume))

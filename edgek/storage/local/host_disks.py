@@ -4,6 +4,8 @@ A disk is expected if /etc/fstab or an enabled mount unit names it, if a grant w
 if a pod has used it. In a granted folder, the mounts for pods (its views) must also match the
 host's. A mergerfs pool is also mounted while one of its disks is not, so it needs the expected
 disks of its branches, and each disk that it has been seen with.
+
+A running container is left alone when its disk goes missing.
 """
 
 from __future__ import annotations

@@ -152,7 +152,8 @@ class Restic:
     ) -> subprocess.CompletedProcess[bytes]:
         """Run a restic command, and once more after removing abandoned locks if it is locked out.
 
-        Raises Failure unless the exit code is 0 or `allowed`.
+        A lock is abandoned once its process on this host has ended, or after 30 minutes without
+        renewal. Raises Failure unless the exit code is 0 or `allowed`.
         """
         argv = self._argv
         if "init" in args:

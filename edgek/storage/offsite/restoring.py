@@ -2,7 +2,8 @@
 
 Each has a hidden folder in a class directory, named after the volume and the backup. A backup never
 changes, so neither does what belongs there. The files are in `data`, and `complete` exists only
-while all of them are on the disk. `Snapshots.sweep` removes a folder that is not used for a day.
+while all of them are on the disk. `Snapshots.sweep` removes the folders once the agent has run for
+a day without a restore.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 
 `keep` is counted for each project and path over the points that have all of it, and once more for
 the cluster. A point stays, with all its parts, if any of these counts covers it. So a source that
-fails for months loses none of its backups, and those of the others still expire.
+fails for months loses none of its backups, and those of the others still expire. Days, weeks and
+months are counted in UTC, whatever the schedule's time zone is.
 """
 
 from __future__ import annotations

@@ -7,6 +7,10 @@ preliminary snapshot, the draft, it also copies what that may not match. `view.p
 It runs in the worker, which has the volume at SCRATCH/data and a directory for the copies at PLACE.
 The listings are in memory.
 
+The copies are reflinks if the disk has them. Otherwise each run writes the open files to it once.
+Nothing is sent in the freeze, so `bandwidth` and the repository's speed do not lengthen it. This
+method is not used if the copies do not fit, or if the volume has a device file.
+
 A backup sets the access time of files that are being written, so that the next run reads them. A
 file that was set aside may have a modification time in the backup that is one nanosecond later.
 """

@@ -8,8 +8,11 @@ of these ways that is possible for it:
     COPY     a temporary copy gets its last pass; only if restic would be too slow for a freeze
     DIRECT   restic reads it during the freeze
 
-A large volume with open files would so be read twice. If it has been saved before, the first
-attempt therefore makes no draft of it, and relies on its other files to rest (`view.py`).
+If ASIDE exceeds `freezeLimit`, the other ways are tried, provided that a copy of the volume fits.
+
+With a draft, a large volume with open files is read twice. If it has been saved before, the first
+attempt therefore makes no draft of it, and relies on its other files to rest (`view.py`). If one
+of them changes, the result is discarded, and the next attempt makes a draft and a second freeze.
 """
 
 from __future__ import annotations

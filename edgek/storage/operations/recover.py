@@ -415,6 +415,7 @@ async def _prepare_successor(
     """Return the new volume for the copy's data, or None if the copy is a volume already.
 
     A backup or a snapshot is put in place now, while the pods still run, because that takes long.
+    An interrupted download of a backup continues as in `edgek restore`.
     """
     snapshot = context.cache.snapshot
     copy = chosen.copy

@@ -1,7 +1,8 @@
 """Keeps a replica's pass from freezing containers if it would not end within `freezeLimit`.
 
 How long the last passes take depends on the caches, the link and the file system. So where there is
-doubt, they are first run and timed without a freeze.
+doubt, they are first run and timed without a freeze. There is doubt after a slow first
+pass, and after an overrun until they fit again.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """`edgek compose build`: builds with the caller's own Podman or Docker, and imports the images.
 
-The values of `args` reach the builder in its environment, so that `ps` does not show them.
+The values of `args` reach the builder in its environment, so that `ps` does not show them. Only
+those that would steer the builder itself, such as PATH or DOCKER_HOST, go on its command line.
 """
 
 from __future__ import annotations

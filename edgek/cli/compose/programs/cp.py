@@ -5,6 +5,7 @@ Without a running container, only the service's volumes are reached.
 A file that is copied in is written by root, with the source's numeric owner and its mode without
 the setuid, setgid and sticky bits. If the service drops capabilities, the file belongs to the
 container's user.
+Symbolic links that are copied out are kept.
 """
 
 from __future__ import annotations
@@ -71,6 +72,8 @@ def cp(context: Context, source: str, target: str, index: int, follow_link: bool
     be reached.
 
     Setuid bits and special files are not copied.
+
+    This needs no program in the image.
     """
     copy = _parse(source, target, follow_link)
     found = services.chosen(context, [copy.service])

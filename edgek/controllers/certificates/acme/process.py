@@ -43,7 +43,9 @@ _ENVIRONMENT = {"HOME": "/nonexistent", "PYTHONUTF8": "1", "AWS_EC2_METADATA_DIS
 
 
 def time_limit_s(request: Request) -> float:
-    """Returns the default deadline of `run`, which returns at most CLEANUP_S after it."""
+    """Returns the default deadline of `run`, which returns at most CLEANUP_S after it.
+
+    An order gets five minutes plus its waits for DNS."""
     if not isinstance(request, Order):
         return 90
     dns = [each for each in request.solvers.values() if isinstance(each, Dns01)]

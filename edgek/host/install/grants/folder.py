@@ -369,7 +369,10 @@ def refuse_home(path: Path) -> None:
 
 def prepare_snapshots(folder: Folder) -> str:
     """Make the directory for snapshots on the folder's disk, and return it. Return "" if edgek's
-    state is on that disk anyway. Raises InstallError with the reason why there can be none."""
+    state is on that disk anyway. Raises InstallError with the reason why there can be none.
+
+    A disk that is read-only, has no owners or needs bindfs gets none, so the folder must move to
+    another disk to have its snapshots beside it."""
     disk = Path(folder.disk)
     state = Path(settings().get("state_dir", STATE))
     if _device(disk) == _device(state.resolve()):
@@ -613,7 +616,10 @@ def _agent() -> pwd.struct_passwd:
 
 @contextlib.contextmanager
 def _open(folder: Folder, *, create: bool = False) -> Iterator[int]:
-    """Follow no link: whoever owns a parent may have put one there since the check."""
+    """Follow no link: whoever owns a parent may have put one there since the check.
+
+    `create` makes a missing folder. If the grant keeps owners, the folder belongs to the login that
+    owns the directory above it, or else to root."""
     flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
     with contextlib.ExitStack() as stack:
         fd = stack.enter_context(opened("/", flags))

@@ -66,7 +66,9 @@ def _own() -> list[Path]:
 
 
 def system_disks() -> set[str]:
-    """Return the numbers, such as "8:0", of the devices that hold the system or edgek."""
+    """Return the numbers, such as "8:0", of the devices that hold the system or edgek.
+
+    Swap counts too, and so do each such device's whole disk and the devices beneath it."""
     found: set[str] = set()
     swaps = (line.split()[0] for line in _lines(_PROC / "swaps")[1:])
     todo = [*filter(None, map(_number, swaps)), *_mounted()]

@@ -7,6 +7,7 @@
 The agent writes there without a mapping of ids, so no file there is root's or a login's. The
 directory is not among a grant's files, so a revocation leaves it. The owners of `volumes` and
 `first-id` tell a later installation with other ids how to renumber the files.
+Pods do not see the snapshots, even in a mount of the whole disk.
 
 After a new installation, the agent lists the trash there at once. Snapshots of claims that the
 cluster does not have join the trash after a day of uptime.

@@ -234,6 +234,7 @@ def _labels(pod: Pod, cluster: str) -> dict[str, str]:
 
 
 def _mounts(container: Container, inputs: ContainerInputs) -> list[Mount]:
+    """Return a container's mounts. One with the host's /dev has no /dev/termination-log."""
     path = container.termination_message_path or TERMINATION_PATH
     # Only root could create the mount point in the host's /dev.
     has_dev = any(m.host_path and m.destination.rstrip("/") == "/dev" for m in inputs.mounts)

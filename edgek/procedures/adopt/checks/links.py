@@ -37,7 +37,10 @@ def present(containers: Sequence[Container]) -> dict[str, str]:
 
 
 def refuse_new(record: Record, containers: Sequence[Container]) -> None:
-    """Raise Failure if a container would mount through a link that is newer than the take-over."""
+    """Raise Failure if a container would mount through a link that is newer than the take-over.
+
+    If the record lists no links, as with 2026.12.3, a link's time of change decides. One that was
+    restored or given to `chown` then counts as new."""
     sources = list(_sources(containers))
     writable = [Path(os.path.realpath(source.path)) for source in sources if source.is_writable]
     for source in sources:

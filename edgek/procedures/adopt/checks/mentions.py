@@ -56,7 +56,9 @@ def jobs() -> list[Job]:
 
 
 def notes(containers: Sequence[Container], among: Sequence[Job]) -> list[str]:
-    """Return a note on the jobs that mention a project's containers, volumes or folder, if any."""
+    """Return a note on the jobs that mention a project's containers, volumes or folder, if any.
+
+    The name of the project or its folder counts only in a job that has `docker compose`."""
     names = {name for each in containers for name in (each.name, *each.volume_names)}
     of_compose = {word for c in containers for word in (c.project, os.path.basename(c.folder))}
     lines = []

@@ -145,6 +145,7 @@ def is_as_before(before: int, now: int) -> bool:
 def _survey_port(address: str, port: int, inside: int, names: Collection[str]) -> dict[Route, int]:
     """Return the answer of a port, and of each host name that it treats as a site of its own.
 
+    A trial request shows whether the port speaks HTTPS or HTTP.
     `inside` is the container's port."""
     plain = Route("tcp", address, port)
     first = _ask_port(plain)

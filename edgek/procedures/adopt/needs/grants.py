@@ -132,7 +132,7 @@ def _add_folder_grant(plan: ProjectPlan, path: Path, *, is_needed: bool) -> None
     """Add the command that grants a folder to the plan, with any doubt about that grant.
 
     A folder outside the project's is shared with the host, so it must keep its hard links. That
-    takes --trust-edgek, which leaves it as it is under Docker."""
+    takes --trust-edgek, which leaves it as it is under Docker, also after --undo."""
     from edgek.host.install.grants import bindfs, folder, ledger
 
     granted = [entry.grant for entry in ledger.recorded() if not entry.pending]

@@ -71,7 +71,8 @@ class Stack:
     def closes(self, path: Path) -> bool:
         """Return whether `write` closes a directory above this path to other users.
 
-        That is /data/compose, if it holds nothing but what Docker has created for stacks."""
+        That is /data/compose, if it holds nothing but what Docker has created for stacks.
+        The folder's grant requires a closed directory above it, because of setuid files."""
         above = self.top.parent
         if self.top == self.home or not path.is_relative_to(self.top):
             return False

@@ -2,6 +2,9 @@
 
 Each text of the files that has variables is matched with what Docker made of it. A text that can be
 split in several ways decides nothing. Values may be passwords, so no message has one.
+
+The texts include the environment, labels, image, user, command, health check, ports and mounts.
+The plan names a variable that is not recovered as not set.
 """
 
 from __future__ import annotations

@@ -82,6 +82,7 @@ def files_for(request: Request, tree: Tree, variables: Mapping[str, str]) -> lis
 def _known(variables: dict[str, str]) -> ChainMap[str, str]:
     """Return the layers of variables: edgek's own, the environment's, and the env files'."""
     # Without a shell's PWD, the common ${PWD}/data would mount the host's /data.
+    # So where PWD is not set, as in the agent, it is the project's folder.
     return ChainMap({}, variables, {"PWD": "."})
 
 

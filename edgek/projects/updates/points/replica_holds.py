@@ -16,6 +16,7 @@ from edgek.projects.updates.attempts import groups, project_attempts
 from edgek.projects.updates.records import overtaken
 from edgek.util.classes import frozen
 
+# A replica that is held becomes Unsettled this much later than its `staleAfter`.
 PATIENCE_S = 900.0  # An update or a restore that holds the replicas for longer is unusual.
 
 

@@ -2,7 +2,8 @@
 
 Such a project records an imported image by its id, so a crash or a reboot starts the same image.
 The newest import comes with `edgek compose up`, or with the workload's next template, as after
-`rollout restart` or an edit.
+`rollout restart` or an edit. It also comes with `delete -f` and `apply`, but not with `stop` and
+`start`.
 """
 
 from __future__ import annotations

@@ -91,7 +91,7 @@ def _must_stay(folder: str) -> bool:
 
 def update(place: str, before: Iterable[Entry]) -> None:
     """Make `place`/data equal to ./data, of which it was a duplicate when that had the entries
-    `before`. It can be repeated after a crash."""
+    `before`. A changed file is copied whole. This can be repeated after a crash."""
     top = os.fsencode(f"{place}/")
     directories = list[Entry]()
     wanted = list[Entry]()

@@ -12,7 +12,7 @@ from edgek.storage.worker.transfer.pages import DIGEST_BYTES, Page
 from edgek.storage.worker.watch import Watch
 from edgek.storage.worker.wire import Message, Wire
 
-_PAGED_VERSION = 3
+_PAGED_VERSION = 3  # With a peer of 2026.12.4 or older, the freeze lists the whole volume.
 _KNOWN, _NEW = b"K", b"N"  # A page's frame has its digest, or else its compressed content.
 _GONE = Entry(b"", 0, 0, 0, 0, 0, 0, 0, False, False, 0)  # No file has the mode 0.
 

@@ -114,7 +114,9 @@ def record_if_kept(
     counts: Iterable[tuple[int, int]],
 ) -> dict[str, Any] | None:
     """Return the trash metadata for a replica's previous version if that must be kept: the new one
-    may be of older data, or one of the `counts` (new, previous) has fallen below half."""
+    may be of older data, or one of the `counts` (new, previous) has fallen below half.
+
+    The data may be older if the claim has got another volume by anything but a move."""
     kept = trash_record(previous, previous.get("owner", record["owner"]))
     # Both sides of a partition may have a volume of one epoch.
     same_node = previous.get("sender") in (None, record["sender"])

@@ -1,4 +1,7 @@
-"""Keeps the files of anonymous volumes that no container uses, so that Podman can forget them."""
+"""Keeps the files of anonymous volumes that no container uses, so that Podman can forget them.
+
+They come from an older edgek or from before a conversion, and edgek never deletes them.
+"""
 
 from __future__ import annotations
 
