@@ -162,14 +162,15 @@ def _await_answers(
 ) -> list[str]:
     """Wait until the routes answer, but not long for a container that keeps failing. Return the
     warnings. Raises Failure."""
+    first_s = min(timeout_s or visitor.PATIENCE_S, visitor.PATIENCE_S)
     try:
-        warnings = watching.await_answers(visitor.PATIENCE_S, console)
+        warnings = watching.await_answers(first_s, console)
     except Failure as failure:
         if failing := _failing(records):
             raise Failure("\n".join([failure.message, *failing])) from None
-        if 0 < timeout_s <= visitor.PATIENCE_S:
+        if timeout_s == first_s:
             raise
-        warnings = watching.await_answers(timeout_s and timeout_s - visitor.PATIENCE_S, console)
+        warnings = watching.await_answers(timeout_s and timeout_s - first_s, console)
     return [*warnings, *(f"Warning: {text}." for text in _failing(records))]
 
 

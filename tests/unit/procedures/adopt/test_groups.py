@@ -189,6 +189,17 @@ def test_the_way_back_ends_early_for_a_container_that_keeps_restarting(host, mon
 
 
 @pytest.mark.slow
+def test_the_way_back_keeps_to_a_short_timeout(host, monkeypatch, capsys):
+    host.adopt("solo")
+    check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "solo.test"), 200)
+    monkeypatch.setattr(visitor, "survey", lambda *_, **__: [check])
+    monkeypatch.setattr(visitor, "PATIENCE_S", float("inf"))
+    monkeypatch.setattr(visitor, "ask", lambda _: visitor.NONE)
+    assert host.undo("solo", timeout_s=0.01) == {"solo"}
+    assert "solo.test does not answer" in capsys.readouterr().out
+
+
+@pytest.mark.slow
 def test_only_a_project_that_has_moved_keeps_its_new_ufw_grant(host, monkeypatch):
     revoked = []
     monkeypatch.setattr(firewall, "add_to", lambda plan: setattr(plan, "opens_ufw", True))
