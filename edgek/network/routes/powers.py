@@ -20,7 +20,7 @@ from edgek.network.routes.model import CLOSED, Filter, Problem
 APPROVED = "edgek.dev/approved"  # "true" only from a cluster administrator
 _PRIVATE = (
     "another namespace's Middleware must exist, and needs a ReferenceGrant if it has a login or "
-    "sets request headers"
+    "error pages, or sets request headers"
 )
 
 
