@@ -2,7 +2,8 @@
 
 The pod manager imports this module once there is a second Node or an Image. Sharing is off while a
 member does not know the Image kind. A round of background work follows each change of a Pod, a
-Node, a Member or an Image, and calls Podman only if there is something to do.
+Node, a Member or an Image, and calls Podman only if there is something to do. A round also
+creates the Images for names that were imported while sharing was off.
 
 If no host with the newest import is reachable, an earlier import on this host runs, with a warning.
 If hosts have different pulled images for a tag, the newest build is taken. A host takes a spare
@@ -160,7 +161,9 @@ class Sharing:
 
     async def copy_for(self, namespace: str) -> None:
         """Copy the images of a project that is about to move here. After a failure, its pods get
-        that image when they start, and report what keeps them from it."""
+        that image when they start, and report what keeps them from it.
+
+        The images come first so that the stopped services need not wait for them."""
         for copy in Holdings(self.snapshot).lacked_by(self.me, namespace):
             try:
                 await self._copy(copy)

@@ -2,7 +2,7 @@
 
 Rendezvous hashing lets all nodes agree without talking, and a failure moves only the addresses of
 the failed node. A node needs no endpoint to be chosen, because an address that moved with every
-rolling update would break its connections.
+rolling update would break its connections. The exception is `externalTrafficPolicy: Local`.
 
 A host that serves an address keeps it, because moving it breaks its connections. Each host lists
 its claims in a condition of its Node. A claim has an epoch above all that its host saw when it took

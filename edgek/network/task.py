@@ -442,6 +442,7 @@ class _Reconciler:
         )
 
     async def _check_firewalls(self) -> None:
+        """Find what other firewalls block. The kernel announces each change of their rules."""
         if not self._foreign_dirty or self._uses is None:
             return
         self._foreign_dirty = False

@@ -157,7 +157,7 @@ def located(
 
     The name is "." if the path is a directory, and it need not exist. With `follow`, links are
     followed while they stay beneath `root`. In a container, "/" and "/.." are `root`, and the path
-    may not enter /proc. Raises Refused or OSError.
+    may not enter /proc. Elsewhere only relative links are followed. Raises Refused or OSError.
     """
     with ExitStack() as stack:
         parents = [stack.enter_context(opened(root, os.O_PATH | os.O_DIRECTORY))]

@@ -5,6 +5,9 @@ asked for in the one, and fall to the most that was asked for in the other. Whil
 missing or partial, the current number counts as asked for. So it does when a history begins, which
 makes a new owner wait for a whole window before it scales down. An agent that has restarted waits
 likewise. `minReplicas` and `maxReplicas` apply even while a sensor fails.
+
+A workload that was woken from zero stays until its first pod is ready, for at most WAKE_S_MAX, and
+then for the stabilization time.
 """
 
 from __future__ import annotations

@@ -102,6 +102,7 @@ _CONTROLLER = (
     r"|bunkerweb|gke\.io|route\.openshift|appscode|cert-manager|pomerium)[^/]*/"
     r"|^kubernetes\.io/(ingress\.|tls-acme)|^zalando\.org/skipper-"
 )
+# These names count under any controller's prefix, and also with "_" in place of "-".
 _ALLOW_LIST = r"/((ip-)?(allow|white)-?list(-source-range)?|inbound-cidrs)$"
 _DENY_LIST = r"/(ip-)?(deny|black|block)-?list(-source-range)?$"
 _RESTRICTS_ANYWHERE = r"/.*((allow|white|deny|black|block)-?list|basic-?auth|auth-(url|secret))"

@@ -18,6 +18,7 @@ from edgek.api.schema.reference import load
 HEAD = """# Kubernetes kinds and fields
 
 edgek supports the Kubernetes kinds below, and all their fields except those in the last list.
+It also supports [Gateway and HTTPRoute](web.md#gateway-api).
 `edgek validate -f FILE` checks your manifests, and gives the reason and the remedy for whatever it
 refuses. `edgek explain` lists every kind, with edgek's own, and `edgek explain KIND.FIELD`
 describes a field or says why edgek lacks it.

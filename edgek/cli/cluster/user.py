@@ -167,7 +167,7 @@ def revoke(name: str) -> None:
     """Revoke a user on every node, or one lasting login of the dashboard.
 
     A user loses its logins, and is removed from all role bindings. Name a login as edgek user list
-    does, with login/ in front.
+    does, with login/ in front. You can list and revoke it from any host that reaches its own host.
     """
     quoted = quote(name.removeprefix(LOGIN), safe="", errors="replace")
     if name.startswith(LOGIN):

@@ -48,6 +48,9 @@ def move(
 
     A folder or a static volume becomes an ordinary volume on the other node. A move to the folder's
     node puts the data into the folder again, even if the claim is already on that node.
+
+    The folder's former files then go to the trash. To copy some of them back, make a claim of them
+    with `edgek volume undelete CLAIM --entry ENTRY --as NAME`.
     """
     if cancel == (len(names) > 1):
         raise click.UsageError("expected CLAIM... NODE, or --cancel CLAIM")

@@ -2,7 +2,8 @@
 
 It is named after the Secret, and has the host names of all routes that share both. None is made
 before its issuer exists, so annotations that an older edgek has stored cause no write. It is
-deleted once no route asks for it, as when no default issuer is left.
+deleted once no route asks for it, as when no default issuer is left. A Certificate that a person
+wrote for that Secret is left alone.
 """
 
 from __future__ import annotations

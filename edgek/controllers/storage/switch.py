@@ -11,6 +11,7 @@ Moves, promotions and restores all end with a switch:
 Of the volumes of a claim, the one with the highest epoch wins on every node (`cache/claims.py`).
 The claim records that epoch, so it never falls back. A node that learns of the switch later stops
 the pods that still use the superseded volume; `superseded.py` says what becomes of that.
+If the volume of that epoch is missing, the claim is Lost.
 """
 
 from __future__ import annotations

@@ -101,7 +101,9 @@ def under_way(snapshot: Snapshot) -> Iterator[tuple[Pod, Workload, str]]:
 
 
 def waiting(snapshot: Snapshot, now: float) -> tuple[str, float]:
-    """Return why no move may begin and for how many seconds at most, or ("", 0)."""
+    """Return why no move may begin and for how many seconds at most, or ("", 0).
+
+    A move that fails or takes longer than STUCK_S holds up only its own workload."""
     presence = snapshot.presence
     if presence.away.keys() - part_time.absent(snapshot) or presence.cut_off:
         return f"members are unreachable: {', '.join(sorted(presence.away)) or 'most'}", math.inf

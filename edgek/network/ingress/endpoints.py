@@ -84,6 +84,7 @@ class Endpoints:
         write_private(self._proxy.directory / ENDPOINTS, "".join(f"{line}\n" for line in lines))
 
     def _lines(self) -> Iterator[str]:
+        """A Service with an `openConnections` sensor gets a new connection for each request."""
         counted = {  # Their sensor counts the connections to the cluster IP.
             (scaler.key.namespace, sensor.open_connections.service)
             for scaler in self._snapshot.list(Autoscaler)

@@ -8,7 +8,8 @@ size limit, so the action speaks to a private frontend, which does TLS, names an
 
 The login server gets X-Forwarded-Method, -Proto, -Host, -Uri and -For, X-Original-URL,
 X-Original-Method and X-Real-IP from the proxy, never from the client. A refusal goes to the client
-without its body if that is over 14 kB.
+without its body if that is over 14 kB. The named headers of the answer are first removed from the
+client's request in every spelling, so `Remote_User: root` never reaches the application.
 """
 
 from __future__ import annotations

@@ -2,6 +2,7 @@
 
 User ids in a container map to different ids on the host (see `runtime/ids.py`), so `runAsUser:
 1000` cannot write to a directory that host uid 1000 owns. This module changes nothing.
+Such a container still starts, and `edgek why pod/NAME` shows the remedy.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@
 As in kubelet, a result counts once it has occurred `threshold` times in a row. The startup probe
 delays the other two until it succeeds. A container starts as live and not ready. Probing stops
 after a liveness or startup probe fails. An UNKNOWN result changes none of that, but is described
-in `not_run` if it lasts.
+in `not_run` if a further try, at least NOT_RUN_S later, still has that result.
 
 Unlike in kubelet, a startup or readiness probe is retried during its first period, after 100 ms and
 then at doubling intervals, and only the successes of these retries count. A container that listens

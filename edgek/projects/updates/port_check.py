@@ -6,7 +6,7 @@ condition LISTENING. Without a record, one open published port is enough.
 
 EXPOSE does not count once the version listens on a new port that the file names. If the old version
 listened, but on no port that is still named, any port will do. UDP, loopback addresses and the
-host's network do not count.
+host's network do not count. If a supervisor restarts the program, the probation begins again.
 """
 
 from __future__ import annotations

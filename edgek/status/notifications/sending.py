@@ -3,6 +3,8 @@
 A new or changed receiver is checked without a message, by OPTIONS or by SMTP up to the recipients.
 That cannot find a wrong ntfy topic, nor every wrong token. A message that arrives overrules a
 failed check.
+
+A receiver's `Retry-After` is obeyed only if it is a number of seconds.
 """
 
 from __future__ import annotations

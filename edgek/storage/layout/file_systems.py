@@ -56,7 +56,8 @@ def features(
 
 def of_pool(settings: Mapping[str, str], branches: list[HostMount | None]) -> dict[str, bool]:
     """Return the features that follow from a mergerfs pool's settings and disks. With a policy that
-    preserves paths, a link fails unless its directory is on the file's disk, so none is certain."""
+    preserves paths, a link fails unless its directory is on the file's disk, so none is certain.
+    Those are the create policies `ep*` and `msp*`, unless `ignorepponrename` is on."""
     links = {_BY_TYPE.get(disk.type, {}).get("hard_links") if disk else None for disk in branches}
     if links == {False}:
         return {"hard_links": False}

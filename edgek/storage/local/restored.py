@@ -1,4 +1,7 @@
-"""Keeps the pods of a restored workload from starting without the data that its backup lacked."""
+"""Keeps the pods of a restored workload from starting without the data that its backup lacked.
+
+A pod starts within a minute once the files are there, or once a person has accepted the loss.
+"""
 
 from __future__ import annotations
 

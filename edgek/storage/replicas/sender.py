@@ -225,7 +225,8 @@ class Sender:
 
     def _why_no_last_pass(self, batch: Batch, names: Collection[str]) -> str:
         """Return why the batch's copies stay as they are at a shutdown, or "". They are then not
-        final, so a failover reports the later writes as lost."""
+        final, so a failover reports the later writes as lost. One busy or unusable volume holds
+        back all of them, because the copies must stay of one instant."""
         if self._is_held(batch):
             return "an update or a restore is under way"
         if self._is_busy(batch):

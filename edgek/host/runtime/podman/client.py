@@ -411,7 +411,9 @@ class Client:
     # --- calls -------------------------------------------------------------------------------
 
     async def _sync(self, verb: str) -> None:
-        """Make the store durable. Podman syncs the record of an image, but not its files."""
+        """Make the store durable. Podman syncs the record of an image, but not its files.
+
+        A pull, import or copy is reported as done only after this."""
         root = (await self.storage_paths()).graph_root
         try:
             await trio.to_thread.run_sync(

@@ -1,6 +1,7 @@
 """Asks a group's ports and routes as a visitor does, before, during and after a move.
 
-What answered before must answer again, and the time in between is the downtime.
+What answered before must answer again, and the time in between is the downtime. It is printed
+for each route, and the longest counts for the group. Requests have the user agent `edgek-adopt`.
 
 A TCP port answers if it accepts a connection and keeps it open. For `GET /`, 2xx or 3xx must stay
 so, 401 or 403 must stay so, and another 4xx must be the same, but 429 always counts. After 404 or

@@ -4,6 +4,8 @@
 an older version of each large file that has changed, and becomes its next version. Each is
 compared with the complete generation before it is used, and may be removed. Of the tree, only the
 paths in its note are compared, if it has one: see `spare_note.py`.
+
+The files that a staged pass has replaced or removed take their room until the next pass begins.
 """
 
 from __future__ import annotations

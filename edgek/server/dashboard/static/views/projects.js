@@ -1,4 +1,5 @@
 // The first screen: a card for each project, and for one its services, addresses, restore points and logs.
+// Projects with a problem come first.
 import { useConnection, useList, useLive, useStatus } from "../api.js";
 import { Age, Badge, Empty, ErrorNote, Loading, ObjectLink, Section, Table, count, harmless, html, useState } from "../lib.js";
 import { collection } from "../namespaces.js";
