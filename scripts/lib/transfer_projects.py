@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 import sys
 import time
 
@@ -83,4 +84,9 @@ def _longest_freeze_s(bench: Bench) -> float:
 
 
 def _size_mb(top: object) -> float:
-    return int(run("du", "-sk", top).split()[0]) * 1024 / 1e6
+    """du fails if a pass renames a folder meanwhile, and is then repeated."""
+    for _ in range(5):
+        done = subprocess.run(["du", "-sk", str(top)], capture_output=True, text=True)
+        if not done.returncode:
+            return int(done.stdout.split()[0]) * 1024 / 1e6
+    sys.exit(done.stderr)
