@@ -22,6 +22,7 @@ from edgek.api.machinery import times
 from edgek.cluster.cache import claims
 from edgek.controllers.claims import replicas
 from edgek.controllers.claims.folders import why_unfinished
+from edgek.controllers.partition.home import home_of
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage.losses import Loss
 from edgek.status.behaviours import registry as behaviours
@@ -95,6 +96,7 @@ class Keepers:
             "edgek annotate pv ": self._last_resort,
             "edgek node failover ": self._fail_over, "edgek project dismiss ": self._dismiss_all,
             "edgek annotate pv/": self._choose_other_node,
+            "edgek annotate persistentvolumeclaim/": self._take_claim_over,
             "edgek annotate statefulset/": lambda *_: None,  # It is for a host that stays off.
         }  # fmt: skip
 
@@ -162,17 +164,27 @@ class Keepers:
             self.world.data.shown(claim, *(Loss("it was dismissed", *each) for each in ends))
 
     def _fail_over(self, agent: Agent, command: str) -> None:
+        if self._switch_off(agent, command.split()[-1]):
+            terminal.run(agent, f"{command} --yes --timeout 20s")
+
+    def _take_claim_over(self, agent: Agent, command: str) -> None:
+        name = command.split()[2].partition("/")[2]
+        claim = agent.snapshot.get(PersistentVolumeClaim, "default", name)
+        former = home_of(claim, agent.snapshot) if claim else ""
+        if former in agent.snapshot.presence.away and self._switch_off(agent, former):
+            terminal.run(agent, command.replace("=NODE", f"={agent.name}"))
+
+    def _switch_off(self, agent: Agent, name: str) -> bool:
         """The person says that a host is off only if it is, and if the other hosts hear that."""
         world = self.world
-        dead = world.machines[command.split()[-1]]
+        dead = world.machines[name]
         others = {machine.name for machine in world.staying if machine is not dead}
         if world.is_calm or not others <= agent.view.live:
-            return
+            return False
         if dead.place not in world.net.down:
             world.stop(dead, power=True)
             world.start_later(dead, self.rng.choice(OFF_S))
-        if dead.place in world.net.down:  # A host whose agent is away cannot be switched off here.
-            terminal.run(agent, f"{command} --yes --timeout 20s")
+        return dead.place in world.net.down  # A host whose agent is away cannot be switched off.
 
     def _last_resort(self, agent: Agent, command: str) -> None:
         """It is one of several remedies, so the person first sees whether it is still needed."""
