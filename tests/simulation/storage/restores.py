@@ -262,13 +262,14 @@ def stalled_repository(world: StorageWorld) -> None:
     trial = Trial(world)
     repository = world.repository
     count = len(repository.snapshots)
+    wanted = trial.content()  # A run that goes on keeps the snapshots that it has sent.
     world.back_up(trial.other.agent)
     world.net.run(SEEN_S, until=lambda: len(repository.snapshots) > count)
     repository.is_stalled = True
     world.net.run(600, until=lambda: all(map(_problems, world.agents)))
     expect(all("has not answered" in _problems(a) for a in world.agents), "the stall is not told")
     repository.mend()
-    _await_backup_of_present(trial)
+    _await_backup(world, wanted)
 
 
 def full_repository(world: StorageWorld) -> None:
@@ -276,7 +277,7 @@ def full_repository(world: StorageWorld) -> None:
     trial = Trial(world)
     repository = world.repository
     world.back_up(trial.host.agent)
-    _await_backup_of_present(trial)
+    _await_backup(world, trial.content())
     before = repository.points()
     repository.is_full = True
     trial.write()
@@ -286,17 +287,14 @@ def full_repository(world: StorageWorld) -> None:
     expect(repository.points() == before, "lack of room has removed a backup")
     lower = """-p '{"spec": {"keep": {"last": 1}}}'"""
     _do(trial.other, f"edgek patch backupschedule/{SCHEDULE.name} {lower}")
-    _await_backup_of_present(trial)
+    _await_backup(world, trial.content())
 
 
 def _problems(agent: Agent) -> str:
     return " ".join(agent.snapshot.find(SCHEDULE).status.problems)
 
 
-def _await_backup_of_present(trial: Trial) -> None:
-    world = trial.world
-    wanted = trial.content()
-
+def _await_backup(world: StorageWorld, wanted: set[int]) -> None:
     def is_saved() -> bool:
         (part,) = world.repository.points()[-1].parts or (None,)
         has_all = part and wanted <= drive.read(f"{world.repository.directory}/{part.id}")
