@@ -18,7 +18,7 @@ only the claims' home node may choose.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -138,10 +138,14 @@ def _by_priority(
     batch = {p.key: p for p in (pod, *_fresh(pod, snapshot, node_name, now))}
     least = min(map(placer.priority, batch.values()))
     waiting = filter(podstate.is_active, snapshot.on_node(""))
+    # Pods that fit nowhere take nobody's room. Otherwise each of them would try all earlier ones.
+    may_fit = cache(lambda: any(_has_chance(p, snapshot, now) for p in batch.values()))
     rivals = (
         p
         for p in waiting
-        if p.key in batch or placer.priority(p) > least or (refusal_of(p) and not is_of_job(p))
+        if p.key in batch
+        or placer.priority(p) > least
+        or (may_fit() and refusal_of(p) and not is_of_job(p))
     )
     full: set[object] = set()  # Where a replica has no room, its siblings have none either.
     for each in sorted(rivals, key=lambda p: rank(p, placer.priority(p), snapshot)):
@@ -153,6 +157,12 @@ def _by_priority(
             return
         elif siblings not in full and can_be_bound(each, snapshot) and not placer.reserve(each):
             full.add(siblings)
+
+
+def _has_chance(pod: Pod, snapshot: Snapshot, now: float) -> bool:
+    """Return whether the pod would get a node, at once or by preemption, if no other pod waited."""
+    placement = Placer(snapshot, now).place(pod)
+    return bool(placement.node or placement.preemption)
 
 
 def _by_turn(

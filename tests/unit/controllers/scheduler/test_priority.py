@@ -8,6 +8,8 @@ from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget
 from edgek.cluster.store.api import Apply
+from edgek.controllers.scheduler.placement import Placer
+from edgek.controllers.scheduler.priority import refusal_of
 from edgek.status.behaviours import registry as behaviours
 from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
 from tests.support.objects.apikit import obj, one_refusal
@@ -247,3 +249,13 @@ def test_a_victim_does_not_learn_the_name_of_another_namespaces_pod(bench):
     bench.commit(Apply(ObjectKey("Pod", "kube-system", "ledger"), admit(doc, create=True)))
     bench.settle()
     assert ("Preempted", "Preempted by another namespace's Pod on node n1") in bench.events()
+
+
+def test_a_pod_that_fits_nowhere_does_not_try_all_the_earlier_ones(bench, monkeypatch):
+    tried, reserve = [], Placer.reserve
+    monkeypatch.setattr(Placer, "reserve", lambda *args: tried.append(args) or reserve(*args))
+    for number in range(10):
+        bench.apply(hungry(f"large{number}", cpu="8"))
+        bench.settle()
+    assert sum(bool(refusal_of(pod)) for pod in bench.live()) == 10
+    assert not tried
