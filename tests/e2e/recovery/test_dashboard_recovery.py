@@ -326,7 +326,8 @@ def test_the_printed_commands_protect_the_project(two, phone, repository, tmp_pa
 def test_a_point_of_another_store_is_restored(two, phone, store):
     page = phone(link_of(two[1]))
     dialog = page.get_by_role("dialog")
-    press(page.get_by_role("listitem", name=re.compile(f"^{store}-")), "Restore")
+    # It takes the oldest, because each restore is followed by a new backup.
+    press(page.get_by_role("listitem", name=re.compile(f"^{store}-")).last, "Restore")
     expect(dialog).to_contain_text("everything written since then is rewound")
     look(page, f"{store}-plan")
     in_web(two[0], "echo damaged >/data/page")
