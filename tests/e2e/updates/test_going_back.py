@@ -81,6 +81,9 @@ class Shop:
         until(lambda: self.shell("echo $MARK") == [version], f"version {version} runs", 90)
         assert set(self.shell("cat /db/ran")) == self.in_folder() == written_by
 
+    def status(self) -> str:
+        return self.node.run("edgek", "status", check=False).stdout
+
     def reasons(self) -> list[str]:
         history = self.node.json("project", "history", "shop")
         return [point["reason"] for point in history["items"]]
@@ -99,7 +102,9 @@ def test_a_crashing_version_leaves_its_writes_in_one_point(shop: Shop) -> None:
     until(lambda: shop.reasons() == ["BeforeUpdate", "BeforeRestore"], "it is rewound", 90)
     shop.expect("1", {"1"})
     assert shop.node.json("volume", "trash")["items"] == []
-    assert "edgek project dismiss shop" in shop.node.run("edgek", "status", check=False).stdout
+    until(lambda: "put localhost/shop:1 back" in shop.status(), "status asks for the old tag")
+    shop.apply("1")
+    until(lambda: "edgek project dismiss shop" in shop.status(), "status names the rewind")
 
 
 def test_a_point_outlasts_edits_and_a_restore_outlasts_a_power_cut(shop: Shop) -> None:
