@@ -94,6 +94,18 @@ def advised(node: Node) -> list[str]:
     return shlex.split(found[1]) if found else []
 
 
+def plans_to_restore_data(command: subprocess.Popen) -> bool:
+    """Read the plan. The agent may have created the objects after the last command was killed."""
+    said = ""
+    for line in command.stdout:
+        if line.startswith("If the old hosts"):
+            return True
+        if line.startswith("This host has the site's objects already"):
+            return False
+        said += line
+    pytest.fail(f"the restore printed no plan:\n{said}")
+
+
 def has_objects(node: Node) -> bool:
     return bool(node.json("get", "deploy", "-A")["items"])
 
@@ -140,8 +152,8 @@ def test_status_names_the_command_that_finishes_a_killed_restore():
             assert arguments
             for delay_s in itertools.count(0, 0.5):  # Each run is killed later than the last.
                 with killed_afterwards(node, *arguments) as command:
-                    assert any(line.startswith("If the old hosts") for line in command.stdout)
-                    until(partial(has_objects, node), delay_s)
+                    if plans_to_restore_data(command):
+                        until(partial(has_objects, node), delay_s)
                 assert advised(node) == arguments
                 if until(partial(has_objects, node), 1):
                     break
