@@ -123,6 +123,7 @@ def write_project(host: Host, name: str, script: str) -> None:
     if name == "wiki":
         project["volumes"] = {"pages": {}}
         service["volumes"].append("pages:/pages")
+        service["environment"] = {"TZ": "UTC"}  # 2026.12.4 cannot adopt a container that has none.
     host.run(f"mkdir -p /srv/{name}/data; cat > /srv/{name}/compose.yaml", json.dumps(project))
 
 
