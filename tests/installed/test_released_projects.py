@@ -9,6 +9,7 @@ the probation of an update, which goes on until a test creates the file `go` in 
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -158,6 +159,20 @@ def update_state(host: Host, project: str) -> str:
     return update.state if update else ""
 
 
+def go_back_as_advised(host: Host, project: str) -> None:
+    """Since 2026.12.4, the owner decides about a version that exits after its agent's restart."""
+
+    def why() -> str:
+        return " ".join(host.attempt(f"edgek why -n {project} deploy/app").stdout.split())
+
+    eventually(lambda: "edgek on node pi restarted" in why(), "the reason for no rollback")
+    assert host.run(f"cat /srv/{project}/data/rows") == "migrated\n"
+    said = host.attempt(f"edgek status {project}").stdout
+    step = re.search(rf"edgek project restore {project} [\w-]+", said)
+    assert step, said
+    host.run(f"{step[0]} --yes")
+
+
 def await_backup(host: Host, request: str | None) -> None:
     def has_run() -> bool:
         status = host.get("backupschedule/offsite").get("status", {})
@@ -299,7 +314,10 @@ def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site, c
     pi = site.pi
     pi.run("touch /srv/{good,bad}/data/go")
     eventually(lambda: update_state(pi, "good") == update_record.PASSED, "the end of the probation")
-    eventually(lambda: update_state(pi, "bad") == update_record.ROLLED_BACK, "the rollback")
+    if commit == release.LEVEL_5:
+        go_back_as_advised(pi, "bad")
+    else:
+        eventually(lambda: update_state(pi, "bad") == update_record.ROLLED_BACK, "the rollback")
     await_rows(pi, "bad", "first\n")
     assert pi.run("cd /srv; cat {good,bad}/data/rows; ls bad/data") == "migrated\nfirst\nrows\n"
     assert_nothing_is_newer_than_the_release(pi, commit)

@@ -82,7 +82,7 @@ def forbid_if_due(attempt: Attempt, snapshot: Snapshot, now: float, me: str) -> 
         return ()
     reason = why_forbidden(attempt, snapshot, now)
     if not reason and _has_rebooted(attempt, snapshot, me):
-        reason = f"node {me} restarted during the probation"
+        reason = f"edgek on node {me} restarted during the probation"
     return forbid_rewind(history, attempt.group, reason) if reason else ()
 
 
@@ -139,7 +139,8 @@ def _was_killed(container: ContainerStatus, since: float) -> bool:
 def _has_rebooted(attempt: Attempt, snapshot: Snapshot, me: str) -> bool:
     """Return whether this agent started during the probation, and a pod here has restarted since.
 
-    The pod's status does not tell, because a power cut can lose all trace of a young container."""
+    The pod's status does not tell, because a power cut can lose all trace of a young container.
+    So an exit after a restart of the agent alone counts too."""
     started = snapshot.presence.started
     if started <= attempt.since:
         return False

@@ -138,6 +138,13 @@ def reboot(site):
     site.run_pod(site.pod_of("db"))
 
 
+def restart_agent(site):
+    site.advance(5)
+    site.cache.present(NodeLiveness(started=site.now))
+    site.advance(5)
+    site.end_run("web", exit_code=1)
+
+
 def leave_for_days(site):
     site.move_to(site.mono + 3 * 86400)
 
@@ -155,6 +162,7 @@ def down_and_up(site):
         (lambda site: site.commit(delete(site.pod_of("db"))), "db was stopped"),
         (lambda site: site.end_run("db", exit_code=137), "db was killed"),
         (reboot, "restarted during"),
+        (restart_agent, "edgek on node"),
         (leave_for_days, "open for too long"),
     ],
 )
