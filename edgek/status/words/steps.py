@@ -18,6 +18,7 @@ from edgek.projects.project import Project, compose_name
 from edgek.status.words.terms import Terms
 
 _ALTERNATIVE = r"[,;] or |; otherwise |; else |; (?=(?:if|to|for|a) |`)"
+_THEN = "; then "
 _COMMAND = r"`[^`]*`|(?:^|(?<=: ))(?P<bare>(?:sudo )?edgek (?:'[^']*'|[^;,'`])+)"
 _IN_FILE = " in the Compose file{apply}"
 _CHECK_NAME = f"correct the image's name{_IN_FILE}"
@@ -54,7 +55,15 @@ def of(cause: Cause, terms: Terms, snapshot: Snapshot) -> list[str]:
         text = re.sub(pattern, advice.format(apply=apply), text)
     shown = f"the command that `{command('why', cause.key)}` shows"
     text = re.sub("`edgek patch [^`]*`", shown, text)
-    return list(dict.fromkeys(map(terms.reworded, filter(None, terms.split(text, _ALTERNATIVE)))))
+    return list(dict.fromkeys(map(terms.reworded, _alternatives(text, terms))))
+
+
+def _alternatives(text: str, terms: Terms) -> list[str]:
+    """Split a remedy. A step after the last alternative follows each of them."""
+    *earlier, last = terms.split(text, _ALTERNATIVE)
+    afterwards = terms.split(last, _THEN)[1:]
+    ways = [_THEN.join((way, *afterwards)) for way in earlier if way]
+    return [*ways, last] if last else ways
 
 
 def _how_to_apply(project: str, snapshot: Snapshot) -> str:

@@ -13,7 +13,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import CLEANUP_PROBLEM, BackupSchedule
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH, USED_BY, USED_BY_CLAIM, USER
-from edgek.api.kinds.pod import PORTS_FREE
+from edgek.api.kinds.pod import FOLDERS_WRITABLE, PORTS_FREE
 from edgek.api.kinds.pod_state import AWAITS
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
@@ -366,3 +366,15 @@ def test_a_service_that_waits_for_the_one_at_fault_is_named():
         cluster.commit(PutStatus(pod.key, {"phase": "Running", "containerStatuses": statuses}))
     cluster.settle()
     assert told(cluster)["now"] == "It does not start again by itself. Service web waits for it."
+
+
+def test_a_step_that_follows_every_choice_is_part_of_the_next_step():
+    cluster = site()
+    hint = "grant it, or mount it read-only; then restart it"
+    text = f"container my-db cannot write to /mnt/pool (hint: {hint})"
+    closed = {"type": FOLDERS_WRITABLE, "status": "False", "message": text}
+    report(cluster, [closed], state={"running": {}})
+    message = told(cluster)
+    restart = "; then restart it: `edgek compose -p default restart my_db`"
+    assert f"grant it{restart}" in message["next"]
+    assert f"Mount it read-only{restart}" in message["choices"][0]
