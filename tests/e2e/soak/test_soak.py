@@ -36,6 +36,7 @@ def test_a_seed(seed: int, tmp_path: Path) -> None:
         ("try-old-tag", ""),
         ("try-old-tag snapshot undo-restore restore", ""),
         ("retry-after-down", ""),
+        ("retry-after-down/later back-up-bad-version", "replica"),
         ("confirm-restore", ""),
     ],
 )

@@ -114,6 +114,9 @@ def retry_after_down(owner: Owner) -> Iterator[None]:
     owner.must(compose.command(owner, "exec -T app /load"))
     owner.hosts.sync(owner.home)
     _end_probation(owner)
+    if "replica" in owner.shape:  # Only a copy shows edgek that the folders were emptied.
+        stores.await_replica(owner, emptied)
+    owner.must("project dismiss ledger")
     owner.update = None  # Its point has the empty folders.
     owner.means(new, time.time())
     _judge(owner)
