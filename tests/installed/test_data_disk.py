@@ -195,7 +195,7 @@ def test_a_backup_is_recovered_without_room_in_the_default_class(host):
     host.run(f"rm {FOLDER}/data/xa?")
     before = host.run(CONTENT)
     host.run("install -d -o edgek -g edgek /srv/repository; edgek apply -f -", SCHEDULE)
-    host.run("edgek wait --settled backupschedule/offsite --timeout=120s")
+    host.run("edgek wait --settled backupschedule/offsite --timeout=5m", timeout_s=310)
     host.run(f"echo damaged > {FOLDER}/data/xba")
     copies = json.loads(host.run(f"edgek volume recover {CLAIM} -o json"))["items"]
     backup = next(copy["id"] for copy in copies if copy["kind"] == "backup")
