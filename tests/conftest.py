@@ -37,6 +37,7 @@ settings.load_profile("edgek")
 providers._get_local_constants = lambda: providers._local_constants
 TESTS = Path(__file__).parent
 SLOW_S = 1.0
+LONG_RUN_SLOWDOWN = 3
 COMPUTING_TIERS = ("unit", "reference", "simulation")
 
 # At the default of 700, a quarter of collection's time and a tenth of the tests' goes to this.
@@ -161,7 +162,16 @@ def pytest_ignore_collect(collection_path):
     return None
 
 
-def pytest_collection_finish():
+def extend_timeout(item: pytest.Item) -> None:
+    """A timeout only ends a test that hangs. In the long run, a test gets a fraction of a core."""
+    if own := item.get_closest_marker("timeout"):
+        item.add_marker(pytest.mark.timeout(own.args[0] * LONG_RUN_SLOWDOWN), append=False)
+
+
+def pytest_collection_finish(session):
+    if os.environ.get("EDGEK_LONG"):
+        for item in session.items:
+            extend_timeout(item)
     gc.freeze()  # Modules and test items live to the end, so no collection needs to visit them.
 
 

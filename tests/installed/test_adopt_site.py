@@ -16,7 +16,7 @@ from tests.site.applications import BY_PROJECT
 from tests.site.site import APPS, Site, lacking
 from tests.site.typical_host import POOL
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.alone]
 
 SUDO = "SUDO_USER=owner SUDO_UID=1000 SUDO_GID=1000"
 CONTAINERS = "docker ps --format '{{.ID}} {{.Image}}' | sort"
