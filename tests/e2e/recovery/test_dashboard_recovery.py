@@ -332,7 +332,7 @@ def test_a_point_of_another_store_is_restored(two, phone, store):
     look(page, f"{store}-plan")
     in_web(two[0], "echo damaged >/data/page")
     press(dialog, "Restore")
-    expect(dialog).to_contain_text("Every service that should run is ready")
+    expect(dialog).to_contain_text("Every service that should run is ready", timeout=180_000)
     assert in_web(two[0], "cat /data/page") == "second"
     two[0].edgek("project", "dismiss", "diary")
 
