@@ -43,7 +43,11 @@ class Machine:
         )  # fmt: skip
 
     def __enter__(self) -> Machine:
-        self.boot()
+        try:
+            self.boot()
+        except BaseException:
+            self.power_cut()
+            raise
         return self
 
     def __exit__(self, *exc: object) -> None:
