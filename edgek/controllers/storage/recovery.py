@@ -114,6 +114,8 @@ def lost_since(
     # One that had a rival also lacks what the rival's side wrote before it made its own switch.
     if own is not None and (copy.kind == BOUND or first < (replaced_at or 0)):
         starts.append(_made(own))
+    if own is not None and copy.kind == RELEASED and _has_diverged(own):
+        starts.append(created_at(claim))
     ends = [copy.time or now, replaced_at or now, *filter(None, starts)]
     if not is_taken:
         # The copy also lacks what its own recovery left out, and the other side of a partition may
@@ -122,6 +124,17 @@ def lost_since(
         before = (loss for loss in losses.of(claim) if int(loss.until) <= began)
         ends += [loss.since for loss in before if loss.copy != copy.name]
     return min(now - 1, *(promotion.complete_until(claim, end, now) for end in ends))
+
+
+def _has_diverged(released: PersistentVolume) -> bool:
+    """Return whether the claim may have writes that the recovery of this volume left out: it was
+    reinstated, or no later switch knew it. After a dismissal, nothing tells how old those are."""
+    marks = released.metadata.annotations
+    if pv.REPLACED not in marks:
+        return False
+    # A folder that a move has left keeps neither mark.
+    was_known = pv.ACCOUNTED_UNTIL in marks or pv.DISCARD in marks or released.is_folder()
+    return _began(released) > _made(released) or not was_known
 
 
 def _made(volume: PersistentVolume) -> float:

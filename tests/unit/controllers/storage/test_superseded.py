@@ -325,6 +325,36 @@ def test_after_recoveries_on_both_sides_a_volume_lacks_what_its_own_left_out(ben
     assert recovery.lost_since(claim(bench), stale, bench.snapshot, bench.now) == now - 900
 
 
+def lost_since_going_back_to(bench, name):
+    (copy,) = (c for c in known_copies.of(claim(bench), bench.snapshot) if c.name == name)
+    assert copy.kind == "released"
+    return recovery.lost_since(claim(bench), copy, bench.snapshot, bench.now)
+
+
+def test_a_reinstated_volume_still_lacks_the_writes_whose_loss_was_dismissed(bench):
+    bench.advance(100)
+    parted_at, first = int(bench.now), promote(bench)
+    bench.advance(100)
+    gap = Gap("chosen", parted_at, bench.now)
+    commit(bench, switch.reinstate(volume(bench, first.key.name), bench.snapshot, gap))
+    bench.advance(100)
+    promote(bench, "n1")  # Its replica may be from either volume.
+    dismiss(bench)
+    assert lost_since_going_back_to(bench, first.key.name) <= parted_at
+
+
+def test_a_volume_that_no_switch_knew_lacks_what_its_own_recovery_left_out(bench):
+    bench.advance(1000)
+    gap = Gap("it was recovered", bench.now - 900, bench.now)
+    rival = switch.successor(current(bench), "n1", bench.snapshot)
+    creation, *_ = switch.switch([rival], bench.snapshot, keep=True, gap=gap)
+    promote(bench)
+    promote(bench, "n2")
+    commit(bench, [creation])
+    dismiss(bench)
+    assert lost_since_going_back_to(bench, rival.key.name) <= gap.since
+
+
 def test_the_advice_does_not_call_a_released_volume_the_newest_copy(bench):
     old = promote(bench)
     bench.away("n3")
