@@ -158,7 +158,7 @@ class Keepers:
     def _dismiss_all(self, agent: Agent, command: str) -> None:
         lines = terminal.run(agent, command).output.splitlines()
         for claim in agent.snapshot.list(PersistentVolumeClaim):
-            own = " ".join(line for line in lines if line.startswith(f"{claim.key.name}: "))
+            own = " ".join(line for line in lines if line.startswith(f"{claim.key.namespace}: "))
             spans = re.findall(r"from (\S+) to (\S+)", own)
             ends = (map(times.to_epoch, map(times.from_wire, span)) for span in spans)
             self.world.data.shown(claim, *(Loss("it was dismissed", *each) for each in ends))
