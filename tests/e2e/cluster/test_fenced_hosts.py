@@ -13,9 +13,9 @@ from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.fencing import POD, POLICY, _containers, alive, once, running, token, until
 
 NAME = "fence"
-LEASE_S = 10.0  # An agent has to restart within what is left of it, on a busy machine too.
+LEASE_S = 10.0  # An agent has to restart within about half of it, which a busy machine prevents.
 DEAD_S = LEASE_S + 1.0  # from the cut on: a lease, and the fencer's haste
-pytestmark = [pytest.mark.long, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(240)]
 
 Trio = tuple[Node, Node, Node]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import time
 from collections.abc import Callable
@@ -18,19 +19,20 @@ spec:
   onPartition: witness
   lostAfter: 10m
 """  # nobody but a person moves it here; test_witness.py has how it moves by itself
-POD = """
+# The pod is found by its command. Other test processes run such a pod at the same time.
+SLEEP_S = 10_000_000 + os.getpid()
+POD = f"""
 apiVersion: v1
 kind: Pod
-metadata: {name: once, labels: {app: once}}
+metadata: {{name: once, labels: {{app: once}}}}
 spec:
   terminationGracePeriodSeconds: 1
   containers:
   - name: main
     image: localhost/edgek-hello:1
     imagePullPolicy: Never
-    command: [sleep, "86399"]
+    command: [sleep, "{SLEEP_S}"]
 """
-PROCESS = "sleep 86399"  # nothing else on this machine is called so
 
 
 def until(condition: Callable[[], object], what: str, timeout_s: float = 60) -> None:
@@ -58,6 +60,6 @@ def token(node: Node) -> int:
 
 
 def alive() -> int:
-    """How many of it run on all hosts together, as the kernel says."""
-    told = subprocess.run(["pgrep", "-x", "-f", PROCESS], capture_output=True, text=True)
+    """Count the pod's processes on all hosts of this test process, as the kernel lists them."""
+    told = subprocess.run(["pgrep", "-x", "-f", f"sleep {SLEEP_S}"], capture_output=True, text=True)
     return len(told.stdout.split())
