@@ -12,6 +12,7 @@ from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.stored.group_record import PASSED, PROBATION, REVERTING, ROLLED_BACK
 from edgek.api.stored.update_record import group_of
+from edgek.cluster.cache.node_liveness import away_since, is_back
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.projects.updates.attempts.migrations import came_with, is_rollback_rerun
 
@@ -132,11 +133,16 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
         ]
         return (is_undone or bool(ends)) and all(ends)
     return any(
-        c.ready if goal == "healthy" else _has_started(c)
+        c.ready and _is_current(peer, snapshot) if goal == "healthy" else _has_started(c)
         for peer in _peers(pod, other, snapshot)
         for c in peer.status.container_statuses
         if c.name == other
     )
+
+
+def _is_current(pod: Pod, snapshot: Snapshot) -> bool:
+    """Return False if the pod's status may be from before its node became unreachable."""
+    return not (away_since(pod, snapshot.presence) or is_back(pod, snapshot.presence))
 
 
 def _has_ended(job: Job, *, or_failed: bool) -> bool:

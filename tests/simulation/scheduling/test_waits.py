@@ -45,7 +45,7 @@ def mend(world):
         machine.agent.wake()
 
 
-def up(world):
+def up(world, goals=("started", "healthy")):
     """Start each service on a host of its own, through an accident. Return the hosts."""
     rng = world.rng
     hosts = dict(zip(CHAIN, rng.sample(world.staying, len(CHAIN)), strict=True))
@@ -56,7 +56,7 @@ def up(world):
         template["spec"] |= {"nodeName": hosts[name].name, "terminationGracePeriodSeconds": GRACE_S}
         template["spec"]["containers"][0]["name"] = name
         if needed:
-            goal = rng.choice(("started", "healthy"))
+            goal = rng.choice(goals)
             template["metadata"]["annotations"] = {DEPENDS_ON: f"{name}:{needed}={goal}"}
         _apply(agent, yaml.safe_dump(doc))
     world.net.run(rng.uniform(0, 6))
@@ -112,6 +112,20 @@ def resume_without_a_dependency(world):
     world.calm()
 
 
+def replace_without_a_dependency(world):
+    hosts = up(world, goals=("healthy",))
+    world.starts.clear()
+    strike(world, hosts["db"], "power cut")
+    world.net.run(SETTLE_S)
+    agent = hosts["app"].agent
+    (pod,) = agent.snapshot.on_node(hosts["app"].name)
+    agent.commit(Delete(pod.key, grace_s=GRACE_S), who="trial")
+    world.net.run(STOP_S)
+    mend(world)
+    world.calm()
+    assert world.starts == ["db", "app"], "start on a stale status"
+
+
 def run_once(world):
     rng = world.rng
     client = rng.choice(world.agents)
@@ -146,6 +160,7 @@ def run_once(world):
         stop_in_order,
         stop_without_a_dependent,
         pytest.param(resume_without_a_dependency, marks=pytest.mark.long),
+        replace_without_a_dependency,
         run_once,
     ],
 )
@@ -166,6 +181,7 @@ def run_seeds(trial):
         (stop_in_order, (stop_order, "longest_waits_s", lambda *_: {}), "order of stops"),
         (stop_without_a_dependent, (stop_order, "STOP_MARGIN_S", 1e9), "endless stop"),
         (resume_without_a_dependency, (dependency_waits, "RESUME_WAIT_S", 1e9), "endless start"),
+        (replace_without_a_dependency, (gate, "_is_current", lambda *_: True), "stale status"),
         (run_once, (PodState, "awaits_client", lambda _: False), "number of runs"),
     ],
 )

@@ -7,7 +7,7 @@ import pytest
 from edgek.api.kinds.pod import HEALTHY
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import DEPENDS_ON
-from edgek.cluster.cache.node_liveness import Away, NodeLiveness
+from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
 from edgek.cluster.store.api import Bind, Create, Delete, PutStatus
 from edgek.pods.options import gate, stop_order
 from edgek.pods.termination import GRACE_S_DEFAULT, STOP_MARGIN_S
@@ -18,13 +18,13 @@ RUNNING = {"running": {"startedAt": "2026-01-01T00:00:00Z"}}
 TURN_S = GRACE_S_DEFAULT + STOP_MARGIN_S
 
 
-def add(bench, name, needs="", state=RUNNING, conditions=()):
-    """Add a pod that is not ready, on a node of the same name."""
+def add(bench, name, needs="", state=RUNNING, conditions=(), goal="healthy", ready=False):
+    """Add a pod on a node of the same name."""
     key = ObjectKey("Pod", "default", name)
     doc = pod_document(name, container={"name": name})
     if needs:
-        doc["metadata"]["annotations"] = {DEPENDS_ON: f"{name}:{needs}=healthy"}
-    containers = [{"name": name, "state": state}]
+        doc["metadata"]["annotations"] = {DEPENDS_ON: f"{name}:{needs}={goal}"}
+    containers = [{"name": name, "state": state, "ready": ready}]
     status = {"phase": "Running", "containerStatuses": containers, "conditions": list(conditions)}
     bench.commit(Create(key, doc), Bind(key, name))
     bench.commit(PutStatus(key, status))
@@ -52,6 +52,20 @@ def test_a_resuming_container_waits_only_for_what_is_on_its_way(state, condition
     assert bool(gate.still_starting(app, {"app"}, bench.snapshot)) is waits
     lose(bench, "db")
     assert not gate.still_starting(app, {"app"}, bench.snapshot)
+
+
+@pytest.mark.parametrize(("goal", "waits"), [("healthy", True), ("started", False)])
+def test_the_last_status_from_an_absent_host_is_no_proof_of_health(goal, waits):
+    bench = Bench()
+    add(bench, "db", ready=True)
+    app = add(bench, "app", needs="db", goal=goal)
+    assert not gate.unmet(app, bench.snapshot)
+    lose(bench, "db")
+    assert bool(gate.unmet(app, bench.snapshot)) is waits
+    bench.cache.present(NodeLiveness(back={"db": Back(bench.now, 60)}))
+    assert bool(gate.unmet(app, bench.snapshot)) is waits
+    bench.cache.present(NodeLiveness())
+    assert not gate.unmet(app, bench.snapshot)
 
 
 def test_a_stop_waits_for_deleted_dependents_on_nodes_in_reach():
