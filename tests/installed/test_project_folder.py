@@ -102,7 +102,7 @@ def site(boot):
     pi.run("chown -R 1000:1000 /srv/shop; edgek host folder /srv/shop --keep-owners --trust-edgek")
     eventually(lambda: "folder-data" in deploy(pi, ["postgres"]), "the grant")
     pi.run("edgek apply -f -", POLICY)
-    sql(pi, "create table t (n int)")
+    sql(pi, "create table t (n int, written timestamptz default now())")
     pi.run("cd /srv/shop/data; head -c 200M /dev/urandom > ballast; chown 999:999 ballast")
     env = [{"name": "PGPASSWORD", "value": "x"}, {"name": "PGCONNECT_TIMEOUT", "value": "2"}]
     container = {"name": "c", "image": cache.POSTGRES, "command": ["sh", "-c", WRITER], "env": env}
@@ -193,7 +193,9 @@ def test_a_backup_is_restored_at_its_path_on_a_freshly_installed_host(site, boot
     said = fresh.run(f"edgek restore {backup} 2>&1")
     for command in {line.strip() for line in said.splitlines() if "edgek host folder" in line}:
         fresh.run(f"{command[command.index('sudo') :]} --trust-edgek")
-    found = set(map(int, sql(fresh, "select n from t").split()))
+    # The writer is restored too and counts from 1 again, so its new rows could hide a loss.
+    restored = sql(fresh, f"select n from t where written < to_timestamp({began})")
+    found = set(map(int, restored.split()))
     print(f"\nrestore: 0 more of {len(rows)} rows lost, {time.time() - began:.0f} s\n{owners}")
     assert sorted(rows.keys() - found) == missing
     assert fresh.run(OWNERS.replace(" . compose.yaml", "")) in owners
