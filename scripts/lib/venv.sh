@@ -5,6 +5,8 @@
 venv_ensure() {
   local want="${1:-}" python stamp
   stamp="$(cat pyproject.toml <(pwd) | sha256sum | cut -c1-16)"
+  # pip takes a package for installed even if it was killed before it wrote the package's commands.
+  [ ! -e .venv/.edgek-unfinished ] || rm -rf .venv
   # After an upgrade of Python the environment's packages are no longer found.
   [ ! -e .venv/bin/edgek ] || .venv/bin/edgek --version >/dev/null 2>&1 || rm -rf .venv
   if [ -x .venv/bin/edgek ] && [ -f ".venv/.edgek-stamp${want:+-$want}" ] &&
@@ -12,6 +14,8 @@ venv_ensure() {
     return 0
   fi
   python="$(venv_python)"
+  mkdir -p .venv
+  touch .venv/.edgek-unfinished
   [ -x .venv/bin/python ] || "$python" -m venv .venv
   echo "installing edgek${want:+ and its $want tools} into .venv" >&2
   .venv/bin/python - "$want" <<'PY' > .venv/.edgek-wanted
@@ -30,6 +34,7 @@ PY
   chmod 755 .venv/bin/edgek
   echo "$stamp" > .venv/.edgek-stamp
   [ -z "$want" ] || echo "$stamp" > ".venv/.edgek-stamp-$want"
+  rm .venv/.edgek-unfinished
 }
 
 # The interpreter every user of this machine can execute (the agent does not run as root).

@@ -267,3 +267,36 @@ def test_only_a_missing_program_excuses_a_test():
     assert missing_program(ExceptionGroup("", [program.value])) == "no-such-program"
     assert missing_program(ExceptionGroup("", [program.value, AssertionError()])) == ""
     assert missing_program(file.value) == ""
+
+
+# Like pip, it takes a package for installed once its metadata exists, and writes commands last.
+PIP = """import os, pathlib, signal
+metadata = pathlib.Path(".venv/tool.dist-info")
+if not metadata.exists():
+    metadata.mkdir()
+    if os.environ["KILLED"]:
+        os.killpg(0, signal.SIGKILL)
+    pathlib.Path(".venv/bin/tool").touch()
+"""
+
+
+@pytest.mark.slow
+def test_an_environment_whose_installation_was_killed_is_made_again(tmp_path):
+    (tmp_path / "pip.py").write_text(PIP)
+    (tmp_path / "pyproject.toml").write_text("project.dependencies = ['tool']")
+    (tmp_path / "edgek/cli").mkdir(parents=True)
+    (tmp_path / "edgek/cli/main.py").write_text("def main(): pass")
+    script = f"""set -euo pipefail
+    . {ROOT}/scripts/lib/venv.sh
+    without_pip() {{ {sys.executable} "$@" --without-pip; }}
+    venv_python() {{ echo without_pip; }}
+    venv_ensure"""
+
+    def ensure(killed=""):
+        env = {"PATH": os.environ["PATH"], "KILLED": killed}
+        return subprocess.call(["bash", "-c", script], cwd=tmp_path, env=env, process_group=0)
+
+    assert ensure(killed="yes") == -signal.SIGKILL
+    assert ensure() == 0
+    assert (tmp_path / ".venv/bin/tool").exists()
+    assert ensure(killed="yes") == 0, "a finished environment was made again"
