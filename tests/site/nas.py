@@ -28,9 +28,10 @@ SSHD, SFTP_SERVER = "/usr/sbin/sshd", "/usr/lib/openssh/sftp-server"
 PORT = "nas"  # its port on the switch
 MAC = "02:00:00:00:00:fa"
 # In sshd's mount namespace, /home is the disk and /mnt has the settings and the log of requests.
+# Its users are in an overlay, because a mount on /etc/passwd ends when this machine gains a user.
 START = f"""
 mount --bind "$0/disk" /home
-mount --bind "$0/etc/passwd" /etc/passwd
+mount -t overlay -o "lowerdir=$0/etc:/etc" overlay /etc
 mount --bind "$0/etc" /mnt
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir /run/sshd

@@ -28,7 +28,12 @@ sshd:*:100:65534::/run/sshd:/bin/false
 nas:*:{_UID}:{_UID}::/home/nas:/bin/sh
 box:*:{_UID + 1}:{_UID}::/home/box:/usr/sbin/nologin
 """
-_PRIVATE = 'mount --bind "$0/home" /home; mount --bind "$0/passwd" /etc/passwd; exec "$@"'
+# The users are in an overlay, because a mount on /etc/passwd ends when this machine gains a user.
+_PRIVATE = """\
+mount --bind "$0/home" /home
+mount -t overlay -o "lowerdir=$0/etc:/etc" overlay /etc
+exec "$@"
+"""
 _WITH_RUN = f"mount -t tmpfs -o mode=755 tmpfs /run; mkdir /run/sshd; {_PRIVATE}"
 
 
@@ -73,7 +78,8 @@ def running(netns: str, folder: Path) -> Iterator[None]:
 
 
 def _make_users(folder: Path) -> None:
-    (folder / "passwd").write_text(_USERS)
+    (folder / "etc").mkdir()
+    (folder / "etc/passwd").write_text(_USERS)
     identity = folder / "home/root/.ssh/id_ed25519"
     identity.parent.mkdir(parents=True)
     subprocess.run(["ssh-keygen", "-qN", "", "-ted25519", "-f", identity], check=True)
