@@ -100,6 +100,13 @@ class Trash:
             if name in listing.records or name.startswith("pvc-")
         ]
 
+    def is_trash(self, entry: Entry) -> bool:
+        """Return whether an entry is in the trash, or only waits for `collect` to move it there."""
+        if entry.seconds_left is not None:
+            return True
+        volume = self._as_deleted(entry.volume)
+        return volume is not None and self._is_reclaimed(volume)
+
     def forget(self, entry: Entry) -> None:
         """Drop the expiry times of an entry that has left the trash."""
         self._state.trash.pop(str(entry.path), None)
@@ -129,19 +136,16 @@ class Trash:
         moved = waiting = False
         for name in self._unused(listing):
             stored = listing.records.get(name)
-            volume = records.volume_in(stored)
-            uid = volume.metadata.uid if volume is not None else None
-            if volume is None or not uid or not self._context.store.tombstoned(uid):
+            volume = self._as_deleted(records.volume_in(stored))
+            if volume is None:
                 continue
-            volume = self._deleted.get(uid, volume)
-            mine = volume.is_shared() or volume.node() == self._context.config.node_name
-            if mine:
+            if self._is_here(volume):
                 volume = await self._report_late_writes(volume, f"{listing.path}/{name}")
             if volume is None:
                 waiting = True
                 continue
             record = records.record(volume, records.claim_in(stored))
-            if not mine or volume.spec.persistent_volume_reclaim_policy != "Delete":
+            if not self._is_reclaimed(volume):
                 if record != stored:
                     await self._disks.change("write_record", listing.path, name=name, record=record)
             elif await self._disks.change("trash", listing.path, name=name, record=record):
@@ -151,6 +155,19 @@ class Trash:
             else:
                 waiting = True
         return Collected(has_moved=moved, must_wait=waiting)
+
+    def _as_deleted(self, recorded: PersistentVolume | None) -> PersistentVolume | None:
+        """Return the last version of a recorded volume, or None if it has no tombstone."""
+        uid = recorded.metadata.uid if recorded is not None else None
+        if not uid or not self._context.store.tombstoned(uid):
+            return None
+        return self._deleted.get(uid, recorded)
+
+    def _is_here(self, volume: PersistentVolume) -> bool:
+        return volume.is_shared() or volume.node() == self._context.config.node_name
+
+    def _is_reclaimed(self, volume: PersistentVolume) -> bool:
+        return self._is_here(volume) and volume.spec.persistent_volume_reclaim_policy == "Delete"
 
     async def _report_late_writes(
         self, volume: PersistentVolume, path: str
@@ -224,9 +241,9 @@ class Trash:
 
     def _observe(self, obj: Object, _: Object | None) -> None:
         """Remember the last version of a provisioned volume of this node that was just deleted."""
-        if isinstance(obj, PersistentVolume) and self._context.snapshot.find(obj.key) is None:
-            here = obj.is_shared() or obj.node() == self._context.config.node_name
-            if here and obj.is_provisioned():
-                self._deleted[obj.metadata.uid or ""] = obj
-                if len(self._deleted) > DELETED_MAX:
-                    del self._deleted[next(iter(self._deleted))]
+        if not isinstance(obj, PersistentVolume) or self._context.snapshot.find(obj.key):
+            return
+        if self._is_here(obj) and obj.is_provisioned():
+            self._deleted[obj.metadata.uid or ""] = obj
+            if len(self._deleted) > DELETED_MAX:
+                del self._deleted[next(iter(self._deleted))]

@@ -216,7 +216,7 @@ async def _trash_and_orphans_here(
         is_own = entry.claim_uid == claim.metadata.uid
         if is_own or is_administrator(context):
             copy = KnownCopy(
-                kind=ORPHAN if entry.seconds_left is None else TRASH,
+                kind=TRASH if volumes.bin.is_trash(entry) else ORPHAN,
                 name=entry.name,
                 node=me,
                 time=entry.time,

@@ -147,6 +147,37 @@ async def test_a_deleted_claim_is_created_again(node, autojump_clock, kind):
         assert losses.of(claim(rig)) == []
 
 
+@pytest.mark.parametrize(("policy", "kind"), [("Delete", "trash"), ("Retain", "orphan")])
+async def test_a_deleted_volume_has_its_final_name_before_its_directory_moves(
+    node, autojump_clock, policy, kind
+):
+    async with node() as rig:
+        path = rig.claim(policy=policy)
+        await rig.use()
+        async with rig.pods.storage.volumes.get().bin.locks[str(rig.directory)]:
+            rig.store.commit_now([Delete(CLAIM)])
+            rig.delete_volume()
+            at_once = cli._choose(await listed(rig), kind, "")
+            assert path.exists()
+        await rig.until(lambda: path.exists() == (policy == "Retain"))
+        assert cli._choose(await listed(rig), kind, "")["id"] == at_once["id"]
+
+
+async def test_an_older_entry_of_the_trash_is_not_taken_for_the_volume_just_deleted(
+    node, autojump_clock
+):
+    async with node() as rig:
+        await deleted(rig)
+        await made_again(rig)
+        await rig.remove("web")
+        async with rig.pods.storage.volumes.get().bin.locks[str(rig.directory)]:
+            rig.store.commit_now([Delete(CLAIM)])
+            rig.delete_volume("pvc-new")
+            listing = await listed(rig)
+        with pytest.raises(Failure, match="several copies"):
+            cli._choose(listing, "trash", "")
+
+
 async def test_an_older_copy_of_a_deleted_claim_would_lose_writes(node, autojump_clock):
     async with node() as rig:
         await deleted(rig)
