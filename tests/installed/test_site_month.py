@@ -10,6 +10,7 @@ import json
 import os
 import re
 import socket
+from datetime import datetime
 from pathlib import Path
 
 import pytest
@@ -203,7 +204,15 @@ def taken_port(owner, site):
     site.one.run("systemctl stop other")
 
 
+def is_caddyfile_replicated(site):
+    copy = site.one.get("volumereplica folder-caddyfile -n proxy")["status"]["copy"]
+    edited_at = int(site.one.run(f"stat -c %Z {APPS}/proxy/Caddyfile"))
+    return datetime.fromisoformat(copy["time"]).timestamp() >= edited_at
+
+
 def failover(owner, site):
+    # A fast machine gets here before the next pass, and the earlier edit would be one more loss.
+    eventually(lambda: is_caddyfile_replicated(site), "a replica of the edited Caddyfile")
     switch = site.one.switch
     site.one.sync()
     site.one.cut_power()
