@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-import pytest
-
 from edgek.api.registry import KINDS
 from tests.reference import exchanges, scripts
 from tests.reference.driver import FOLDER
@@ -14,7 +12,6 @@ from tests.reference.recorded_api import CASES, INTENDED, allocating, difference
 TABLE = FOLDER.parents[1] / "tests" / "reference" / "api-differences.md"
 
 
-@pytest.mark.slow
 async def test_edgek_answers_as_kubernetes_did():
     found = [line for case in (*CASES, *scripts.SPECIAL) for line in await differences(case)]
     assert [line for line in found if not explanation(line)] == []
@@ -36,7 +33,6 @@ def test_every_kubernetes_kind_has_a_recording():
     }
 
 
-@pytest.mark.slow
 async def test_what_was_read_can_be_created_again_and_written_back():
     async with allocating() as world:
         client = await world.client()

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import re
 
-import pytest
-
 from edgek.cli.compose.group import VERBS
 from edgek.cli.root import run
 from tests.docker.sequences import SEQUENCES, read_recording
@@ -15,14 +13,12 @@ GUIDE = (FIXTURES.parents[1] / "edgek/docs/compose.md").read_text()
 LINES = "\n".join(line for sequence in SEQUENCES.values() for line in sequence.lines)
 
 
-@pytest.mark.slow
 def test_every_line_has_been_recorded():
     recorded = {name: [r.line for r in results] for name, results in read_recording().items()}
     stated = {name: sequence.lines for name, sequence in SEQUENCES.items()}
     assert recorded == stated, "run scripts/reference --compose NAME"
 
 
-@pytest.mark.slow
 def test_every_difference_is_real_and_in_the_manual_or_the_help(capsys):
     for command in ("help compose", "help compose-keys", "compose --help", "compose exec --help"):
         assert run(command.split()) == 0

@@ -32,7 +32,6 @@ DIFFERENCES = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_edgek_does_what_kubernetes_did(scenario):
     intended = FOLDER / "differences" / f"{scenario}.diff"

@@ -25,14 +25,12 @@ class Server(recorded_api.Server):
         return answer.status, answer.reason, answer.json()
 
 
-@pytest.mark.slow
 async def test_every_kind_is_answered_as_in_json(monkeypatch):
     monkeypatch.setattr(recorded_api, "Server", Server)
     found = [line for case in recorded_api.CASES for line in await recorded_api.differences(case)]
     assert [line for line in found if not recorded_api.explanation(line)] == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", ["Pod", "Deployment", "StatefulSet", "Job", "CronJob"])
 async def test_writing_back_explicit_zeros_changes_nothing(case):
     container = {
@@ -72,7 +70,6 @@ async def test_required_fields_that_go_leaves_empty_get_their_defaults():
         assert b'{"type":"DisruptionTarget","status":"True"}' in made.body
 
 
-@pytest.mark.slow
 async def test_fields_and_sizes_are_refused_as_in_json():
     async with serving() as world:
         client, pods = await world.client(), exchanges.collection("Pod")

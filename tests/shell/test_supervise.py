@@ -15,8 +15,6 @@ import pytest
 from edgek import supervise
 from tests.support.paths import ROOT
 
-pytestmark = pytest.mark.slow
-
 DEADLINE_S = 20.0  # for the machine to be slow in; nothing here waits that long when it works
 
 # What every child's script starts with.
@@ -244,7 +242,6 @@ def test_strangers_are_not_heard(supervised, tmp_path: Path):
     assert run.status()["state"] != "ready"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("before", ["getppid", "setpgid"])
 def test_a_child_that_is_stopped_before_its_command_begins_ends(tmp_path: Path, before: str):
     script = f"""

@@ -42,7 +42,6 @@ def reconciles(it, *names):
     return sum(it.loops[name].statistics().reconciles for name in names)
 
 
-@pytest.mark.slow
 def test_the_work_for_each_application_does_not_grow_with_their_number():
     def work(count):
         it = site(count)
@@ -58,7 +57,6 @@ def test_the_work_for_each_application_does_not_grow_with_their_number():
     } == {}
 
 
-@pytest.mark.slow
 def test_a_change_of_a_service_or_a_volume_does_not_reconcile_every_route():
     it = site(3)
     it.settle()
@@ -103,7 +101,6 @@ def test_the_pause_after_a_pass_grows_with_its_cost_within_bounds(monkeypatch):
     assert pauses == [0.2, 1.25, 2.0]
 
 
-@pytest.mark.slow
 def test_a_verdict_that_asks_whether_any_exists_follows_only_creations_and_deletions():
     it = site(1)
     service = it.service("app0")

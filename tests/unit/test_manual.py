@@ -57,7 +57,6 @@ def test_examples_are_accepted(page):
         assert tomllib.loads(block).keys() <= attrs.fields_dict(Config).keys()
 
 
-@pytest.mark.slow
 def test_the_tests_that_cover_the_test_hosts_differences_exist():
     page = (ROOT / "edgek" / "docs" / "dev/test-hosts.md").read_text()
     named = re.findall(r"`([\w/]+/test_\w+\.py)(?:::(\w+))?`", page)
@@ -108,7 +107,6 @@ def test_each_older_verb_of_the_help_stands_beside_the_way_to_use(group, capsys)
     assert [verb for verb in older if " ".join(["edgek", *group, verb]) not in last_cells] == []
 
 
-@pytest.mark.slow
 def test_messages_and_pages_name_only_topics_and_pages_that_exist():
     sources = [file for file in (ROOT / "edgek").rglob("*") if file.suffix in (".py", ".js")]
     sections = [alias for alias, (_, heading) in ALIASES.items() if heading]

@@ -91,7 +91,6 @@ def run_stages(folder, stages, **variables):
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("failing", "code"), [("", 0), ("b1", 1)])
 def test_an_interrupted_run_continues_with_its_unfinished_files(tmp_path, failing, code):
     files = {
@@ -110,7 +109,6 @@ def test_an_interrupted_run_continues_with_its_unfinished_files(tmp_path, failin
     assert (tmp_path / "ran").read_text() == "a1 a2 b1 b2 c1 c1 c2 "
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failing", "code", "said"),
     [
@@ -135,7 +133,6 @@ def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
     assert len([json.loads(line)["seconds"] for line in record.read_text().splitlines()]) == 4
 
 
-@pytest.mark.slow
 def test_the_record_has_the_output_of_a_failed_test(tmp_path):
     tests = "def test_good(): print('fine')\ndef test_bad(): print('a clue'); assert False"
     write_project(tmp_path, {"test_a.py": tests})
@@ -160,7 +157,6 @@ def test_starvation_is_nearly_no_processor_for_two_seconds(waited, found):
     assert starvation.starved(samples) == found
 
 
-@pytest.mark.slow
 def test_a_starved_process_gives_evidence_and_a_stopped_one_does_not(tmp_path, monkeypatch):
     monkeypatch.setattr(starvation, "RUN", tmp_path)
     monkeypatch.setattr(starvation, "clusters", {"lab"})
@@ -182,7 +178,6 @@ def test_a_starved_process_gives_evidence_and_a_stopped_one_does_not(tmp_path, m
     assert {re.search(r"agent of (\w+) waited", line)[1] for line in evidence} == {"weak"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("touched", "chosen"),
     [
@@ -232,7 +227,6 @@ def test_changed_chooses_the_tests_of_touched_packages(tmp_path, touched, chosen
     assert listed.split() == chosen.split()
 
 
-@pytest.mark.slow
 def test_every_folder_of_tests_is_a_package():
     """Otherwise pytest takes two files of one name for the same module."""
     folders = {file.parent for file in (ROOT / "tests").glob("*/*/**/test_*.py")}
@@ -246,7 +240,6 @@ def test_the_list_of_long_tests_names_only_what_exists():
         assert not function or f"def {function}(" in text
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("uid", "ci", "code"), [(0, "true", 1), (0, "", 0), (1000, "true", 0)])
 def test_a_failed_installation_stops_only_root_in_ci(uid, ci, code):
     script = f"""set -euo pipefail; . scripts/lib/packages.sh; CI={ci} EDGEK_SKIP_MISSING=
@@ -280,7 +273,6 @@ if not metadata.exists():
 """
 
 
-@pytest.mark.slow
 def test_an_environment_whose_installation_was_killed_is_made_again(tmp_path):
     (tmp_path / "pip.py").write_text(PIP)
     (tmp_path / "pyproject.toml").write_text("project.dependencies = ['tool']")

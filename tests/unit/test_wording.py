@@ -149,7 +149,6 @@ def searches(node: ast.expr) -> list[tuple[ast.expr, ast.expr]]:
     return []
 
 
-@pytest.mark.slow
 def test_no_module_matches_more_wording_than_is_listed() -> None:
     sources = {
         ".".join(path.relative_to(ROOT).with_suffix("").parts): path.read_text()

@@ -150,7 +150,6 @@ def test_a_lone_host_is_restored_on_a_new_disk(hosts):
     assert host.objects().keys() == {*before, "later"}, "a cut archive changes nothing"
 
 
-@pytest.mark.slow
 def test_a_member_is_restored_and_catches_up(hosts):
     first, member = hosts
     before = first.fill()

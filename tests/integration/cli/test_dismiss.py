@@ -2,8 +2,6 @@
 
 import json
 
-import pytest
-
 from edgek.api.kinds.persistentvolumeclaim import INBOX, PersistentVolumeClaim
 from edgek.cli.inspect import dismiss
 from edgek.client.kinds import named
@@ -49,7 +47,6 @@ def test_all_leaves_an_oscillating_claim_that_has_a_loss(monkeypatch, capsys):
     assert "dismiss it by name" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 async def test_a_project_accepts_the_losses_of_a_claim_that_it_marks_as_an_inbox(edgek):  # noqa: F811
     async def claim():
         await edgek.world.cache.wait_revision(edgek.world.store.revision())

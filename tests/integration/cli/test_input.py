@@ -167,7 +167,6 @@ def test_closed_standard_streams():
 AGES = "9" * 400
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "code"),
     [

@@ -28,7 +28,6 @@ from tests.support.server.serverkit import serving
 from tests.unit.status.behaviours.delivered.case import applied
 from tests.unit.status.behaviours.delivered.cases_protection import app, schedule
 
-pytestmark = pytest.mark.slow
 STATUS = "/apis/edgek.dev/v1/status"
 
 

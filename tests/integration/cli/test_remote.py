@@ -108,7 +108,6 @@ async def test_an_editor_stops_all_of_a_project_or_nothing(edgek):
     assert [doc["spec"]["replicas"] for doc in edgek.world.store.list("Deployment").docs] == [1, 1]
 
 
-@pytest.mark.slow
 async def test_an_editor_decides_only_about_a_service_that_the_role_may_change(edgek):
     file, store = edgek.home / "compose.yaml", edgek.world.store
     file.write_text("name: shop\nservices: {web: {image: web}, db: {image: db, privileged: true}}")

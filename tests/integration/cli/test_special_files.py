@@ -34,7 +34,6 @@ def render(folder):
     return subprocess.run(argv, env=environment, capture_output=True, text=True, timeout=60)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_a_pipe_without_a_writer_is_refused(tmp_path, case):
     special, others = CASES[case]

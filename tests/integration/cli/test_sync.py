@@ -4,7 +4,6 @@ import json
 import re
 import time
 
-import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
@@ -21,7 +20,6 @@ from tests.support.services.gitserver import Repository
 FILE = "apps/web/a.yaml"
 
 
-@pytest.mark.slow
 async def test_a_commit_is_applied_or_refused_with_its_place(tmp_path):
     repository, state = Repository(tmp_path / "site"), tmp_path / "state"
     state.mkdir()

@@ -18,7 +18,6 @@ from tests.integration.cli.helpers import folder as folder
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 
-pytestmark = pytest.mark.slow
 OLD, NEW = (f"sha256:{digit * 64}" for digit in "12")
 WATCHTOWER = "com.centurylinklabs.watchtower"
 

@@ -22,7 +22,6 @@ from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(not shutil.which("docker-registry"), reason="needs docker-registry"),
 ]
 LINK = "https://git.test/team/web"

@@ -13,7 +13,7 @@ from tests.support.pods.podman_agent import running_agent
 from tests.support.pods.podman_host import PodmanHost
 from tests.support.pods.podman_rig import pod_document
 
-pytestmark = [pytest.mark.podman, pytest.mark.slow]
+pytestmark = pytest.mark.podman
 
 
 class HostWithSpecs(PodmanHost):

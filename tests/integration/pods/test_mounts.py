@@ -20,7 +20,7 @@ from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost, root_
 from tests.support.pods.podman_rig import pod_document
 from tests.support.pods.registry import Registry
 
-pytestmark = [pytest.mark.podman, pytest.mark.slow]
+pytestmark = pytest.mark.podman
 
 
 @pytest.fixture(scope="module")

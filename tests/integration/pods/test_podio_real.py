@@ -17,7 +17,7 @@ import pytest
 from tests.support.paths import ROOT
 from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost
 
-pytestmark = [pytest.mark.podman, pytest.mark.slow]
+pytestmark = pytest.mark.podman
 
 CHILD = ROOT / "tests" / "support" / "pods" / "podio_child.py"
 CAPS = "00000000800405fb"  # Podman's default set for root

@@ -15,7 +15,7 @@ from tests.support.pods.podman_agent import Agent, running_agent
 from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost
 from tests.support.pods.podman_rig import pod_document
 
-pytestmark = [pytest.mark.podman, pytest.mark.slow]
+pytestmark = pytest.mark.podman
 
 
 @pytest.fixture(scope="module")

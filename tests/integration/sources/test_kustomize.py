@@ -181,7 +181,6 @@ async def test_the_agent_stays_in_its_tree_and_quotes_no_secret(tmp_path):
         assert "hunter2" not in error
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "words"),
     [

@@ -54,7 +54,6 @@ async def until_sending(it, volume):
     assert it.repository.calls[-1] == volume
 
 
-@pytest.mark.slow
 async def test_a_stall_is_told_within_minutes_and_is_waited_for_only_once(it):
     await it.apply(wait_s=60)
     await until_sending(it, "pvc-a")
@@ -68,7 +67,6 @@ async def test_a_stall_is_told_within_minutes_and_is_waited_for_only_once(it):
     assert (it.verdict().state, it.complete()) == ("Settled", [True, True])
 
 
-@pytest.mark.slow
 async def test_a_silent_member_costs_one_wait_and_the_other_hosts_are_saved(it):
     it.repository.volumes |= dict.fromkeys("abcd", "far")
     await it.apply(wait_s=60)
@@ -79,7 +77,6 @@ async def test_a_silent_member_costs_one_wait_and_the_other_hosts_are_saved(it):
     assert [len(whole(it, project)) for project in "ae"] == [1, 2]
 
 
-@pytest.mark.slow
 async def test_a_failure_is_told_while_a_later_project_is_still_being_sent(it):
     it.repository.failing["pvc-a"] = "its disk is gone"
     it.repository.takes_s["pvc-b"] = 1800
@@ -87,7 +84,6 @@ async def test_a_failure_is_told_while_a_later_project_is_still_being_sent(it):
     assert (it.verdict().state, "its disk is gone" in it.verdict().reason) == ("Unsettled", True)
 
 
-@pytest.mark.slow
 async def test_an_upload_of_days_lets_the_other_projects_go_first_and_is_not_pruned(it):
     it.repository.takes_s["pvc-a"] = 3.5 * DAY
     await it.apply(keep=ONLY_ONE, wait_s=2 * HOUR)
@@ -101,7 +97,6 @@ async def test_an_upload_of_days_lets_the_other_projects_go_first_and_is_not_pru
     assert (it.verdict().state, it.complete(), it.repository.unpruned) == ("Settled", [True], 0)
 
 
-@pytest.mark.slow
 async def test_a_missing_disk_costs_its_project_no_backup_and_the_others_still_expire(it):
     await it.apply(keep=ONLY_ONE | {"daily": 3}, wait_s=5 * DAY)
     before = whole(it, "a")
@@ -112,7 +107,6 @@ async def test_a_missing_disk_costs_its_project_no_backup_and_the_others_still_e
     assert it.repository.unpruned == 0
 
 
-@pytest.mark.slow
 async def test_nothing_is_removed_after_a_partial_run_unless_the_check_passes(it):
     await it.apply(keep=ONLY_ONE, wait_s=60)
     it.repository.failing = {"pvc-a": "its disk is gone", "check": "it is damaged"}
@@ -121,7 +115,6 @@ async def test_nothing_is_removed_after_a_partial_run_unless_the_check_passes(it
     assert any("it is damaged" in problem for problem in status(it).problems)
 
 
-@pytest.mark.slow
 async def test_backups_of_many_files_expire_in_batches_or_with_the_check_or_for_room(it):
     it.repository.has_many_files = True
     counts = []
@@ -150,7 +143,6 @@ async def fill(it, lacks_room_for=()):
     return json.loads(re.search("-p '(.*)'", it.verdict().remedy)[1])["spec"]["keep"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("lacks_room_for", [(), ("check", "forget", "prune")])
 async def test_the_lower_keep_that_is_advised_frees_a_full_repository(it, lacks_room_for):
     keep = await fill(it, lacks_room_for)
@@ -161,7 +153,6 @@ async def test_the_lower_keep_that_is_advised_frees_a_full_repository(it, lacks_
     assert (it.verdict().state, it.complete()) == ("Settled", [True, True])
 
 
-@pytest.mark.slow
 async def test_an_index_that_was_not_written_is_rebuilt_before_anything_is_sent(it):
     keep = await fill(it, ["prune"])
     it.repository.failing["prune in place"] = "the connection is lost"
@@ -174,7 +165,6 @@ async def test_an_index_that_was_not_written_is_rebuilt_before_anything_is_sent(
     assert it.verdict().state == "Settled"
 
 
-@pytest.mark.slow
 async def test_a_full_repository_with_one_backup_is_not_promised_room(it):
     await it.apply(wait_s=60)
     it.repository.capacity = it.repository.parts()
@@ -191,7 +181,6 @@ async def roll_back(it):
     await it.store.commit(losses.report(claim, loss))
 
 
-@pytest.mark.slow
 async def test_each_rollback_starts_a_run_that_pushes_out_no_backup(it):
     await it.apply(keep=ONLY_ONE, wait_s=60)
     for count in (2, 3):
@@ -204,7 +193,6 @@ async def test_each_rollback_starts_a_run_that_pushes_out_no_backup(it):
     assert it.complete() == [True]
 
 
-@pytest.mark.slow
 async def test_a_rollback_during_a_run_is_followed_by_another(it):
     await it.apply(wait_s=60)
     await until_sending(it, "pvc-b")
@@ -213,7 +201,6 @@ async def test_a_rollback_during_a_run_is_followed_by_another(it):
     assert it.repository.calls.count("pvc-a") == 2
 
 
-@pytest.mark.slow
 async def test_a_rollback_of_a_project_that_is_not_saved_starts_no_run(it):
     it.repository.docs.append({"kind": "Namespace", "metadata": {"name": "b"}})
     await it.apply(namespaces=["b"], wait_s=60)
@@ -234,7 +221,6 @@ async def switch_off_bench(it, part_time="true"):
     it.cache.present(NodeLiveness(away={"far": Away(it.wall())}))
 
 
-@pytest.mark.slow
 async def test_a_part_time_host_keeps_its_last_backup_and_is_saved_when_it_returns(it):
     await it.apply(keep=ONLY_ONE, wait_s=60)
     before, success = whole(it, "a"), status(it).last_success_time
@@ -260,7 +246,6 @@ async def test_a_part_time_host_keeps_its_last_backup_and_is_saved_when_it_retur
     assert (it.verdict().reason, it.verdict().warnings) == ("", ())
 
 
-@pytest.mark.slow
 async def test_only_the_absence_of_a_part_time_host_is_excused(it):
     await it.apply(wait_s=60)
     await switch_off_bench(it)
@@ -275,7 +260,6 @@ async def test_only_the_absence_of_a_part_time_host_is_excused(it):
     assert it.verdict().state == "Unsettled"
 
 
-@pytest.mark.slow
 async def test_a_lock_fails_no_complete_backup_and_its_end_is_noticed_within_minutes(it):
     it.repository.failing["check"] = "the repository /r is locked by another restic; wait"
     await it.apply(wait_s=2.5 * HOUR)
@@ -285,7 +269,6 @@ async def test_a_lock_fails_no_complete_backup_and_its_end_is_noticed_within_min
     assert (it.verdict().state, it.complete()) == ("Settled", [True])
 
 
-@pytest.mark.slow
 async def test_the_runs_after_restores_hide_no_failed_check_and_cost_no_other_backup(it):
     it.repository.failing["check"] = "it is damaged"
     await it.apply(keep=ONLY_ONE, wait_s=60)

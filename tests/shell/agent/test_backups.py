@@ -3,7 +3,6 @@
 import os
 import time
 
-import pytest
 import trio
 from attrs import evolve
 
@@ -49,7 +48,6 @@ def test_partial_files_and_other_clusters_remove_no_complete_file(tmp_path):
     assert numbers(tmp_path) == [2, 6, 2, 3]
 
 
-@pytest.mark.slow
 async def test_a_failed_run_says_why_and_removes_nothing(tmp_path):
     settings = evolve(config(tmp_path), backup_keep=1)
     add(folder := periodic.Folder(settings, "aaaaaaaa"))
@@ -80,7 +78,6 @@ async def test_only_the_helper_outside_the_agents_unit_runs_a_backup(tmp_path):
     assert "exec.sock" in problem
 
 
-@pytest.mark.slow
 async def test_a_failure_is_reported_and_retried(tmp_path, monkeypatch, autojump_clock):
     health, runs = HealthRegistry(), []
     results = iter([(False, "the disk is full"), (True, ""), (True, "")])

@@ -18,7 +18,6 @@ def start(state_dir: Path) -> CatchingUp:
     return CatchingUp(state_dir, Mock(), Mock())
 
 
-@pytest.mark.slow
 async def test_the_next_agent_awaits_the_same_positions(tmp_path):
     first = start(tmp_path)
     assert first.behind is None

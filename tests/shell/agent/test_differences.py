@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from functools import partial
 
-import pytest
 import trio
 from attrs import evolve
 from trio.testing import memory_stream_pair
@@ -67,7 +66,6 @@ class ComparedAgent:
         return NODE.settled(snapshot.get(Node, "", self.name), snapshot, NOW)
 
 
-@pytest.mark.slow
 async def test_the_advised_command_merges_the_stores_and_ends_settled(nursery):
     a, b = hosts = ComparedAgent("a"), ComparedAgent("b")
     await a.start(nursery, b)

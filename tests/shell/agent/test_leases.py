@@ -150,7 +150,6 @@ async def test_the_founder_makes_the_first_list_at_its_first_reason(tmp_path):
         assert node.record.exists()
 
 
-@pytest.mark.slow
 async def test_the_founder_makes_the_list_when_it_meets_the_first_other_host(tmp_path):
     """By the time a person says `edgek voters set` it has long noted others, or started again."""
     async with network(tmp_path) as net:
@@ -176,7 +175,6 @@ async def test_a_host_that_joined_makes_no_list_however_many_it_meets(tmp_path):
         assert not joined.record.exists()
 
 
-@pytest.mark.slow
 async def test_a_cluster_that_is_older_than_fencing_gets_its_list_on_everybodys_word(tmp_path):
     async with network(tmp_path) as net:
         one, _ = await net.add("n1"), await net.add("n2")
@@ -237,7 +235,6 @@ async def test_one_that_was_not_reached_is_asked_again(tmp_path, monkeypatch):
         await until(other, lambda: other.fencing.epoch.number)
 
 
-@pytest.mark.slow
 async def test_a_person_changes_the_list_on_any_member(tmp_path):
     async with network(tmp_path) as net:
         for name in ("n1", "n2", "n3"):
@@ -251,7 +248,6 @@ async def test_a_person_changes_the_list_on_any_member(tmp_path):
         assert not net.nodes["n2"].leases.is_voter("n4")
 
 
-@pytest.mark.slow
 async def test_a_dead_only_voter_is_removed_and_another_takes_over(tmp_path, monkeypatch):
     monkeypatch.setattr(shell, "DIAL_S", 0.2)
     monkeypatch.setattr(shell, "needs_lease", lambda *_: True)
@@ -284,7 +280,6 @@ async def test_a_dead_only_voter_is_removed_and_another_takes_over(tmp_path, mon
         await until(third, lambda: third.leases.voters_known() == ("n2",))
 
 
-@pytest.mark.slow
 async def test_the_first_list_is_widened_and_a_persons_is_not(tmp_path):
     async with network(tmp_path) as net:
         for name in ("n1", "n2", "n3"):
@@ -304,7 +299,6 @@ async def test_the_first_list_is_widened_and_a_persons_is_not(tmp_path):
         assert (two.leases.voters_known(), two.fencing.epoch.number) == (("n2",), number)
 
 
-@pytest.mark.slow
 async def test_when_an_old_lease_is_over_is_known_where_most_voters_are_reached(tmp_path):
     async with network(tmp_path) as net:
         for name in ("n1", "n2", "n3"):
@@ -427,7 +421,6 @@ async def test_a_host_that_nobody_answers_may_grant_by_itself_if_it_alone_votes(
         assert two.leases.outlook() is None
 
 
-@pytest.mark.slow
 async def test_a_lease_is_seized_only_once_its_holder_has_lost_it(tmp_path):
     async with network(tmp_path) as net, AsyncExitStack() as stack:
         one, two = await net.add("n1", founder=True), await net.add("n2")

@@ -109,7 +109,6 @@ def tasks_in(nursery):
             yield from tasks_in(inner)
 
 
-@pytest.mark.slow
 async def test_nothing_is_left_of_an_old_run(rig, autojump_clock):
     async with trio.open_nursery() as nursery:
         await rig.start(nursery)

@@ -26,7 +26,6 @@ async def it(monkeypatch):
         yield world
 
 
-@pytest.mark.slow
 async def test_runs_follow_the_schedule_and_leave_only_what_is_kept(it):
     it.repository.images = [{"name": n, "id": "f" * 64, "node": "n"} for n in ("web:1", "web:2")]
     await it.apply(keep={**ONLY_ONE, "daily": 3}, checkParts=2, wait_s=2)
@@ -43,7 +42,6 @@ async def test_runs_follow_the_schedule_and_leave_only_what_is_kept(it):
     assert {it.repository.files[job.parent] for job in it.repository.jobs[3:]} == {"consistent"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("step", ["snapshots", "pvc-b", "point", "check"])
 async def test_a_failure_is_told_removes_nothing_and_ends_by_itself(it, step):
     await it.apply(keep=ONLY_ONE)
@@ -82,7 +80,6 @@ async def test_a_repository_that_has_vanished_is_not_created_again(it):
     assert it.repository.calls.count("init") == 1
 
 
-@pytest.mark.slow
 async def test_a_new_cluster_forgets_nothing_of_the_old_one(it):
     await it.apply(keep=ONLY_ONE)
     before = set(it.repository.saved)
@@ -108,7 +105,6 @@ async def test_only_selected_claims_are_sent_and_an_absent_one_fails_the_run(it)
     assert it.complete() == [False]
 
 
-@pytest.mark.slow
 async def test_an_empty_path_and_a_selector_without_claims_are_told(it):
     it.repository.empty = {"/mnt/my nas"}
     paths = [{"node": "n", "path": path} for path in ("/mnt/my nas", "/srv")]
@@ -123,7 +119,6 @@ async def test_an_empty_path_and_a_selector_without_claims_are_told(it):
     assert (it.verdict().state, it.verdict().warnings) == ("Settled", ())
 
 
-@pytest.mark.slow
 async def test_a_run_names_the_folders_that_it_lacks_and_stays_complete(it):
     pod = writer("/srv/a, b", "/srv/listed/db", *(f"/srv/z{n}" for n in range(10)), nodeName="n")
     await it.store.commit([Apply(ObjectKey("Pod", "default", "app"), pod)])
@@ -144,7 +139,6 @@ async def test_a_run_names_the_folders_that_it_lacks_and_stays_complete(it):
     assert f"Left out of {point['id']}: {lacking}\n" in _gaps([point])
 
 
-@pytest.mark.slow
 async def test_a_new_repository_does_not_get_the_times_of_the_former_one(it):
     await it.apply()
     it.repository.saved, it.repository.failing["point"] = [], "it is full"
@@ -153,7 +147,6 @@ async def test_a_new_repository_does_not_get_the_times_of_the_former_one(it):
     assert (status.last_success_time, status.last_check_time) == (None, None)
 
 
-@pytest.mark.slow
 async def test_suspending_ends_the_run_and_a_clock_set_back_delays_none(it):
     await it.apply(wait_s=2.5)
     await it.apply(suspend=True, wait_s=3 * DAY)
@@ -204,7 +197,6 @@ def project(it):
     return it
 
 
-@pytest.mark.slow
 async def test_a_project_is_sent_together_and_its_drafts_are_the_next_parents(project):
     repository = project.repository
     await project.apply(keep=ONLY_ONE)
@@ -222,7 +214,6 @@ async def test_a_project_is_sent_together_and_its_drafts_are_the_next_parents(pr
     assert spec.taken_at.timestamp() == int(point.parts["a"].time)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failing", ["b", "c"])
 async def test_a_retry_never_mixes_two_instants_and_freezes_nothing_in_vain(project, failing):
     repository = project.repository
@@ -277,7 +268,6 @@ async def test_a_run_shows_its_progress(project):
     assert project.cache.snapshot.find(KEY).status.progress is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_inbox", [False, True])
 async def test_an_emptied_claim_keeps_its_preceding_point_until_that_is_dismissed(
     project, is_inbox

@@ -124,7 +124,6 @@ def ends_by(process: subprocess.Popen, deadline: float) -> None:
     assert now() < deadline + 2.0
 
 
-@pytest.mark.slow
 def test_it_terminates_at_grace_and_kills_by_the_deadline(fencer, child):
     with fencer.connect() as client:
         process = child()
@@ -137,7 +136,6 @@ def test_it_terminates_at_grace_and_kills_by_the_deadline(fencer, child):
         ends_by(process, deadline)
 
 
-@pytest.mark.slow
 def test_a_renewed_pod_lives_and_a_disarmed_one_is_forgotten(fencer, child):
     with fencer.connect() as client:
         process, other = child(), child()
@@ -156,7 +154,6 @@ def test_a_renewed_pod_lives_and_a_disarmed_one_is_forgotten(fencer, child):
         assert say(client, "list") == "pods"
 
 
-@pytest.mark.slow
 def test_it_outlives_whoever_armed_it(fencer, child):
     process = child()
     with fencer.connect() as client:
@@ -164,7 +161,6 @@ def test_it_outlives_whoever_armed_it(fencer, child):
     ends_by(process, deadline)
 
 
-@pytest.mark.slow
 def test_a_hung_agent_is_no_reason_to_wait(fencer, child):
     """An agent that reads nothing keeps the fencer from nothing."""
     process = child()
@@ -178,7 +174,6 @@ def test_a_hung_agent_is_no_reason_to_wait(fencer, child):
         ends_by(process, deadline)
 
 
-@pytest.mark.slow
 def test_killed_and_started_again_it_goes_on(fencer, child):
     late, soon = child(), child()
     with fencer.connect() as client:
@@ -199,7 +194,6 @@ def test_killed_and_started_again_it_goes_on(fencer, child):
         assert "restored the deadlines of 2 pods" in again.end()
 
 
-@pytest.mark.slow
 def test_what_it_does_not_know_it_says(fencer, child):
     with fencer.connect() as client:
         soon = packets.format_seconds(now() + 5)
@@ -221,7 +215,6 @@ def test_what_it_does_not_know_it_says(fencer, child):
             )
 
 
-@pytest.mark.slow
 def test_it_arms_a_bounded_number(fencer):
     with fencer.connect() as client:
         deadline = packets.format_seconds(now() + 60)
@@ -234,7 +227,6 @@ def test_it_arms_a_bounded_number(fencer):
         assert say(client, "list").count("armed") == deadlines.PODS_MAX
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "packet",
     [b"hello", b"2 list", b"1 dance", b"1 renew\nx", b"1 arm\n../x\n1\n1", b"1 renew\nx\nnan",
@@ -249,7 +241,6 @@ def test_garbage_closes_the_connection_and_nothing_else(fencer, child, packet):
         assert say(good, "list").endswith("armed")
 
 
-@pytest.mark.slow
 def test_connections_are_bounded(fencer):
     with contextlib.ExitStack() as stack:
         for _ in range(CLIENTS_MAX):
@@ -257,7 +248,6 @@ def test_connections_are_bounded(fencer):
         assert stack.enter_context(fencer.connect()).recv(100) == b""
 
 
-@pytest.mark.slow
 def test_two_fencers_never_share_a_directory(fencer):
     fencer.connect().close()
     second = Running(fencer.directory)
@@ -265,7 +255,6 @@ def test_two_fencers_never_share_a_directory(fencer):
     assert "another fencer" in second.end()
 
 
-@pytest.mark.slow
 def test_files_of_another_boot_or_of_nobody_are_removed(tmp_path):
     armed = tmp_path / "fencer" / "armed"
     armed.mkdir(parents=True)
@@ -280,7 +269,6 @@ def test_files_of_another_boot_or_of_nobody_are_removed(tmp_path):
     assert "armed/torn" in words
 
 
-@pytest.mark.slow
 def test_it_is_small_and_imports_little(fencer):
     fencer.connect().close()
     status = Path(f"/proc/{fencer.process.pid}/status").read_text()
@@ -292,7 +280,6 @@ def test_it_is_small_and_imports_little(fencer):
     assert not {"trio", "attr", "attrs", "lmdb", "podman", "asyncio"} & set(eval(done.stdout))
 
 
-@pytest.mark.slow
 def test_idle_it_sleeps(fencer, child):
     """Armed and renewed in time, it is not woken at all."""
     process = child()
@@ -332,7 +319,6 @@ def cgroup() -> Iterator[Path]:
             time.sleep(0.01)  # killed processes leave it a moment later
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("form", ["path", "name"])
 def test_a_cgroup_dies_whole(fencer, child, cgroup, form):
     """Also what the container has forked, and what appears only after the first kill."""

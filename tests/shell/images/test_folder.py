@@ -23,7 +23,6 @@ def loads(rig):
     return [call.removeprefix("load reg.example/") for call in rig.runtime.calls if "load" in call]
 
 
-@pytest.mark.slow
 async def test_each_complete_archive_is_imported_once(tmp_path):
     (tmp_path / "state").mkdir()
     async with running_rig(tmp_path) as rig:
@@ -69,7 +68,6 @@ trio.run(main, *map(pathlib.Path, sys.argv[1:]))
 """
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 def test_a_stick_that_is_mounted_later_is_noticed(tmp_path):
     stick, folder = tmp_path / "stick", tmp_path / "images-import"

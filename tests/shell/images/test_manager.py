@@ -173,7 +173,6 @@ async def test_unpacking_may_take_long(world, autojump_clock):
     assert isinstance(world.got["reg/a:1"], Image)
 
 
-@pytest.mark.slow
 async def test_who_may_have_an_image_is_asked_each_for_himself(tmp_path, autojump_clock):
     """Another pod's pull is no way around the registry."""
     wrong, right = Credentials("u", "wrong"), Credentials("u", "right")

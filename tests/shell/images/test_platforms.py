@@ -61,7 +61,6 @@ def refusal(world, pod):
     return "".join(place(pod, world.cache.snapshot).refused.get("pi", ()))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("form", ["index", "manifest", "digest"])
 async def test_a_host_is_refused_until_the_tag_gains_its_architecture(
     world, autojump_clock, hosts, form

@@ -169,7 +169,6 @@ async def test_a_limit_and_an_outage_spare_the_registry_further_requests(hosts):
     assert hosts.methods() == ["HEAD", "HEAD"]
 
 
-@pytest.mark.slow
 async def test_a_registrys_own_authority_is_trusted(hosts, tmp_path, monkeypatch):
     monkeypatch.setattr(registry, "fetch", http_client.fetch)
     (context, authority), server = private_authority(tmp_path), Webhook()

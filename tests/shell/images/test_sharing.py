@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from edgek.api.kinds.image import Image as ImageObject
@@ -26,7 +25,6 @@ WEB = Image("a" * 64, size=5)
 LOGIN = Credentials("me", "open sesame", secret="uid-1")
 
 
-@pytest.mark.slow
 async def test_an_import_succeeds_while_another_hosts_import_arrives(
     world, autojump_clock, monkeypatch
 ):
@@ -46,7 +44,6 @@ async def test_an_import_succeeds_while_another_hosts_import_arrives(
     assert [image.spec.id for image in world.cache.snapshot.list(ImageObject)] == [id]
 
 
-@pytest.mark.slow
 async def test_an_import_is_published_only_once_every_member_knows_images(world, autojump_clock):
     (a,) = await world.add("a")
     id = await a.load()
@@ -63,7 +60,6 @@ async def test_an_import_is_published_only_once_every_member_knows_images(world,
     assert b.runtime.local[APP].id == id
 
 
-@pytest.mark.slow
 async def test_a_damaged_copy_counts_for_no_other_host(world, autojump_clock):
     a, b = await world.add("a", "b")
     id = await a.load()
@@ -76,7 +72,6 @@ async def test_a_damaged_copy_counts_for_no_other_host(world, autojump_clock):
     assert await b.gets(APP) == id
 
 
-@pytest.mark.slow
 async def test_a_name_is_replaced_and_removed_everywhere(world, autojump_clock):
     hosts = await world.add("a", "b", "c")
     for mark, importer in (("one", hosts[0]), ("two", hosts[2])):
@@ -90,7 +85,6 @@ async def test_a_name_is_replaced_and_removed_everywhere(world, autojump_clock):
     assert not [call for host in hosts for call in host.runtime.calls if call.startswith("pull")]
 
 
-@pytest.mark.slow
 async def test_a_removed_name_is_no_longer_lost_on_any_host(world, autojump_clock):
     a, b = await world.add("a", "b")
     await b.load()
@@ -102,7 +96,6 @@ async def test_a_removed_name_is_no_longer_lost_on_any_host(world, autojump_cloc
     assert b.images.lost.names == ()
 
 
-@pytest.mark.slow
 async def test_a_short_name_means_the_image_that_was_imported_last(world, autojump_clock):
     a, b = await world.add("a", "b")
     for mark, name in enumerate(("localhost/app:1", "app:1", "localhost/app:1")):
@@ -111,7 +104,6 @@ async def test_a_short_name_means_the_image_that_was_imported_last(world, autoju
         assert await b.gets("app:1") == id
 
 
-@pytest.mark.slow
 async def test_earlier_imports_that_clash_are_both_kept(world, autojump_clock):
     world.create("Member", "old", "edgek.dev/v1", spec=MEMBER)
     a, b = await world.add("a", "b")
@@ -123,7 +115,6 @@ async def test_earlier_imports_that_clash_are_both_kept(world, autojump_clock):
     assert any(line.startswith("ImageNameTaken") for line in a.told + b.told)
 
 
-@pytest.mark.slow
 async def test_an_image_for_another_architecture_is_neither_scheduled_nor_started(
     world, autojump_clock
 ):
@@ -141,7 +132,6 @@ async def test_an_image_for_another_architecture_is_neither_scheduled_nor_starte
     assert await a.gets("app:1") == id
 
 
-@pytest.mark.slow
 async def test_a_peer_is_asked_before_the_registry_unless_the_policy_is_always(
     world, autojump_clock
 ):
@@ -159,7 +149,6 @@ async def test_a_peer_is_asked_before_the_registry_unless_the_policy_is_always(
     assert await d.gets(PULLED, "Always") == WEB.id
 
 
-@pytest.mark.slow
 async def test_a_private_image_is_only_for_pods_with_its_credentials(world, autojump_clock):
     a, b = await world.add("a", "b")
     a.runtime.remote[PULLED], a.runtime.locked[PULLED] = WEB, LOGIN
@@ -179,7 +168,6 @@ async def test_a_private_image_is_only_for_pods_with_its_credentials(world, auto
     assert "sesame" not in (world.path / "a" / FILE).read_text()
 
 
-@pytest.mark.slow
 async def test_a_crash_during_a_pull_leaves_the_image_private(world, autojump_clock):
     (a,) = await world.add("a")
     async with a.images.access.pulling(PULLED, ""):
@@ -187,7 +175,6 @@ async def test_a_crash_during_a_pull_leaves_the_image_private(world, autojump_cl
         assert not await Access(world.path / "a", a.runtime).allows(WEB.id, PULLED, [])
 
 
-@pytest.mark.slow
 async def test_a_failed_pull_does_not_close_a_later_public_image(world, autojump_clock):
     (a,) = await world.add("a")
     await a.gets(PULLED, known=[LOGIN])
@@ -196,7 +183,6 @@ async def test_a_failed_pull_does_not_close_a_later_public_image(world, autojump
     assert await a.gets(PULLED, "Never") == WEB.id
 
 
-@pytest.mark.slow
 async def test_one_more_host_that_could_run_a_pod_and_has_space_keeps_its_image(
     world, autojump_clock
 ):
@@ -218,7 +204,6 @@ async def test_one_more_host_that_could_run_a_pod_and_has_space_keeps_its_image(
     assert d not in world.holders(PULLED)
 
 
-@pytest.mark.slow
 async def test_the_host_of_a_volume_replica_keeps_the_image_too(world, autojump_clock):
     a, *others = await world.add("a", "b", "c", "d")
     a.runtime.local[PULLED] = WEB
@@ -233,7 +218,6 @@ async def test_the_host_of_a_volume_replica_keeps_the_image_too(world, autojump_
     assert lacking in world.holders(PULLED)
 
 
-@pytest.mark.slow
 async def test_the_target_of_a_move_copies_the_images_of_that_project(world, autojump_clock):
     a, b = await world.add("a", "b")
     a.runtime.local[PULLED] = WEB
@@ -246,7 +230,6 @@ async def test_the_target_of_a_move_copies_the_images_of_that_project(world, aut
     assert world.holders(PULLED) == [a, b]
 
 
-@pytest.mark.slow
 async def test_full_disks_leave_two_copies_of_an_imported_image(world, autojump_clock):
     hosts = await world.add("a", "b", "c", "d")
     await hosts[0].load()
@@ -270,7 +253,6 @@ async def test_full_disks_leave_two_copies_of_an_imported_image(world, autojump_
     )
 
 
-@pytest.mark.slow
 async def test_the_earlier_import_runs_while_the_newer_is_out_of_reach(world, autojump_clock):
     a, b = await world.add("a", "b")
     earlier = await a.load(mark="one")
@@ -282,7 +264,6 @@ async def test_the_earlier_import_runs_while_the_newer_is_out_of_reach(world, au
     assert "using the earlier import" in b.told[-1]
 
 
-@pytest.mark.slow
 async def test_a_copy_that_finds_no_room_says_where_it_is_needed(world, autojump_clock):
     async def tag(*_):
         raise RuntimeFailed("write /var/tmp/storage1/1: no space left on device")
@@ -294,7 +275,6 @@ async def test_a_copy_that_finds_no_room_says_where_it_is_needed(world, autojump
     assert "(hint: on node b, free space in /var/tmp and " in await b.gets("app:1")
 
 
-@pytest.mark.slow
 async def test_an_image_that_was_pulled_by_digest_is_copied_and_found_again(world, autojump_clock):
     a, b = await world.add("a", "b")
     reference = f"reg.example/web@sha256:{'c' * 64}"
@@ -305,7 +285,6 @@ async def test_an_image_that_was_pulled_by_digest_is_copied_and_found_again(worl
     assert await b.gets(reference, "Never") == WEB.id
 
 
-@pytest.mark.slow
 async def test_a_pod_that_replaces_a_lost_one_goes_where_its_image_is(world, autojump_clock):
     hosts = await world.add("a", "b", "c")
     spec = pod_document("web", container={"image": PULLED})["spec"]

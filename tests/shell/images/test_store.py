@@ -34,7 +34,6 @@ async def runs(rig: Rig, pod: str, image: str, policy: str = "Always") -> str:
     return rig.status(pod).container_statuses[0].image_id
 
 
-@pytest.mark.slow
 async def test_no_registry_is_asked_for_an_imported_image(tmp_path):
     async with running_rig(tmp_path) as rig:
         rig.runtime.remote["myapp"] = Image("a stranger's")
@@ -46,7 +45,6 @@ async def test_no_registry_is_asked_for_an_imported_image(tmp_path):
         assert not [call for call in rig.runtime.calls if call.startswith("pull")]
 
 
-@pytest.mark.slow
 async def test_a_pod_stops_waiting_for_a_silent_registry(tmp_path):
     async with running_rig(tmp_path) as rig:
         rig.runtime.stalls["myapp:1"] = trio.Event()
@@ -57,7 +55,6 @@ async def test_a_pod_stops_waiting_for_a_silent_registry(tmp_path):
         assert rig.events("Failed") == []
 
 
-@pytest.mark.slow
 async def test_an_import_whose_answer_was_lost_is_not_collected_after_a_restart(tmp_path):
     async with running_rig(tmp_path, **ALWAYS_FULL) as rig, trio.open_nursery() as nursery:
         store = rig.runtime.load
@@ -78,7 +75,6 @@ async def test_an_import_whose_answer_was_lost_is_not_collected_after_a_restart(
         rig.stop()
 
 
-@pytest.mark.slow
 async def test_a_failed_import_changes_nothing(tmp_path):
     async with running_rig(tmp_path) as rig:
         first = await load(rig, "reg.example/a:1")

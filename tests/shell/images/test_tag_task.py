@@ -123,7 +123,6 @@ def site(monkeypatch, tmp_path):
     return running
 
 
-@pytest.mark.slow
 async def test_fifty_tags_cost_fifty_requests_a_day_and_no_write(site):
     async with site() as s:
         await s.add(policy("Apply"), policy("Tell", "other"), policy("Pin", "pinned"))
@@ -139,7 +138,6 @@ async def test_fifty_tags_cost_fifty_requests_a_day_and_no_write(site):
         assert s.store.revision() == before
 
 
-@pytest.mark.slow
 async def test_a_namespace_asks_only_with_its_own_pull_secret(site):
     async with site() as s:
         locked = Response(401, {"www-authenticate": "Basic"}, b"")
@@ -163,7 +161,6 @@ async def test_a_namespace_asks_only_with_its_own_pull_secret(site):
         assert not offers.known(s.get("web", "other"))
 
 
-@pytest.mark.slow
 async def test_tell_warns_once_for_the_project_until_the_tag_moves_back(site):
     async with site() as s:
         await s.add(policy("Tell", "shop"))
@@ -185,7 +182,6 @@ async def test_tell_warns_once_for_the_project_until_the_tag_moves_back(site):
         assert not s.warnings()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answer", "words", "most"),
     [
@@ -211,7 +207,6 @@ async def test_a_limit_or_an_outage_is_named_once_and_waited_out(site, answer, w
         assert (s.warnings(), s.runs("web")) == ([], new)
 
 
-@pytest.mark.slow
 async def test_an_image_is_taken_once_it_has_been_known_for_the_least_age(site):
     async with site() as s:
         await s.add(policy("Apply", minAge="48h"))
@@ -225,7 +220,6 @@ async def test_an_image_is_taken_once_it_has_been_known_for_the_least_age(site):
         assert s.runs("web") == mended
 
 
-@pytest.mark.slow
 async def test_projects_update_in_turn_and_each_tells_its_end_once(site):
     async with site() as s:
         await s.add(policy("Apply"), policy("Apply", "shop"))
@@ -250,7 +244,6 @@ async def test_projects_update_in_turn_and_each_tells_its_end_once(site):
         assert "Updated reg.test/web (2 to 3)" in s.events("Updated")
 
 
-@pytest.mark.slow
 async def test_an_update_that_a_person_has_undone_is_not_taken_again(site):
     async with site() as s:
         await s.add(policy("Apply"))

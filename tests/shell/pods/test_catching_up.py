@@ -15,7 +15,6 @@ def running(rig: Rig) -> set[str]:
     return {worker.state.key.name for worker in workers if worker.state.running_ids()}
 
 
-@pytest.mark.slow
 async def test_pods_neither_begin_nor_end_until_it_has_caught_up(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("old"))
@@ -39,7 +38,6 @@ async def test_a_promotion_is_refused_while_no_pod_could_start(tmp_path, autojum
             await require_current(rig.cache, "one")
 
 
-@pytest.mark.slow
 async def test_without_peers_it_runs_what_it_ran_before(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("old"))

@@ -45,7 +45,6 @@ def signals(rig: Rig) -> list[int]:
     return [number for _, _, number in rig.runtime.signals]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["deletion", "shutdown", "restore"])
 async def test_each_gets_its_whole_grace_after_its_dependents(
     tmp_path, autojump_clock, monkeypatch, cause
@@ -66,7 +65,6 @@ async def test_each_gets_its_whole_grace_after_its_dependents(
         assert signals(rig) == [SIGTERM, SIGKILL] * 3
 
 
-@pytest.mark.slow
 async def test_a_dependent_that_stays_delays_nothing(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         await start(rig, CHAIN)
@@ -75,7 +73,6 @@ async def test_a_dependent_that_stays_delays_nothing(tmp_path, autojump_clock):
         assert signals(rig) == [SIGTERM]
 
 
-@pytest.mark.slow
 async def test_a_service_without_grace_keeps_its_pod_until_it_is_killed(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         doc = pod_document("db", terminationGracePeriodSeconds=0)
@@ -88,7 +85,6 @@ async def test_a_service_without_grace_keeps_its_pod_until_it_is_killed(tmp_path
         assert signals(rig) == [SIGKILL]
 
 
-@pytest.mark.slow
 async def test_a_promotion_ends_the_wait(tmp_path, autojump_clock, monkeypatch):
     async with running_rig(tmp_path) as rig:
         await start(rig, CHAIN)
@@ -100,7 +96,6 @@ async def test_a_promotion_ends_the_wait(tmp_path, autojump_clock, monkeypatch):
         assert signals(rig) == [SIGTERM] * 3
 
 
-@pytest.mark.slow
 async def test_a_short_shutdown_still_signals_all(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         await start(rig, CHAIN)
@@ -108,7 +103,6 @@ async def test_a_short_shutdown_still_signals_all(tmp_path, autojump_clock):
         assert signals(rig) == [SIGTERM] * 3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("database", ["starts", "is stopped", "never starts"])
 async def test_after_a_reboot_a_service_waits_but_not_for_ever(
     tmp_path, autojump_clock, monkeypatch, database

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
@@ -14,7 +13,6 @@ from tests.fakes.store import MemoryStore
 from tests.support.pods.podman_rig import NODE, Rig, pod_document
 
 
-@pytest.mark.slow
 async def test_pods_of_a_cluster_that_was_left_end_those_of_a_stranger_stay(
     tmp_path, autojump_clock
 ):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 
-import pytest
 import trio
 
 from edgek.cluster.store.api import Replace
@@ -23,7 +22,6 @@ def runs(rig: Rig, name: str = "main") -> bool:
     return any(c.phase is Phase.RUNNING for c in mine)
 
 
-@pytest.mark.slow
 async def test_a_pod_runs_when_its_post_start_hook_has_succeeded(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.hooks.gate = trio.Event()
@@ -39,7 +37,6 @@ async def test_a_pod_runs_when_its_post_start_hook_has_succeeded(tmp_path, autoj
         assert [call[1:] for call in rig.hooks.calls] == [("main", "postStart", float("inf"))]
 
 
-@pytest.mark.slow
 async def test_the_next_container_waits_for_the_hook_of_the_one_before(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.hooks.gate = trio.Event()
@@ -55,7 +52,6 @@ async def test_the_next_container_waits_for_the_hook_of_the_one_before(tmp_path,
         assert runs(rig, "next")
 
 
-@pytest.mark.slow
 async def test_a_failed_post_start_hook_kills_the_container(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.hooks.answers["postStart"] = "command ended with exit code 7"
@@ -67,7 +63,6 @@ async def test_a_failed_post_start_hook_kills_the_container(tmp_path, autojump_c
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_the_grace_period_counts_the_pre_stop_hook(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(hooked(command=["/bin/ignore-term"]))
@@ -87,7 +82,6 @@ async def test_the_grace_period_counts_the_pre_stop_hook(tmp_path, autojump_cloc
         assert 9.99 <= kill_at - before < 11
 
 
-@pytest.mark.slow
 async def test_a_pre_stop_hook_that_fails_or_hangs_is_told_and_holds_nothing_up(
     tmp_path, autojump_clock
 ):
@@ -104,7 +98,6 @@ async def test_a_pre_stop_hook_that_fails_or_hangs_is_told_and_holds_nothing_up(
         await rig.until(lambda: bool(rig.events("FailedPreStopHook")))
 
 
-@pytest.mark.slow
 async def test_a_new_agent_runs_only_the_hooks_that_were_not_done(tmp_path, autojump_clock):
     rig = Rig(tmp_path)
     async with trio.open_nursery() as nursery:
@@ -123,7 +116,6 @@ async def test_a_new_agent_runs_only_the_hooks_that_were_not_done(tmp_path, auto
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_stop_signal_of_the_manifest(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("web", container={"lifecycle": {"stopSignal": "SIGINT"}}))
@@ -134,7 +126,6 @@ async def test_a_stop_signal_of_the_manifest(tmp_path, autojump_clock):
         assert rig.runtime.signals[0][2] == 2
 
 
-@pytest.mark.slow
 async def test_a_job_with_a_sidecar_completes(tmp_path, autojump_clock):
     """The sidecar is ended, in its own time, and only then is the pod over."""
     async with running_rig(tmp_path) as rig:
@@ -154,7 +145,6 @@ async def test_a_job_with_a_sidecar_completes(tmp_path, autojump_clock):
         assert not runs(rig, "proxy")
 
 
-@pytest.mark.slow
 async def test_a_container_added_later_to_look_in(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         uid = rig.create(pod_document("web"))
@@ -183,7 +173,6 @@ async def test_a_container_added_later_to_look_in(tmp_path, autojump_clock):
         assert rig.status("web").phase == "Running"
 
 
-@pytest.mark.slow
 async def test_annotated_commands_run_in_order_until_one_fails(tmp_path, autojump_clock):
     steps = [{"command": ["a"], "user": "root"}, {"command": ["b"]}, {"command": ["c"]}]
     document = hooked(securityContext={"runAsNonRoot": True, "runAsUser": 5})

@@ -1,6 +1,5 @@
 """A service's image is recorded before it starts, and kept afterwards, over a fake runtime."""
 
-import pytest
 import trio
 
 from edgek.api.kinds.restorepoint import HISTORY
@@ -25,7 +24,6 @@ def start_service(rig):
     rig.create(doc)
 
 
-@pytest.mark.slow
 async def test_no_container_exists_until_its_image_is_recorded(tmp_path, monkeypatch):
     async with running_rig(tmp_path) as rig:
         commit = rig.store.commit
@@ -45,7 +43,6 @@ async def test_no_container_exists_until_its_image_is_recorded(tmp_path, monkeyp
         assert image.ids == (GOOD.id,)
 
 
-@pytest.mark.slow
 async def test_a_full_disk_spares_the_image_of_the_data(tmp_path, autojump_clock, monkeypatch):
     monkeypatch.setattr(ImageCollector, "_used", lambda *_: 99.0)
     async with running_rig(tmp_path) as rig:

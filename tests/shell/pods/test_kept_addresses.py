@@ -26,7 +26,6 @@ async def remove(rig, name):
     await rig.until(lambda: len(rig.pods.workers) < count)
 
 
-@pytest.mark.slow
 async def test_the_next_pod_gets_the_address_also_from_another_agent(tmp_path, autojump_clock):
     (tmp_path / "run").mkdir()
     async with running_rig(tmp_path) as rig, trio.open_nursery() as nursery:
@@ -40,7 +39,6 @@ async def test_the_next_pod_gets_the_address_also_from_another_agent(tmp_path, a
         rig.stop()
 
 
-@pytest.mark.slow
 async def test_it_waits_for_a_pod_that_is_still_stopping(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         hook = {"lifecycle": {"preStop": {"exec": {"command": ["slow"]}}}}
@@ -60,7 +58,6 @@ async def test_it_waits_for_a_pod_that_is_still_stopping(tmp_path, autojump_cloc
         assert rig.status("api-3").pod_ip == first
 
 
-@pytest.mark.slow
 async def test_a_kept_address_is_given_away_if_there_is_no_other(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         node = ObjectKey("Node", "", NODE)
@@ -70,7 +67,6 @@ async def test_a_kept_address_is_given_away_if_there_is_no_other(tmp_path, autoj
         assert await run(rig, "plain") == first
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("spec", "restarts"),
     [
@@ -99,7 +95,6 @@ async def test_a_dependent_restarts_once_if_the_address_changes(
         assert await count() == restarts
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("rule", "restarts"), [("no", 0), ("unset", 1), ("on-failure", 1)])
 async def test_only_restart_no_gets_an_event_instead(tmp_path, autojump_clock, rule, restarts):
     async with running_rig(tmp_path) as rig:

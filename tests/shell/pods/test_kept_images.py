@@ -41,7 +41,6 @@ async def passed(rig):
     return owner, good
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("state", [update_record.PROBATION, update_record.ROLLED_BACK])
 async def test_a_moved_tag_does_not_reach_the_good_template(
     tmp_path, autojump_clock, monkeypatch, state
@@ -64,14 +63,12 @@ async def test_a_moved_tag_does_not_reach_the_good_template(
         assert f"pull {NAME}" not in rig.runtime.calls
 
 
-@pytest.mark.slow
 async def test_the_tag_decides_while_the_spec_has_the_good_template(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         owner, _ = await passed(rig)
         assert await image_of(rig, "second", owner) == BAD.id
 
 
-@pytest.mark.slow
 async def test_a_lost_image_is_pulled_by_its_digest_and_never_replaced(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         owner, good = await passed(rig)

@@ -1,6 +1,5 @@
 """Pods whose OCI runtime has been removed, so that Podman can neither stop nor start them."""
 
-import pytest
 import trio
 
 from edgek.errors import RuntimeFailed
@@ -36,7 +35,6 @@ async def without_runtime(folder, nursery):
     return rig, old
 
 
-@pytest.mark.slow
 async def test_a_deleted_pod_ends(tmp_path, nursery, autojump_clock):
     rig, old = await without_runtime(tmp_path, nursery)
     rig.delete("web")
@@ -45,7 +43,6 @@ async def test_a_deleted_pod_ends(tmp_path, nursery, autojump_clock):
     assert {id for _, id, _ in rig.runtime.signals} == old
 
 
-@pytest.mark.slow
 async def test_after_a_reboot_the_containers_are_created_again(tmp_path, nursery, autojump_clock):
     rig, old = await without_runtime(tmp_path, nursery)
     rig.stop()

@@ -27,8 +27,6 @@ from edgek.pods.plan import DRAIN_FAR_S, DRAIN_S, LINGER_FAR_S, LINGER_S
 from edgek.pods.worker import PodWorker
 from tests.support.pods.podman_rig import NODE, Rig, key, pod_document, running_rig
 
-pytestmark = pytest.mark.slow
-
 
 def phases(rig: Rig) -> list[tuple[str, str, Phase]]:
     return sorted(

@@ -14,7 +14,6 @@ from tests.shell.pods.helpers import marked, waits
 from tests.support.pods.podman_rig import IMAGE, pod_document, running_rig
 
 
-@pytest.mark.slow
 async def test_a_first_start_waits_for_each_dependency(tmp_path, autojump_clock):
     db, job = ObjectKey("Pod", "default", "db"), ObjectKey("Job", "default", "migrate")
 
@@ -45,7 +44,6 @@ async def test_a_first_start_waits_for_each_dependency(tmp_path, autojump_clock)
         await rig.until(lambda: main().restart_count == 1 and main().state.running is not None)
 
 
-@pytest.mark.slow
 async def test_a_container_waits_for_one_of_its_own_pod(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         doc = marked(pod_document("web"), depends_on="main:vpn=healthy", host_names="host.lan")
@@ -59,7 +57,6 @@ async def test_a_container_waits_for_one_of_its_own_pod(tmp_path, autojump_clock
         assert "192.0.2.1\thost.lan" in Path(mounts["/etc/hosts"]).read_text()  # noqa: ASYNC240
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("finalizers", [(), ("foregroundDeletion",)])
 async def test_a_renamed_service_waits_for_its_former_pod(tmp_path, autojump_clock, finalizers):
     def own(doc, kind):
@@ -98,7 +95,6 @@ async def test_a_renamed_service_waits_for_its_former_pod(tmp_path, autojump_clo
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_a_warning_names_the_volumes_of_an_image_that_are_not_kept(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.runtime.local[IMAGE] = Image("sha256:db", volumes=("/kept/", "/kept/below", "/lost"))
@@ -117,7 +113,6 @@ async def test_a_warning_names_the_volumes_of_an_image_that_are_not_kept(tmp_pat
         assert modes == [None, "ignore"]
 
 
-@pytest.mark.slow
 async def test_a_one_off_that_no_client_starts_is_removed(tmp_path, autojump_clock):
     key = ObjectKey("Pod", "default", "web")
     async with running_rig(tmp_path) as rig:

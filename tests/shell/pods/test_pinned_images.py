@@ -73,7 +73,6 @@ async def updated(rig, number, state):
     return rig.runtime.containers[id].image_id
 
 
-@pytest.mark.slow
 async def test_a_moved_tag_reaches_no_new_pod_and_no_registry_is_asked(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         first, owner = await pinned(rig)
@@ -85,7 +84,6 @@ async def test_a_moved_tag_reaches_no_new_pod_and_no_registry_is_asked(tmp_path,
         assert not [call for call in rig.runtime.calls if call.startswith("pull")]
 
 
-@pytest.mark.slow
 async def test_a_lost_image_is_pulled_by_its_digest_and_never_by_its_tag(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         first, owner = await pinned(rig)
@@ -100,7 +98,6 @@ async def test_a_lost_image_is_pulled_by_its_digest_and_never_by_its_tag(tmp_pat
         assert NAME not in rig.runtime.local
 
 
-@pytest.mark.slow
 async def test_without_the_policy_the_tag_decides_again(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         _, owner = await pinned(rig)
@@ -109,7 +106,6 @@ async def test_without_the_policy_the_tag_decides_again(tmp_path, autojump_clock
         assert push(rig, 2) == await image_of(rig, "second", owner)
 
 
-@pytest.mark.slow
 async def test_an_imported_image_has_no_digest(tmp_path, autojump_clock):
     imported(tmp_path, f"{NAME}\n")
     async with running_rig(tmp_path) as rig:
@@ -119,7 +115,6 @@ async def test_an_imported_image_has_no_digest(tmp_path, autojump_clock):
         assert not digests.has_record(web(rig))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", [PIN, None])
 async def test_the_good_template_keeps_its_image_and_its_tag(tmp_path, autojump_clock, policy):
     async with running_rig(tmp_path) as rig:
@@ -131,7 +126,6 @@ async def test_the_good_template_keeps_its_image_and_its_tag(tmp_path, autojump_
         assert rig.runtime.local[NAME].id == first
 
 
-@pytest.mark.slow
 async def test_the_tag_follows_and_only_the_image_before_stays(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         first, _ = await pinned(rig)
@@ -146,7 +140,6 @@ async def test_the_tag_follows_and_only_the_image_before_stays(tmp_path, autojum
         assert {image.id for image in await rig.runtime.images()} & {first, second} == {second}
 
 
-@pytest.mark.slow
 async def test_an_adopted_image_runs_with_no_pull_and_gets_its_tag(tmp_path, autojump_clock):
     imported(tmp_path, f"{BY_DIGEST}{digest(1)}\n")
     async with running_rig(tmp_path) as rig:
@@ -162,7 +155,6 @@ async def test_an_adopted_image_runs_with_no_pull_and_gets_its_tag(tmp_path, aut
         assert digests.of(web(rig)) == {NAME: digest(1)}
 
 
-@pytest.mark.slow
 async def test_without_a_history_the_newest_import_runs(tmp_path, autojump_clock):
     imported(tmp_path, f"{NAME}\n")
     async with running_rig(tmp_path) as rig:

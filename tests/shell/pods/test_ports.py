@@ -1,14 +1,11 @@
 """A pod's worker waits for a host port that the dataplane does not give it."""
 
-import pytest
-
 from edgek.api.kinds.pod import PORTS_FREE
 from edgek.api.meta import ObjectKey, get_condition
 from tests.shell.pods.host.lan_waits import waits
 from tests.support.pods.podman_rig import pod_document, running_rig
 
 
-@pytest.mark.slow
 async def test_containers_wait_for_a_port_and_start_when_it_is_free(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.reach.refused = {ObjectKey("Pod", "default", "web"): "port 22 is in use"}

@@ -1,6 +1,5 @@
 """A node fetches the images that a pod's controller asks for, over a fake runtime."""
 
-import pytest
 import trio
 
 from edgek.api.workload import FETCHED, NEXT_IMAGES
@@ -20,7 +19,6 @@ def result(rig):
     return rig.pod("web").metadata.annotations.get(FETCHED, "")
 
 
-@pytest.mark.slow
 async def test_a_failed_fetch_is_reported_and_retried(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("web"))
@@ -35,7 +33,6 @@ async def test_a_failed_fetch_is_reported_and_retried(tmp_path, autojump_clock):
         assert rig.runtime.containers == containers
 
 
-@pytest.mark.slow
 async def test_a_withdrawn_request_ends_its_pull(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("web"))

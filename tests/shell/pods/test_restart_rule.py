@@ -63,7 +63,6 @@ def shut_down(c):
 REBOOTS = [shut_down, lambda c: evolve(c, phase=Phase.CREATED, pid=0), lambda c: None]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "codes"),
     [("unset", [0]), ("unset", [3]), ("no", [3]), ("on-failure", [1, 0]), ("on-failure:1", [1, 3])],
@@ -89,7 +88,6 @@ async def test_an_end_is_final(tmp_path, nursery, autojump_clock, rule, codes, c
         assert (verdict.state, verdict.reason) == ("Settled", "completed")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_seen", [False, True])
 async def test_a_server_that_ends_with_its_host_comes_back(
     tmp_path, nursery, autojump_clock, is_seen
@@ -102,7 +100,6 @@ async def test_a_server_that_ends_with_its_host_comes_back(
     await it.runs(1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("reboot", REBOOTS, ids=["exited", "reset", "lost"])
 async def test_without_a_rule_it_is_retried_until_it_is_back(
     tmp_path, nursery, autojump_clock, reboot
@@ -117,7 +114,6 @@ async def test_without_a_rule_it_is_retried_until_it_is_back(
     await it.stays_ended(2)
 
 
-@pytest.mark.slow
 async def test_after_a_reboot_it_awaits_its_dependency_again(tmp_path, nursery, autojump_clock):
     def db_is(state):
         status = {"name": "db", "restartCount": 1, "state": state}
@@ -135,7 +131,6 @@ async def test_after_a_reboot_it_awaits_its_dependency_again(tmp_path, nursery, 
     await it.runs(1)
 
 
-@pytest.mark.slow
 async def test_a_restart_asks_no_registry(tmp_path, nursery, autojump_clock):
     it = await Service.start(tmp_path, nursery, "always", container={"imagePullPolicy": "Always"})
     it.rig.runtime.remote[IMAGE] = Image("sha256:newer")

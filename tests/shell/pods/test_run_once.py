@@ -11,8 +11,6 @@ from edgek.api.kinds.pod_state import CUT_OFF
 from edgek.host.runtime.model import Phase
 from tests.support.pods.podman_rig import Rig, pod_document
 
-pytestmark = pytest.mark.slow
-
 
 async def stopped_at_the_start(folder, nursery):
     """Return a rig whose agent ended while it asked Podman to start the pod's container."""

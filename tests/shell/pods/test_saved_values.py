@@ -1,6 +1,5 @@
 """A pod reads the saved values of its template, over a fake runtime."""
 
-import pytest
 import trio
 from attrs import evolve
 
@@ -19,7 +18,6 @@ def variables(rig):
     return rig.runtime.payloads[id]["env"]
 
 
-@pytest.mark.slow
 async def test_files_and_variables_go_back_while_the_spec_has_another_template(
     tmp_path, autojump_clock
 ):

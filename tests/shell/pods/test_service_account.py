@@ -36,7 +36,6 @@ def claims(path):
     return json.loads(base64.urlsafe_b64decode(path.read_text().split(".")[1] + "=="))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "pod_asks", "account_asks", "expected"),
     [
@@ -64,7 +63,6 @@ async def test_who_gets_a_token(tmp_path, autojump_clock, name, pod_asks, accoun
         assert ("KUBERNETES_SERVICE_HOST" in payload(rig)["env"]) is expected
 
 
-@pytest.mark.slow
 async def test_a_pod_waits_for_its_account_and_then_finds_the_usual_files(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         uid = rig.create(pod_document("web", serviceAccountName="robot"))
@@ -79,7 +77,6 @@ async def test_a_pod_waits_for_its_account_and_then_finds_the_usual_files(tmp_pa
         assert claims(place / "token")["kubernetes.io"]["pod"] == {"name": "web", "uid": uid}
 
 
-@pytest.mark.slow
 async def test_a_token_is_renewed_in_time_and_when_the_clock_is_set(
     tmp_path, autojump_clock, monkeypatch
 ):
@@ -107,7 +104,6 @@ async def test_a_token_is_renewed_in_time_and_when_the_clock_is_set(
         assert rig.runtime.calls == calls
 
 
-@pytest.mark.slow
 async def test_service_links_are_set_on_request_and_can_be_overridden(tmp_path, autojump_clock):
     own = [{"name": "A_DB_PORT", "value": "$(A_DB_SERVICE_HOST)!"}]
     async with running_rig(tmp_path) as rig:
@@ -130,7 +126,6 @@ async def test_service_links_are_set_on_request_and_can_be_overridden(tmp_path, 
     assert env["KUBERNETES_PORT"] == "tcp://10.43.0.10:443"
 
 
-@pytest.mark.slow
 async def test_a_pod_pulls_with_its_own_secrets_or_else_its_accounts(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         create(rig, "ServiceAccount", "default", imagePullSecrets=[{"name": "shared"}])

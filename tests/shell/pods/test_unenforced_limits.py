@@ -1,6 +1,5 @@
 """A pod whose limits do not hold says so."""
 
-import pytest
 import trio
 
 from edgek.api.meta import get_condition
@@ -16,7 +15,6 @@ def said(rig, name):
     return "" if condition is None else condition.message
 
 
-@pytest.mark.slow
 async def test_it_is_told_until_the_container_has_its_limit(tmp_path, autojump_clock):
     rig = Rig(tmp_path)
     rig.runtime.controllers = frozenset({"cpu"})

@@ -27,7 +27,6 @@ from tests.support.pods.podman_rig import Rig, key, make_pod, pod_document, runn
 OWN = {"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}
 
 
-@pytest.mark.slow
 async def test_a_changed_object_is_followed_without_a_restart(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         put(rig, "ConfigMap", "c", data={"a": "1"})
@@ -45,7 +44,6 @@ async def test_a_changed_object_is_followed_without_a_restart(tmp_path, autojump
         assert rig.status("web").container_statuses[0].restart_count == 0
 
 
-@pytest.mark.slow
 async def test_a_pods_new_labels_show(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("web", **volume({"downwardAPI": {"items": [OWN]}})))
@@ -58,7 +56,6 @@ async def test_a_pods_new_labels_show(tmp_path, autojump_clock):
         await rig.until(lambda: place.read_text() == 'tier="front"')
 
 
-@pytest.mark.slow
 async def test_a_change_while_volumes_are_written_is_not_lost(tmp_path, monkeypatch):
     """The real clock: a thread is held in the middle of its work."""
     reached, go = threading.Event(), threading.Event()
@@ -84,7 +81,6 @@ async def test_a_change_while_volumes_are_written_is_not_lost(tmp_path, monkeypa
         assert (mounted(rig) / "a").read_text() == "2"
 
 
-@pytest.mark.slow
 async def test_an_immutable_object_is_read_once(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         put(rig, "ConfigMap", "sealed", data={"a": "1"}, immutable=True)
@@ -101,7 +97,6 @@ async def test_an_immutable_object_is_read_once(tmp_path, autojump_clock):
         assert rig.events("FailedMount") == []
 
 
-@pytest.mark.slow
 async def test_a_part_that_is_refused_is_tried_again(tmp_path, autojump_clock):
     """Who fills the volume tells nobody."""
     async with running_rig(tmp_path) as rig:
@@ -124,7 +119,6 @@ async def test_a_part_that_is_refused_is_tried_again(tmp_path, autojump_clock):
         assert mounted(rig).parts[-3:] == ("sub-path", "main", "0")
 
 
-@pytest.mark.slow
 async def test_a_sub_path_waits_quietly_for_an_annotation(tmp_path, autojump_clock):
     room = {"fieldRef": {"fieldPath": "metadata.annotations['room']"}}
     spec = volume({"emptyDir": {}}, env=[{"name": "ROOM", "valueFrom": room}])
@@ -148,7 +142,6 @@ async def test_a_sub_path_waits_quietly_for_an_annotation(tmp_path, autojump_clo
         assert verdict.remedy.startswith("set the label, annotation or key that ROOM is read from")
 
 
-@pytest.mark.slow
 async def test_a_mount_that_the_host_refused_is_tried_again(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.root.refuse = "out of memory"
@@ -158,7 +151,6 @@ async def test_a_mount_that_the_host_refused_is_tried_again(tmp_path, autojump_c
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_a_path_of_the_host_that_comes_late_is_found(tmp_path, autojump_clock):
     """A disk that is mounted after the agent has started."""
     disk = tmp_path / "disk"
@@ -172,7 +164,6 @@ async def test_a_path_of_the_host_that_comes_late_is_found(tmp_path, autojump_cl
         assert (pin["volume"], pin["target"]) == (str(disk), str(mounted(rig)))
 
 
-@pytest.mark.slow
 async def test_an_empty_dir_in_memory_is_mounted_by_root_once(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         memory = {"medium": "Memory", "sizeLimit": "2Mi"}
@@ -185,7 +176,6 @@ async def test_an_empty_dir_in_memory_is_mounted_by_root_once(tmp_path, autojump
         ]
 
 
-@pytest.mark.slow
 async def test_a_pod_over_its_limit_of_disk_is_evicted(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         full = volume({"emptyDir": {"sizeLimit": "1Mi"}}, command=["/bin/ignore-term"])
@@ -210,7 +200,6 @@ async def test_a_pod_over_its_limit_of_disk_is_evicted(tmp_path, autojump_clock)
         assert "exceeds the total limit of containers 4Mi" in (rig.status("modest").message or "")
 
 
-@pytest.mark.slow
 async def test_a_pod_that_cannot_be_called_what_it_should_be_says_so(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         long = {"hostname": "x" * 60, "subdomain": "db", "setHostnameAsFQDN": True}
@@ -219,7 +208,6 @@ async def test_a_pod_that_cannot_be_called_what_it_should_be_says_so(tmp_path, a
         assert "64 characters is the max" in rig.events("FailedCreatePodSandBox")[0]
 
 
-@pytest.mark.slow
 async def test_volumes_belong_to_the_pods_group_before_they_are_seen(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         put(rig, "Secret", "s", data={"key": "1"})
@@ -240,7 +228,6 @@ async def test_volumes_belong_to_the_pods_group_before_they_are_seen(tmp_path, a
         assert file.stat().st_mode & 0o777 == 0o440
 
 
-@pytest.mark.slow
 async def test_selinux_labels_go_to_all_that_edgek_makes_and_never_to_a_host_path(
     tmp_path, autojump_clock
 ):
@@ -290,7 +277,6 @@ def test_only_the_keys_that_a_container_reads_once_count(how):
     assert digests(make_pod(**volume({"secret": {"secretName": "s"}})), a="1") == {}
 
 
-@pytest.mark.slow
 async def test_a_pod_says_while_it_runs_on_older_values(tmp_path, autojump_clock):
     rig, told = Rig(tmp_path), "container main runs on older values of Secret s than are stored"
     async with trio.open_nursery() as nursery:
@@ -314,7 +300,6 @@ async def test_a_pod_says_while_it_runs_on_older_values(tmp_path, autojump_clock
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_an_immutable_object_that_is_created_again_is_newer(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         put(rig, "ConfigMap", "c", data={"a": "1"}, immutable=True)
@@ -326,7 +311,6 @@ async def test_an_immutable_object_that_is_created_again_is_newer(tmp_path, auto
         await rig.until(lambda: older(rig).endswith("ConfigMap c than are stored"))
 
 
-@pytest.mark.slow
 async def test_a_restarted_pod_waits_until_its_host_has_the_change(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         put(rig, "Secret", "s", data={"a": "1"})

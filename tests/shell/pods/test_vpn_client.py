@@ -21,7 +21,6 @@ def behind_vpn():
     return doc
 
 
-@pytest.mark.slow
 async def test_the_service_that_waits_behind_it_is_not_on_its_way(tmp_path, autojump_clock):
     rig, doc = Rig(tmp_path), behind_vpn()
     async with trio.open_nursery() as nursery:
@@ -38,7 +37,6 @@ async def test_the_service_that_waits_behind_it_is_not_on_its_way(tmp_path, auto
         rig.stop()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("tunnel_s", [5, 60])
 async def test_the_wait_for_a_tunnel_ends_but_not_the_watch(tmp_path, autojump_clock, tunnel_s):
     rig = Rig(tmp_path)

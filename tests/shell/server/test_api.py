@@ -13,7 +13,6 @@ PODS = "/api/v1/namespaces/default/pods"
 APPLIES = {"content-type": "application/apply-patch+yaml"}
 
 
-@pytest.mark.slow
 async def test_an_object_lives_from_create_to_delete():
     async with serving() as world:
         client = await world.client()
@@ -35,7 +34,6 @@ async def test_an_object_lives_from_create_to_delete():
         assert missing.json()["details"] == {"name": "one", "kind": "configmaps"}
 
 
-@pytest.mark.slow
 async def test_create_refuses_what_is_wrong_with_a_status_that_says_so():
     async with serving() as world:
         client = await world.client()
@@ -68,7 +66,6 @@ async def test_create_refuses_what_is_wrong_with_a_status_that_says_so():
         assert (await client.ask("POST", MAPS, body=b"{}", headers=form)).status == 415
 
 
-@pytest.mark.slow
 async def test_generate_name_and_dry_run():
     async with serving() as world:
         client = await world.client()
@@ -84,7 +81,6 @@ async def test_generate_name_and_dry_run():
         assert odd.status == 400
 
 
-@pytest.mark.slow
 async def test_lists_select_and_page():
     async with serving() as world:
         client = await world.client()
@@ -103,7 +99,6 @@ async def test_lists_select_and_page():
         assert len(everywhere["items"]) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("selector", ["", "&labelSelector=odd%3D1"])
 async def test_pages_join_to_the_whole_and_keep_the_first_revision(selector):
     async with serving() as world:
@@ -126,7 +121,6 @@ async def test_pages_join_to_the_whole_and_keep_the_first_revision(selector):
         assert bad.status == 400
 
 
-@pytest.mark.slow
 async def test_a_table_has_the_columns_of_the_kind():
     async with serving() as world:
         client = await world.client()
@@ -143,7 +137,6 @@ async def test_a_table_has_the_columns_of_the_kind():
         assert "object" not in one["rows"][0]
 
 
-@pytest.mark.slow
 async def test_a_watch_tells_changes_in_order_and_from_a_revision():
     async with serving() as world:
         client, other = await world.client(), await world.client()
@@ -180,7 +173,6 @@ async def test_a_watch_without_revision_begins_with_what_exists():
             }
 
 
-@pytest.mark.slow
 async def test_objects_enter_and_leave_the_selection_of_a_watch():
     async with serving() as world:
         client, other = await world.client(), await world.client()
@@ -196,7 +188,6 @@ async def test_objects_enter_and_leave_the_selection_of_a_watch():
         assert told == ["ADDED", "MODIFIED", "MODIFIED", "DELETED"]
 
 
-@pytest.mark.slow
 async def test_a_watch_ends_after_timeout_seconds_and_the_connection_lives_on():
     async with serving() as world:
         client = await world.client()
@@ -206,7 +197,6 @@ async def test_a_watch_ends_after_timeout_seconds_and_the_connection_lives_on():
             assert (await client.ask("GET", MAPS)).status == 200
 
 
-@pytest.mark.slow
 async def test_a_watch_of_no_seconds_has_no_end():
     async with serving() as world:
         client = await world.client()
@@ -238,7 +228,6 @@ async def test_a_watch_of_a_revision_that_is_not_ours_is_410():
         assert odd.status == 400
 
 
-@pytest.mark.slow
 async def test_a_watcher_that_never_reads_is_cut_and_told_why():
     async with serving(watch_buffer_events_max=8) as world:
         client, other = await world.client(), await world.client()
@@ -257,7 +246,6 @@ async def test_a_watcher_that_never_reads_is_cut_and_told_why():
         assert last["object"]["code"] == 410
 
 
-@pytest.mark.slow
 async def test_scale_and_status_write_their_registers_only():
     async with serving() as world:
         client = await world.client()
@@ -279,7 +267,6 @@ async def test_scale_and_status_write_their_registers_only():
         assert (await client.ask("PUT", f"{path}/web", doc)).json()["status"]["replicas"] == 3
 
 
-@pytest.mark.slow
 async def test_a_patch_is_made_again_when_somebody_writes_in_between():
     async with serving() as world:
         client = await world.client()
@@ -311,7 +298,6 @@ async def test_a_patch_is_made_again_when_somebody_writes_in_between():
         assert (await client.ask("PATCH", f"{MAPS}/one", stated)).status == 409
 
 
-@pytest.mark.slow
 async def test_deleting_a_pod_waits_for_its_node_unless_it_never_ran():
     async with serving() as world:
         client = await world.client()
@@ -329,7 +315,6 @@ async def test_deleting_a_pod_waits_for_its_node_unless_it_never_ran():
         assert world.store.get(ObjectKey("Pod", "default", "bound")) is None
 
 
-@pytest.mark.slow
 async def test_delete_honours_preconditions_and_propagation():
     async with serving() as world:
         client = await world.client()
@@ -342,7 +327,6 @@ async def test_delete_honours_preconditions_and_propagation():
         assert "foregroundDeletion" in held.json()["metadata"]["finalizers"]
 
 
-@pytest.mark.slow
 async def test_delete_collection_takes_the_selected():
     async with serving() as world:
         client = await world.client()
@@ -365,7 +349,6 @@ async def test_the_namespace_of_an_object_that_has_none_is_dropped():
         ).status == 200
 
 
-@pytest.mark.slow
 async def test_a_terminating_namespace_takes_nothing_new():
     async with serving() as world:
         client = await world.client()
@@ -377,7 +360,6 @@ async def test_a_terminating_namespace_takes_nothing_new():
         assert (answer.status, answer.json()["reason"]) == (403, "Forbidden")
 
 
-@pytest.mark.slow
 async def test_a_restricted_namespace_takes_no_plain_pod_by_any_door():
     async with serving() as world:
         client = await world.client()
@@ -422,7 +404,6 @@ async def test_a_handler_bug_is_a_500_and_the_server_lives(caplog):
         assert (await client.ask("GET", "/version")).status == 200
 
 
-@pytest.mark.slow
 async def test_paths_that_lead_nowhere_and_wrong_verbs():
     async with serving() as world:
         client = await world.client()
@@ -445,7 +426,6 @@ async def test_status_events_reach_a_pod_watch():
         assert event["object"]["status"]["phase"] == "Running"
 
 
-@pytest.mark.slow
 async def test_server_side_apply_creates_changes_and_merges_parts():
     async with serving() as world:
         client = await world.client()
@@ -493,7 +473,6 @@ async def test_a_described_secret_stays_one():
         assert b"aHVu" not in page.body
 
 
-@pytest.mark.slow
 async def test_a_watch_of_autoscaling_v1_shows_v1_objects():
     path = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers"
     target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}

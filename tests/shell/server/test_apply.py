@@ -112,7 +112,6 @@ def containers(doc):
     return doc["spec"]["template"]["spec"]["containers"]
 
 
-@pytest.mark.slow
 async def test_an_object_without_a_server_side_apply_stores_no_owners(node):
     await node.ask("POST", path_of("configmaps")[:-2], whole(data(a="1"), "configmaps"))
     await node.patch("u", data(b="1"))
@@ -133,7 +132,6 @@ async def test_helm_keeps_upgrading_what_it_installed_before_there_were_managers
     assert node.store.get(MAP)["data"] == {"same": "2", "other": "1"}
 
 
-@pytest.mark.slow
 async def test_a_manifest_keeps_what_a_server_side_apply_owns(node):
     manifest = whole(web(env=env("A", "B")), "deployments")
     await node.manifest(manifest)
@@ -149,7 +147,6 @@ async def test_a_manifest_keeps_what_a_server_side_apply_owns(node):
     assert node.owners(WEB)["value"] == {"edgek"}
 
 
-@pytest.mark.slow
 async def test_an_export_with_managed_fields_applies(node):
     exported = (await node.apply("a", web(replicas=2), "deployments")).json()
     await node.manifest(exported)
@@ -158,7 +155,6 @@ async def test_an_export_with_managed_fields_applies(node):
     assert node.owners(WEB)["image"] == {"a", "b"}
 
 
-@pytest.mark.slow
 async def test_a_controller_keeps_the_owners_and_owns_what_it_changes(node):
     await node.apply("a", web(replicas=2), "deployments")
     base = unstructure(structure_lenient(node.store.get(WEB)))
@@ -170,7 +166,6 @@ async def test_a_controller_keeps_the_owners_and_owns_what_it_changes(node):
     assert owners["mine"] == owners["replicas"] == {"edgek-controller"}
 
 
-@pytest.mark.slow
 async def test_omitted_and_autoscaled_replicas_keep_the_scale(node):
     await node.apply("a", web(replicas=3), "deployments")
     assert (await node.apply("a", web(), "deployments")).json()["spec"]["replicas"] == 3
@@ -193,7 +188,6 @@ async def test_omitted_and_autoscaled_replicas_keep_the_scale(node):
         assert node.store.get(WEB)["spec"]["replicas"] == 5
 
 
-@pytest.mark.slow
 async def test_defaults_that_no_longer_fit_give_way(node):
     await node.apply("a", web(), "deployments")
     recreate = {"spec": web()["spec"] | {"strategy": {"type": "Recreate"}}}
@@ -204,7 +198,6 @@ async def test_defaults_that_no_longer_fit_give_way(node):
     assert answer.json()["spec"]["type"] == "ClusterIP"
 
 
-@pytest.mark.slow
 async def test_repeated_keys_and_other_spellings_apply_without_a_write(node):
     body = web(env=env("A") + env("A", value="2"), resources={"limits": {"cpu": 1}})
     first = (await node.apply("a", body, "deployments")).json()
@@ -213,7 +206,6 @@ async def test_repeated_keys_and_other_spellings_apply_without_a_write(node):
     await node.apply("b", container(resources={"limits": {"cpu": "1"}}), "deployments")
 
 
-@pytest.mark.slow
 async def test_string_data_is_owned_as_data_and_no_value_is_shown(node):
     await node.apply("a", {"stringData": {"k": "hunter2", "old": "1"}}, "secrets")
     refused = await node.apply("b", {"stringData": {"k": "swordfish"}}, "secrets", status=[409])
@@ -224,14 +216,12 @@ async def test_string_data_is_owned_as_data_and_no_value_is_shown(node):
     assert not any(text in shown for text in (stored, "hunter2", "swordfish", "checksums"))
 
 
-@pytest.mark.slow
 async def test_the_status_of_an_applied_object_can_be_written(node):
     await node.apply("a", web(), "deployments")
     answer = await node.apply("b", {"status": {"replicas": 2}}, "deployments", path="/status")
     assert answer.json()["status"]["replicas"] == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "entries",
     [
@@ -249,7 +239,6 @@ async def test_malformed_managed_fields_are_refused(node, entries):
     assert node.store.get(MAP) == before
 
 
-@pytest.mark.slow
 async def test_a_wrong_type_anywhere_is_refused_and_writes_nothing(node):
     good = whole(web(env=env("A"), ports=[{"containerPort": 80}]), "deployments")
     await node.apply("a", good, "deployments")
@@ -268,7 +257,6 @@ async def test_a_wrong_type_anywhere_is_refused_and_writes_nothing(node):
     assert node.store.get(WEB) == before
 
 
-@pytest.mark.slow
 async def test_after_a_partition_labels_merge_and_the_lost_data_is_a_conflict():
     async with nodes(2) as (left, right):
         await left.apply("base", data(k="1"))
@@ -289,7 +277,6 @@ async def test_after_a_partition_labels_merge_and_the_lost_data_is_a_conflict():
         assert not right.store.replica.conflicts(MAP)
 
 
-@pytest.mark.slow
 async def test_a_field_given_up_during_a_partition_stays_given_up():
     async with nodes(2) as (left, right):
         await left.apply("a", data(k="1"))
@@ -301,7 +288,6 @@ async def test_a_field_given_up_during_a_partition_stays_given_up():
         assert left.owners() == right.owners() == {"k": {"b"}, "l": {"u"}}
 
 
-@pytest.mark.slow
 async def test_a_change_by_a_member_without_managers_has_an_unknown_owner(node, monkeypatch):
     await node.apply("a", data(k="1", same="1"))
     with monkeypatch.context() as released:
@@ -313,7 +299,6 @@ async def test_a_change_by_a_member_without_managers_has_an_unknown_owner(node, 
     assert node.store.get(MAP)["data"] == {"k": "2", "new": "1"}
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not release.is_available(), reason="needs the release's commit in git")
 async def test_the_release_shows_the_object_without_its_managers(node, tmp_path):
     doc = (await node.apply("a", web(replicas=2), "deployments")).json()
@@ -352,7 +337,6 @@ def fields_of(doc):
     return {**doc.get("data", {}), **doc["metadata"].get("labels", {})}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 async def test_random_writes_follow_a_model_of_ownership(node, seed):
     rng = random.Random(seed)
@@ -378,7 +362,6 @@ async def test_random_writes_follow_a_model_of_ownership(node, seed):
             assert node.store.revision() == revision
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(15))
 async def test_random_partitions_lose_no_field_in_silence_and_leave_true_owners(seed):
     """Each manager has its own node and keys, and writes values that name it."""
@@ -405,7 +388,6 @@ async def test_random_partitions_lose_no_field_in_silence_and_leave_true_owners(
             assert three[0].owners() == {key: {value[:-1]} for key, value in fields.items()}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("tcp", [{"protocol": "TCP"}, {}])
 async def test_a_strategic_patch_adds_a_port_whose_number_its_order_lists_twice(node, tcp):
     await node.apply("a", ports(UDP), "services")
@@ -416,7 +398,6 @@ async def test_a_strategic_patch_adds_a_port_whose_number_its_order_lists_twice(
     assert found == [("udp", "UDP"), ("tcp", "TCP")]
 
 
-@pytest.mark.slow
 async def test_an_update_does_not_take_over_what_it_only_echoes(node):
     body = web(
         resources={"limits": {"cpu": "1000m", "memory": "1024Mi"}}, ports=[{"containerPort": 1}]

@@ -15,7 +15,6 @@ from tests.support.server.serverkit import serving
 RECORDED = json.loads(RECORDING.read_text())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", SEQUENCES)
 async def test_a_sequence_has_the_results_of_kubernetes(name):
     found = []

@@ -45,7 +45,6 @@ async def test_the_error_of_a_job_is_raised():
         await members.send("n2", Job(volume="v"))
 
 
-@pytest.mark.slow
 async def test_images_are_listed_but_not_for_another_member():
     members, far = await member(b'{"items": [{"id": "a"}]}')
     assert await members.images("n2") == [{"id": "a"}]
@@ -75,7 +74,6 @@ async def ignore(*_):
     pass
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_project", [False, True])
 async def test_a_member_that_falls_silent_is_given_up_on(nursery, is_project):
     members, send = await member_that_sends(*[b" "] * 100)
@@ -96,7 +94,6 @@ async def test_an_older_member_may_be_silent_while_it_works(nursery):
     assert limit.cancelled_caught
 
 
-@pytest.mark.slow
 async def test_an_older_leader_reads_the_answer_of_a_day_and_a_newer_one_its_facts():
     async def work(_show):
         await trio.sleep(86400)

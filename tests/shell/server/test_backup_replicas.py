@@ -43,7 +43,6 @@ async def replica_here(place, size=1):
         yield world, bench, f"{BASE}/backup/replicas?volume={current(bench).key.name}"
 
 
-@pytest.mark.slow
 async def test_the_replica_of_a_lost_volume_comes_with_its_time(tmp_path, monkeypatch):
     monkeypatch.setattr(volumes, "REPORT_S", 0)
     async with replica_here(tmp_path) as (world, _, path):
@@ -56,7 +55,6 @@ async def test_the_replica_of_a_lost_volume_comes_with_its_time(tmp_path, monkey
         assert tar.extractfile("./rows").read() == b"r"
 
 
-@pytest.mark.slow
 async def test_it_holds_the_lock_until_the_replica_is_needed_otherwise(tmp_path):
     lock = os.open(tmp_path, os.O_RDONLY)
     async with replica_here(tmp_path, 8 << 20) as (world, bench, path):
@@ -70,7 +68,6 @@ async def test_it_holds_the_lock_until_the_replica_is_needed_otherwise(tmp_path)
     os.close(lock)
 
 
-@pytest.mark.slow
 async def test_deleting_a_member_warns_of_its_claims(tmp_path):
     async with replica_here(tmp_path) as (world, _, _):
         client = await world.client()

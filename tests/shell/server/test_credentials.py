@@ -43,7 +43,6 @@ def gateway(at, name):
     return doc("Gateway", "a", "bank", spec={"gatewayClassName": "edgek", "listeners": [listener]})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("at", "user"), USERS, ids=[user["kind"] for _, user in USERS])
 async def test_no_role_reaches_a_credential(at, user):
     async with cluster() as it:
@@ -71,7 +70,6 @@ async def test_no_role_reaches_a_credential(at, user):
         assert [await it.code("", "GET", path(secret(n, at))) for n in ("c", "plain")] == [200, 404]
 
 
-@pytest.mark.slow
 async def test_a_cluster_wide_role_has_no_secret_where_cluster_wide_kinds_find_theirs():
     async with cluster() as it:
         await it.put(doc("Namespace", "cert-manager"), binding("all", "admin", ""))
@@ -86,7 +84,6 @@ async def test_a_cluster_wide_role_has_no_secret_where_cluster_wide_kinds_find_t
             assert (await it.create("all", each)).status == 201
 
 
-@pytest.mark.slow
 async def test_a_watch_shows_no_change_of_a_credential_and_no_copy_of_it():
     async with cluster() as it:
         since = it.world.store.revision()
@@ -102,7 +99,6 @@ async def test_a_watch_shows_no_change_of_a_credential_and_no_copy_of_it():
         assert [b'"name":"plain"' in line for line in lines] == [True]
 
 
-@pytest.mark.slow
 async def test_an_editor_cannot_delete_a_notifiers_secret_through_its_owner():
     async with cluster() as it:
         owner = (await it.create("ed", doc("ConfigMap"))).json()
@@ -116,7 +112,6 @@ async def test_an_editor_cannot_delete_a_notifiers_secret_through_its_owner():
         assert await it.code("ed", "DELETE", path(owner)) == 403
 
 
-@pytest.mark.slow
 async def test_an_editor_cannot_have_the_root_of_a_cluster_issuer_issued_again():
     async with cluster() as it:
         at, issuer = USERS[2]
@@ -129,7 +124,6 @@ async def test_an_editor_cannot_have_the_root_of_a_cluster_issuer_issued_again()
         ).status == 201
 
 
-@pytest.mark.slow
 async def test_an_editor_cannot_delete_what_renews_the_root_of_a_cluster_issuer():
     async with cluster() as it:
         at, issuer = USERS[2]
@@ -142,7 +136,6 @@ async def test_an_editor_cannot_delete_what_renews_the_root_of_a_cluster_issuer(
                 assert await it.code("all", "DELETE", path(each)) == code
 
 
-@pytest.mark.slow
 async def test_an_ingressroute_cannot_imply_a_credential():
     notifier = doc("Notifier", spec={"webhook": {"url": {"name": "a-tls", "key": "k"}}})
     route = {"kind": "Rule", "match": "Host(`a.test`)", "services": [{"name": "web", "port": 80}]}

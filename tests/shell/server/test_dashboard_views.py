@@ -1,7 +1,6 @@
 """What the loops and conflicts views of the live page get from the server."""
 
 import orjson
-import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
@@ -27,7 +26,6 @@ class Loops:
         return [{**same, "namespace": namespace} for namespace in ("bank", "shop")]
 
 
-@pytest.mark.slow
 async def test_a_watch_of_loops_pushes_the_changes_that_the_user_may_get(monkeypatch):
     monkeypatch.setattr(autoscaling, "WATCH_S", 0.001)
     loops, (send, lines) = Loops(), trio.open_memory_channel(0)
@@ -58,7 +56,6 @@ async def test_a_watch_of_loops_pushes_the_changes_that_the_user_may_get(monkeyp
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_conflicts_can_be_listed_without_the_values_of_secrets():
     async with cluster() as it:
         other = MemoryStore(cluster_id="c", node_key="other", clock=lambda: 1_790_000_005.0)

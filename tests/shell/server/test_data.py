@@ -17,7 +17,6 @@ from edgek.storage.offsite.layout import Saved
 from tests.support.server.serverkit import serving
 from tests.support.storage.offsitekit import backup_schedule, static_claim, writer
 
-pytestmark = pytest.mark.slow
 NOW, HOUR = 1_800_000_000, 3600
 TAKEN = {"namespace": "default", "claim": "db", "name": "s", "takenAt": "2027-01-15T03:00:00Z"}
 

@@ -46,7 +46,6 @@ def service(name, **pod_spec):
     return made
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_up", [True, False])
 @pytest.mark.parametrize("setting", SETTINGS)
 async def test_an_editor_writes_no_policy_beside_a_folder(setting, is_up):
@@ -57,7 +56,6 @@ async def test_an_editor_writes_no_policy_beside_a_folder(setting, is_up):
         assert (await it.create("", policy(SETTINGS[setting]))).status == 201
 
 
-@pytest.mark.slow
 async def test_a_policy_that_selects_nothing_cannot_shorten_a_projects_history():
     history = doc("ProjectHistory", "history", spec={})
     async with cluster() as it:
@@ -70,7 +68,6 @@ async def test_a_policy_that_selects_nothing_cannot_shorten_a_projects_history()
         assert (await it.create("ed", policy(SETTINGS["lost"], NO_POD))).status == 201
 
 
-@pytest.mark.slow
 async def test_an_editor_deletes_nothing_that_protects_a_folder():
     replica = doc("VolumeReplica", "cache", spec={"claimName": "cache"})
     namespace = doc("Namespace", "shop")
@@ -85,7 +82,6 @@ async def test_an_editor_deletes_nothing_that_protects_a_folder():
         assert await it.code("ed", "DELETE", path(doc("Namespace", "bank"))) == 200
 
 
-@pytest.mark.slow
 async def test_an_editor_begins_no_update_that_could_rewind_a_folder():
     settings = doc("ConfigMap", "settings")
     cache = service("cache", container={"envFrom": [{"configMapRef": {"name": "settings"}}]})
@@ -100,7 +96,6 @@ async def test_an_editor_begins_no_update_that_could_rewind_a_folder():
         assert (await it.create("ed", workload("Deployment", "own"))).status == 201
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Deployment", "CronJob"])
 async def test_an_editor_silences_no_warning_about_a_host_path(kind):
     async with cluster() as it:

@@ -2,7 +2,6 @@
 refused has changed nothing."""
 
 import orjson
-import pytest
 import trio
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
@@ -107,7 +106,6 @@ async def asked(request):
     return answer
 
 
-@pytest.mark.slow
 @settings(max_examples=2 * EXAMPLES, suppress_health_check=[HealthCheck.too_slow])
 @given(TARGETS, BODIES, KINDS_OF_PATCH, st.booleans())
 @example(("POST", ROOT), {"metadata": {"namespace": True}}, "", False)
@@ -141,7 +139,6 @@ READS = st.sampled_from([
 ])  # fmt: skip
 
 
-@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(READS, QUERIES, st.sampled_from(["", "application/json;as=Table;v=v1;g=meta.k8s.io",
                                         "text/plain;as=Table"]))  # fmt: skip

@@ -20,7 +20,6 @@ def ledger(*hosts, **more):
     return ingress(*hosts, name="ledger", namespace="bank", **more)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("theirs", "mine"),
     [
@@ -49,7 +48,6 @@ async def test_only_an_administrator_adds_a_name_of_another_namespace(theirs, mi
         assert (await it.create("", mine)).status == 201
 
 
-@pytest.mark.slow
 async def test_names_that_do_not_overlap_are_free():
     async with cluster() as it:
         await it.put(ledger("pay.a.test", "*.b.test", ""))
@@ -57,7 +55,6 @@ async def test_names_that_do_not_overlap_are_free():
         assert (await it.create("ed", mine)).status == 201
 
 
-@pytest.mark.slow
 async def test_a_namespace_keeps_the_names_that_it_has_and_gains_none():
     async with cluster() as it:
         await it.put(
@@ -94,7 +91,6 @@ SHARED = edge("*.a.test", allowed="All")
 THEIRS = route("pay.x.a.test", namespace="bank")
 
 
-@pytest.mark.slow
 async def test_names_are_kept_apart_across_ingresses_gateways_and_routes():
     async with cluster() as it:
         for stored, mine in (
@@ -119,7 +115,6 @@ async def test_names_are_kept_apart_across_ingresses_gateways_and_routes():
                 assert await it.code("", "DELETE", path(each)) == 200
 
 
-@pytest.mark.slow
 async def test_an_editor_uses_the_names_that_a_gateway_offers():
     async with cluster() as it:
         await it.put(SHARED, THEIRS)
@@ -135,7 +130,6 @@ async def test_an_editor_uses_the_names_that_a_gateway_offers():
         assert (await it.create("ada", class_)).status == 403
 
 
-@pytest.mark.slow
 async def test_a_route_holds_no_name_of_a_listener_that_does_not_allow_it():
     async with cluster() as it:
         await it.put(route(name="early"), edge("pay.a.test"))

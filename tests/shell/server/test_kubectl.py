@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 import trio
 import trio.testing
 
@@ -26,7 +25,6 @@ def service(*ports, **spec):
             "spec": {"type": "NodePort", "ports": list(ports), **spec}}  # fmt: skip
 
 
-@pytest.mark.slow
 async def test_node_ports_go_with_their_ports_whoever_writes():
     web, metrics = {"name": "web", "port": 80, "nodePort": 30080}, {"name": "metrics", "port": 9100}
     async with serving() as world:
@@ -55,7 +53,6 @@ async def test_a_namespace_that_always_exists_is_not_emptied_by_deleting_it():
             assert "this namespace may not be deleted" in answer.json()["message"]
 
 
-@pytest.mark.slow
 async def test_a_collection_is_deleted_though_one_of_it_goes_by_itself(monkeypatch):
     async with serving() as world:
         client = await world.client()
@@ -74,7 +71,6 @@ async def test_a_collection_is_deleted_though_one_of_it_goes_by_itself(monkeypat
         assert (await client.ask("GET", MAPS)).json()["items"] == []
 
 
-@pytest.mark.slow
 async def test_a_server_side_dry_run_shows_what_an_apply_would_leave():
     async with serving() as world:
         client = await world.client()
@@ -110,7 +106,6 @@ async def test_a_kind_without_a_schema_is_no_failure_of_the_command():
         assert spec["properties"]["strategy"]["x-kubernetes-patch-strategy"] == "retainKeys"
 
 
-@pytest.mark.slow
 async def test_whoever_makes_a_service_is_told_its_address():
     async with serving() as world:
         client = await world.client()

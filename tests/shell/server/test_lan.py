@@ -25,7 +25,6 @@ async def refusal(it, *items):
     return answer.json()["message"]
 
 
-@pytest.mark.slow
 async def test_an_editor_gets_no_pod_onto_the_lan():
     async with cluster() as it:
         await it.refuses("ed", policy(), "spec.lan")
@@ -46,7 +45,6 @@ async def test_an_editor_gets_no_pod_onto_the_lan():
         assert (await it.create("ed", workload("Deployment", "other"))).status == 201
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("several", "words"),
     [
@@ -65,7 +63,6 @@ async def test_several_pods_for_one_address_are_refused_in_any_order(several, wo
         assert words in await refusal(it, policy())
 
 
-@pytest.mark.slow
 async def test_a_workload_can_be_mended_with_its_policy_and_not_scaled_up_afterwards():
     async with cluster() as it:
         await it.put(workload("Deployment"))
@@ -77,7 +74,6 @@ async def test_a_workload_can_be_mended_with_its_policy_and_not_scaled_up_afterw
             assert await it.code("", "PATCH", f"{path(single())}/scale", scale) == code
 
 
-@pytest.mark.slow
 async def test_addresses_and_selectors_are_validated():
     async with cluster() as it:
         for address in ("", "DHCP", "192.0.2.53", "192.0.2.255/24", "224.0.0.1/24", "fd00::1/64"):

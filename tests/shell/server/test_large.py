@@ -44,7 +44,6 @@ async def test_a_body_of_too_many_values_is_refused_unread(method, target, body,
         assert any(word in answer.json()["message"] for word in ("more than", "deeper than"))
 
 
-@pytest.mark.slow
 async def test_an_apply_of_ten_thousand_objects_passes_and_errors_end_somewhere():
     async with serving() as world:
         client = await world.client()

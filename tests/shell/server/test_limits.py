@@ -41,7 +41,6 @@ def aliased(count, first=f"&a {{k: {LONG}}}", others="*a"):
     return ("apiVersion: v1\nkind: ConfigMapList\nitems:\n" + "".join(items)).encode()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "others"),
     [
@@ -61,7 +60,6 @@ def test_aliases_count_with_their_bytes(first, others):
     assert error.line == 13  # the tenth item
 
 
-@pytest.mark.slow
 def test_the_bytes_of_all_documents_and_of_keys_add_up():
     two = aliased(5) + b"---\n" + aliased(5).replace(b"name: c", b"name: d")
     for data in (two, aliased(10, f"&a {{? {LONG} : v}}")):
@@ -79,7 +77,6 @@ def test_aliases_count_with_their_depth():
         load_one(nested(24))
 
 
-@pytest.mark.slow
 def test_one_command_is_bounded_over_all_files(tmp_path):
     for n in range(9):
         (tmp_path / f"{n}.yaml").write_bytes(aliased(9))
@@ -87,7 +84,6 @@ def test_one_command_is_bounded_over_all_files(tmp_path):
         manifests.stated(reader_of(tmp_path), "default")
 
 
-@pytest.mark.slow
 def test_an_overlay_cannot_build_a_larger_object(tmp_path):
     (tmp_path / "web.yaml").write_text(json.dumps(deployment(args=[LONG] * 5)))
     change = {
@@ -99,7 +95,6 @@ def test_an_overlay_cannot_build_a_larger_object(tmp_path):
         manifests.load(reader_of(tmp_path), "default")
 
 
-@pytest.mark.slow
 async def test_aliases_in_a_request():
     async with serving() as world:
         client = await world.client()
@@ -112,7 +107,6 @@ async def test_aliases_in_a_request():
             assert "once aliases are expanded" in answer.json()["message"]
 
 
-@pytest.mark.slow
 async def test_patches_cannot_grow_an_object_without_end():
     args = "/spec/template/spec/containers/0/args"
     grow = [{"op": "copy", "from": f"{args}/0", "path": f"{args}/-"}] * 5
@@ -151,7 +145,6 @@ def writes(replicas):
     ]
 
 
-@pytest.mark.slow
 async def test_replicas_have_one_limit_at_every_entrance():
     assert load(json.dumps(deployment(10_000)).encode())
     with pytest.raises(Invalid):
@@ -166,7 +159,6 @@ async def test_replicas_have_one_limit_at_every_entrance():
                 assert answer.status == status, (method, path, answer.body)
 
 
-@pytest.mark.slow
 async def test_an_object_stored_above_the_limits_can_shrink_and_go():
     async with serving() as world:
         client = await world.client()

@@ -169,7 +169,6 @@ async def test_when_all_are_busy_the_newcomer_is_told_503(tmp_path, nursery):
     made.close()
 
 
-@pytest.mark.slow
 async def test_a_thousand_silent_connections_leave_room_for_one_that_speaks(tmp_path, nursery):
     made = Listener(tmp_path / "s", connections_max=64)
     await nursery.start(made.serve)
@@ -184,7 +183,6 @@ async def test_a_thousand_silent_connections_leave_room_for_one_that_speaks(tmp_
     made.close()
 
 
-@pytest.mark.slow
 async def test_half_heads_leave_room_too(tmp_path, nursery):
     made = Listener(tmp_path / "s", connections_max=4)
     await nursery.start(made.serve)

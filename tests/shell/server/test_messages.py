@@ -1,12 +1,9 @@
 """The causes in `status` have a message for those who may read all that it is made from."""
 
-import pytest
-
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from tests.support.server.rolekit import NATIVE, binding, cluster, doc, rule, workload
 
 
-@pytest.mark.slow
 async def test_a_message_needs_a_role_that_covers_the_project():
     async with cluster() as it:
         for project in ("shop", "bank"):

@@ -7,8 +7,6 @@ import pytest
 from tests.support.server.serverkit import serving
 from tests.unit.projects.updates.versions import VersionedProject, service
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def rolled_back():

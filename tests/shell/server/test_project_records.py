@@ -50,7 +50,6 @@ def test_the_first_format_is_read_and_written():
     assert project_record.read(structure_lenient(SAMPLE | {"data": {"record": "e30="}})) is None
 
 
-@pytest.mark.slow
 async def test_a_rewind_follows_only_an_administrators_record():
     async with cluster() as it:
         assert spared(it) == {".git", "app.env"}
@@ -78,7 +77,6 @@ async def test_an_editor_does_not_replace_an_administrators_record():
         assert "only an administrator replaces" in answer.headers["warning"]
 
 
-@pytest.mark.slow
 async def test_the_same_files_are_written_again_only_for_the_first_administrator():
     async with cluster() as it:
         await apply(it, "ed")
@@ -91,7 +89,6 @@ async def test_the_same_files_are_written_again_only_for_the_first_administrator
         assert it.world.store.revision() == before
 
 
-@pytest.mark.slow
 async def test_an_editor_of_kube_system_neither_reads_nor_writes_a_record():
     async with cluster() as it:
         await it.put(binding("ed", "edit", "kube-system"))
@@ -177,7 +174,6 @@ async def test_a_namespace_is_restored_with_its_own_record_unless_a_member_is_ol
         assert list(map(project_record.read, secrets)) == expected
 
 
-@pytest.mark.slow
 async def test_the_dashboard_gives_only_the_compose_files_and_only_to_administrators():
     target = f"{NATIVE}/dashboard/projects/shop/files"
     async with cluster() as it:

@@ -1,12 +1,9 @@
 """What the dashboard is told about projects, and who may carry out its steps."""
 
-import pytest
-
 from edgek.api.podspec.options import COMPOSE_PROJECT, DEPENDS_ON
 from tests.shell.server.documents import projects
 from tests.support.server.rolekit import HOST_PATH, binding, cluster, doc, path, rule, workload
 
-pytestmark = pytest.mark.slow
 MERGE = {"content-type": "application/merge-patch+json"}
 
 

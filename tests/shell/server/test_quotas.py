@@ -31,7 +31,6 @@ async def test_a_refusal_has_the_message_of_kubernetes(case):
         assert answer.json()["message"].startswith(quotakit.message(case))
 
 
-@pytest.mark.slow
 async def test_invalid_quotas_and_ranges_are_refused():
     async with serving() as world:
         client = await world.client()
@@ -39,7 +38,6 @@ async def test_invalid_quotas_and_ranges_are_refused():
             assert (await client.ask("POST", path(doc), doc)).status == 422, doc
 
 
-@pytest.mark.slow
 async def test_the_objects_of_one_apply_count_together():
     async with serving() as world:
         client = await world.client()
@@ -54,7 +52,6 @@ async def test_the_objects_of_one_apply_count_together():
         assert (await client.ask("POST", APPLY, {"items": raised})).status == 200
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("how", ["create", "apply", "server-side"])
 async def test_concurrent_requests_count_together(how):
     async def ask(client, doc):
@@ -81,7 +78,6 @@ async def test_concurrent_requests_count_together(how):
         assert len(world.store.list("Pod").docs) == 3
 
 
-@pytest.mark.slow
 async def test_over_the_quota_only_growth_is_refused():
     async with serving() as world:
         client = await world.client()
@@ -90,7 +86,6 @@ async def test_over_the_quota_only_growth_is_refused():
             assert (await client.ask("POST", APPLY, {"items": [claim("a", size)]})).status == status
 
 
-@pytest.mark.slow
 async def test_a_pod_that_got_defaults_can_be_applied_again():
     async with serving() as world:
         client = await world.client()
@@ -105,7 +100,6 @@ async def test_a_pod_that_got_defaults_can_be_applied_again():
         assert "default limit of 1" in answer.json()["message"]
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("kubectl"), reason="kubectl is not installed")
 async def test_kubectl_creates_and_describes_a_quota(tmp_path):
     async with serving() as world:

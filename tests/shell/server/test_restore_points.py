@@ -53,7 +53,6 @@ def saved_copy(it, name, **marks):
     return doc("Secret", name, meta=meta, type="Opaque")
 
 
-@pytest.mark.slow
 async def test_no_client_writes_a_point_a_history_or_their_secrets():
     async with project() as it:
         copy = saved_copy(it, "edgek-saved-a")
@@ -68,7 +67,6 @@ async def test_no_client_writes_a_point_a_history_or_their_secrets():
             assert await it.code(user, "DELETE", path(copy)) == 403
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("user", ["", "ed"])
 async def test_deleting_all_secrets_succeeds_and_spares_those_of_points(user):
     async with project() as it:
@@ -89,7 +87,6 @@ async def test_deleting_all_secrets_succeeds_and_spares_those_of_points(user):
         assert codes == [404, 200, 200]
 
 
-@pytest.mark.slow
 async def test_a_viewer_reads_and_an_editor_deletes_only_points():
     async with project() as it:
         described = (
@@ -111,7 +108,6 @@ async def test_a_viewer_reads_and_an_editor_deletes_only_points():
         assert await it.code("", "DELETE", path(HISTORY)) == 200
 
 
-@pytest.mark.slow
 async def test_a_restore_is_asked_for_once_and_keeps_its_target():
     async with project() as it:
         await as_agent(it, point("tuesday", 2))
@@ -125,7 +121,6 @@ async def test_a_restore_is_asked_for_once_and_keeps_its_target():
         assert await it.code("", "DELETE", path(point("tuesday"))) == 200
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "reserved",
     [point(workloads=[version(**HOST_PATH)]), workload("Deployment", **HOST_PATH), FOLDER_CLAIM],
@@ -139,14 +134,12 @@ async def test_a_restore_gives_an_editor_nothing_of_the_host(reserved):
         assert await it.code("", "POST", RESTORE) == 200
 
 
-@pytest.mark.slow
 async def test_an_editor_does_not_delete_the_point_of_a_folder():
     async with project() as it:
         await as_agent(it, FOLDER_CLAIM, point(claims=[{"name": "folder"}]))
         assert await it.code("ed", "DELETE", path(point())) == 403
 
 
-@pytest.mark.slow
 async def test_an_editor_does_not_take_up_an_administrators_template_from_the_history():
     async with cluster() as it:
         await as_agent(it, {**HISTORY, "spec": {"workloads": [version(**HOST_PATH)]}})
@@ -162,7 +155,6 @@ async def test_no_history_begins_beside_an_older_member():
         assert history_in(it) is None
 
 
-@pytest.mark.slow
 async def test_before_update_skips_restores_and_one_off_images_and_points_without_data():
     async with project() as it:
         newer = [version("app:2")]
@@ -179,7 +171,6 @@ async def test_before_update_skips_restores_and_one_off_images_and_points_withou
         assert answer["beforeUpdate"] == "update"
 
 
-@pytest.mark.slow
 async def test_rewound_claims_are_one_cause():
     async with project() as it:
         await as_agent(it, doc("PersistentVolumeClaim", "b", spec=SIZE))
@@ -196,7 +187,6 @@ async def test_rewound_claims_are_one_cause():
         assert "`edgek project restore shop monday`" in cause["remedy"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_dry", [False, True])
 @pytest.mark.parametrize(("image", "words"), [("app:2", "was undone"), ("app:0", "shop sunday")])
 async def test_an_apply_warns_of_an_undone_or_earlier_version(image, words, is_dry):
@@ -242,7 +232,6 @@ async def restore_backup(it, docs, namespace):
     return {write.key.name for write in made.writes}
 
 
-@pytest.mark.slow
 async def test_a_backup_brings_back_the_history_without_points_or_requests():
     async with project() as it:
         docs = await with_all_records(it)
@@ -253,7 +242,6 @@ async def test_a_backup_brings_back_the_history_without_points_or_requests():
         assert requests_of(history_in(it)) == []
 
 
-@pytest.mark.slow
 async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims():
     async with project() as it:
         docs = await with_all_records(it)
@@ -267,7 +255,6 @@ async def test_a_running_cluster_gets_the_backups_history_only_with_its_claims()
         assert it.world.store.get(key_in(point())) is None
 
 
-@pytest.mark.slow
 async def test_an_import_takes_the_history_and_no_point():
     async with project() as it:
         await with_all_records(it)
@@ -282,7 +269,6 @@ async def test_an_import_takes_the_history_and_no_point():
         assert requests_of(history_in(it)) == []
 
 
-@pytest.mark.slow
 async def test_an_import_is_refused_during_a_restore():
     async with project() as it:
         imports.refuse_during_restore(imports.user_objects(it.world.store))
@@ -291,7 +277,6 @@ async def test_an_import_is_refused_during_a_restore():
             imports.refuse_during_restore(imports.user_objects(it.world.store))
 
 
-@pytest.mark.slow
 async def test_nobody_waits_for_a_loss_that_only_a_person_dismisses():
     async with project() as it:
         (claim,) = it.world.cache.snapshot.list(PersistentVolumeClaim)
@@ -300,13 +285,11 @@ async def test_nobody_waits_for_a_loss_that_only_a_person_dismisses():
         assert settling._final_failures(status, {("PersistentVolumeClaim", "shop", "a")})
 
 
-@pytest.mark.slow
 async def test_the_starts_of_another_project_are_hidden():
     async with project() as it:
         assert await it.code("ed", "GET", f"{NATIVE}/projects/bank/starts") == 403
 
 
-@pytest.mark.slow
 async def test_backups_and_the_files_of_points_need_their_rights():
     async with project() as it:
         await as_agent(it, FOLDER_CLAIM)
@@ -324,7 +307,6 @@ async def test_backups_and_the_files_of_points_need_their_rights():
         assert await it.code("", "GET", f"{SHOP}/replica") == 404
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("registry", "why"),
     [("has it", ""), ("lacks it", "has no such tag"), ("is silent", "does not answer")],
@@ -347,7 +329,6 @@ async def test_the_plan_of_a_restore_names_an_image_that_nothing_supplies(regist
         assert [each["image"] for each in plan["missingImages"]] == ["app:1"] * bool(why)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("holder", "answer", "is_missing"),
     [("n1", {}, True), ("n2", {"has": False}, True), ("n2", {"has": True}, False),

@@ -60,13 +60,11 @@ async def cluster_with(*roles):
         yield it
 
 
-@pytest.mark.slow
 async def test_the_starts_of_a_project_end_with_the_role():
     async with cluster() as it:
         await assert_ends_with(it, EDITOR, f"{SHOP}/starts")
 
 
-@pytest.mark.slow
 async def test_a_points_files_end_when_only_a_viewer_is_left(monkeypatch):
     async def find(*_):
         return None
@@ -78,7 +76,6 @@ async def test_a_points_files_end_when_only_a_viewer_is_left(monkeypatch):
         await assert_ends_with(it, EDITOR, f"{SHOP}/points/monday/read?claim=a&path=x")
 
 
-@pytest.mark.slow
 async def test_what_needs_an_administrator_ends_when_only_an_editor_is_left(monkeypatch):
     async def read(context, *_):
         require_administrator(context, "an off-site backup")
@@ -89,7 +86,6 @@ async def test_what_needs_an_administrator_ends_when_only_an_editor_is_left(monk
         await assert_ends_with(it, ADMINISTRATOR, f"{SHOP}/points/backup-1/read")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("target", [f"{SHOP}/starts", "/api/v1/namespaces/shop/pods?watch=1"])
 async def test_a_stream_outlives_the_roles_that_it_does_not_need(target):
     async with cluster_with(ADMINISTRATOR, VIEWER) as it:
@@ -112,7 +108,6 @@ async def test_a_slow_reply_is_withheld_if_the_role_has_gone_meanwhile(monkeypat
         assert answer.status == 403
 
 
-@pytest.mark.slow
 async def test_long_work_that_a_client_follows_ends_with_the_role(monkeypatch):
     async with cluster_with(VIEWER) as it:
 

@@ -36,7 +36,6 @@ def mounting(claim):
     return pod("mine", volumes=[{"name": "v", "persistentVolumeClaim": {"claimName": claim}}])
 
 
-@pytest.mark.slow
 async def test_edit_cannot_make_the_file_drop_prune():
     async with cluster() as it:
         kept = doc("ConfigMap", "filedrop-n1-a", "kube-system")
@@ -47,14 +46,12 @@ async def test_edit_cannot_make_the_file_drop_prune():
         assert (await it.create("ed", doc("ConfigMap", "filedrop-n1-b"))).status == 201
 
 
-@pytest.mark.slow
 async def test_edit_cannot_say_what_a_replacing_host_is_given():
     async with cluster() as it:
         await it.put(binding("ed", "edit", ""))
         await it.refuses("ed", doc("ConfigMap", "edgek-replace-n2", "kube-system"), "a new host")
 
 
-@pytest.mark.slow
 async def test_the_claims_from_a_powerful_objects_templates_are_out_of_reach():
     async with cluster() as it:
         database = workload("StatefulSet", "db", **HOST_PATH)
@@ -70,7 +67,6 @@ async def test_the_claims_from_a_powerful_objects_templates_are_out_of_reach():
         assert (await it.create("ed", other)).status == 201
 
 
-@pytest.mark.slow
 async def test_the_other_claims_of_a_pod_with_a_static_volume_are_out_of_reach():
     async with cluster() as it:
         names = ("host", "scripts")
@@ -81,7 +77,6 @@ async def test_the_other_claims_of_a_pod_with_a_static_volume_are_out_of_reach()
         await it.refuses("ed", mounting("scripts"), "Pod shop/agent uses it")
 
 
-@pytest.mark.slow
 async def test_a_statefulset_cannot_adopt_a_powerful_revision():
     async with cluster() as it:
         for name, spec in (("db", HOST_PATH), ("plain", {})):
@@ -92,7 +87,6 @@ async def test_a_statefulset_cannot_adopt_a_powerful_revision():
         assert (await it.create("ed", workload("StatefulSet", "plain"))).status == 201
 
 
-@pytest.mark.slow
 async def test_an_autoscaler_cannot_scale_a_powerful_workload():
     async with cluster() as it:
         await it.put(workload("Deployment", **HOST_PATH), workload("Deployment", "plain"))
@@ -111,7 +105,6 @@ def test_a_pod_cannot_take_the_lease_of_another_namespace(namespace, leased):
     assert lease_slots.identity(structure_lenient(pod(meta=meta))) == leased
 
 
-@pytest.mark.slow
 async def test_no_write_sets_a_pods_address_or_uid():
     """The agent connects to the address, and keeps the pod's files under the uid."""
     async with cluster() as it:
@@ -132,7 +125,6 @@ async def test_no_write_sets_a_pods_address_or_uid():
         assert uid not in stored
 
 
-@pytest.mark.slow
 async def test_the_proxy_routes_need_their_subresource(monkeypatch):
     scripted = ScriptedPod()
     monkeypatch.setattr(proxy, "connect", scripted.connect)
@@ -177,7 +169,6 @@ async def test_an_odd_path_leads_to_no_other_namespace(target):
         assert answer.status in (403, 404) or answer.json()["items"] == []
 
 
-@pytest.mark.slow
 async def test_a_taken_node_port_does_not_name_another_namespaces_service():
     spec = {"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]}
     async with cluster() as it:
@@ -187,7 +178,6 @@ async def test_a_taken_node_port_does_not_name_another_namespaces_service():
             assert f"belongs to {holder}" in answer.json()["message"]
 
 
-@pytest.mark.slow
 async def test_loops_and_their_reports_are_those_that_the_user_may_get():
     class Loops:
         def reports(self):
@@ -233,7 +223,6 @@ async def test_a_list_has_the_built_in_roles_with_their_aggregated_rules():
         assert roles["admin"] == (await it.ask("", "GET", path(roles["admin"]))).json()
 
 
-@pytest.mark.slow
 async def test_an_editor_gets_neither_the_hosts_processes_nor_its_mounts():
     async with cluster() as it:
         await it.refuses("ed", pod("ps", hostPID=True), "spec.hostPID")
@@ -244,7 +233,6 @@ async def test_an_editor_gets_neither_the_hosts_processes_nor_its_mounts():
         await it.refuses("ed", follows, "mountPropagation")
 
 
-@pytest.mark.slow
 async def test_edit_cannot_write_the_agents_reports_about_data():
     async with cluster() as it:
         volume = static_volume("disk")

@@ -74,7 +74,6 @@ ADMINISTRATION = [
 ]  # fmt: skip
 
 
-@pytest.mark.slow
 async def test_administration_is_refused_even_with_admin_in_every_namespace():
     async with cluster() as it:
         await it.put(binding("all", "admin", ""))
@@ -82,7 +81,6 @@ async def test_administration_is_refused_even_with_admin_in_every_namespace():
             assert await it.code("all", method, target) == 403, target
 
 
-@pytest.mark.slow
 async def test_a_role_sees_only_the_data_of_its_namespaces():
     async with cluster() as it:
         await it.put(*(writer(f"/srv/{name}", namespace=name) for name in ("shop", "bank")))
@@ -96,7 +94,6 @@ async def test_a_role_sees_only_the_data_of_its_namespaces():
         assert await it.code("ada", "GET", f"{NATIVE}/data?namespace=bank") == 403
 
 
-@pytest.mark.slow
 async def test_a_route_without_a_rule_is_for_administrators(monkeypatch):
     monkeypatch.delitem(permissions.RULES, "list")
     async with cluster() as it:
@@ -105,7 +102,6 @@ async def test_a_route_without_a_rule_is_for_administrators(monkeypatch):
         assert await it.code("root", "GET", "/api/v1/namespaces/shop/pods") == 200
 
 
-@pytest.mark.slow
 async def test_a_user_without_a_binding_gets_only_discovery():
     async with cluster() as it:
         for target in ("/api", "/apis/apps/v1", "/version", "/openapi/v3"):
@@ -119,7 +115,6 @@ async def test_a_user_without_a_binding_gets_only_discovery():
                 assert await it.code("nobody", method, target) == 403, (method, target)
 
 
-@pytest.mark.slow
 async def test_a_rollback_gives_an_editor_no_powers():
     spec = {"targets": {"selector": {}}, "rollback": {"probation": "1m"}}
     policy, web = doc("WorkloadPolicy", spec=spec), workload("Deployment", "web")
@@ -146,7 +141,6 @@ async def test_a_rollback_gives_an_editor_no_powers():
         assert "its last good template has volumes[0].hostPath" in answer.json()["message"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "field"),
     [
@@ -165,7 +159,6 @@ async def test_an_editor_cannot_have_a_protected_workload_moved_or_restarted(kin
         assert (await it.create("ed", policy)).status == 201
 
 
-@pytest.mark.slow
 async def test_a_policy_restores_data_only_for_those_who_may_write_files():
     def policy(data):
         rollback = {"probation": "1m", "data": data}
@@ -189,7 +182,6 @@ async def test_a_policy_restores_data_only_for_those_who_may_write_files():
         assert (await it.create("ed", policy("Restore"))).status == 201
 
 
-@pytest.mark.slow
 async def test_only_the_agent_writes_saved_values():
     name, merge = "edgek-saved-x", {"content-type": "application/merge-patch+json"}
     copy = doc("Secret", name, data={"data.a": "MQ=="}, type="Opaque")
@@ -210,7 +202,6 @@ async def test_only_the_agent_writes_saved_values():
         assert await it.code("", "DELETE", path(copy)) == 200
 
 
-@pytest.mark.slow
 async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():
     async with cluster() as it:
         await it.put(pod(), doc("PersistentVolumeClaim", spec=SIZE))
@@ -234,7 +225,6 @@ async def test_view_reads_its_namespace_but_no_secret_and_enters_nothing():
         )
 
 
-@pytest.mark.slow
 async def test_edit_sees_and_writes_nothing_of_another_namespace():
     async with cluster(status=lambda: {"version": "1", "health": {}}) as it:
         await it.put(workload("Deployment", "ledger", "bank"), binding("ed", "view", "default"))
@@ -254,7 +244,6 @@ async def test_edit_sees_and_writes_nothing_of_another_namespace():
             assert b"vault" not in page.body
 
 
-@pytest.mark.slow
 async def test_everybody_gets_the_state_but_only_the_causes_that_the_role_covers():
     async with cluster() as it:
         await it.put(binding("wanda", "view", ""), workload("Deployment", "ledger", "bank"))
@@ -274,7 +263,6 @@ async def test_everybody_gets_the_state_but_only_the_causes_that_the_role_covers
                 assert (word in answer.body.decode()) == (name in names)
 
 
-@pytest.mark.slow
 async def test_a_hidden_cause_points_to_the_objects_of_the_user_that_it_affects():
     async with cluster() as it:
         await it.put(doc("Node", "attic"))
@@ -345,7 +333,6 @@ async def test_invalid_roles_and_bindings_are_refused(document, field):
         assert (answer.status, field in answer.json()["message"]) == (422, True)
 
 
-@pytest.mark.slow
 async def test_a_description_shows_only_what_the_user_may_list():
     async with cluster() as it:
         nodes = doc("ClusterRole", "nodes", rules=[rule("get", "nodes")])
@@ -356,7 +343,6 @@ async def test_a_description_shows_only_what_the_user_may_list():
         assert b"theirs" not in text
 
 
-@pytest.mark.slow
 async def test_resource_names_limit_gets_and_lists():
     async with cluster() as it:
         role = doc("Role", "one", rules=[rule("get list", "secrets", resourceNames=["key"])])
@@ -366,7 +352,6 @@ async def test_resource_names_limit_gets_and_lists():
         assert [await it.code("una", "GET", base + t) for t in tails] == [200, 200, 403, 403]
 
 
-@pytest.mark.slow
 async def test_an_apply_needs_create_for_a_new_object():
     async with cluster() as it:
         await it.put(
@@ -375,7 +360,6 @@ async def test_an_apply_needs_create_for_a_new_object():
         await it.refuses("pat", doc("ConfigMap"), "cannot create")
 
 
-@pytest.mark.slow
 async def test_built_in_roles_are_shown_and_aggregate_but_are_not_stored():
     async with cluster() as it:
         assert it.world.store.list("ClusterRole").docs == ()
@@ -390,7 +374,6 @@ async def test_built_in_roles_are_shown_and_aggregate_but_are_not_stored():
         assert more in (await it.ask("", "GET", path(doc("ClusterRole", "admin")))).json()["rules"]
 
 
-@pytest.mark.slow
 async def test_reviews_tell_the_truth():
     async with cluster() as it:
         base = "/apis/authorization.k8s.io/v1"
@@ -444,7 +427,6 @@ POD_POWERS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("word", POD_POWERS)
 async def test_only_an_administrator_gives_a_pod_power_over_the_host(word):
     async with cluster() as it:
@@ -453,7 +435,6 @@ async def test_only_an_administrator_gives_a_pod_power_over_the_host(word):
         assert (await it.create("root", pod(**POD_POWERS[word]))).status == 201
 
 
-@pytest.mark.slow
 async def test_an_editor_may_ask_for_dockers_capabilities_and_no_more():
     def adding(*names):
         return pod(container={"securityContext": {"capabilities": {"add": list(names)}}})
@@ -463,7 +444,6 @@ async def test_an_editor_may_ask_for_dockers_capabilities_and_no_more():
         assert (await it.create("ed", adding("NET_RAW"))).status == 201
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind.name for kind in KINDS.kinds if kind.template])
 async def test_the_template_of_every_workload_is_checked(kind):
     async with cluster() as it:
@@ -471,7 +451,6 @@ async def test_the_template_of_every_workload_is_checked(kind):
         assert (await it.create("ed", workload(kind))).status == 201
 
 
-@pytest.mark.slow
 async def test_changing_the_hook_commands_of_a_pod_takes_the_right_to_exec():
     hooked = pod(container={"lifecycle": {"preStop": {"exec": {"command": ["a"]}}}})
     rules = [{"apiGroups": [""], "resources": ["pods"], "verbs": ["patch"]}]
@@ -492,7 +471,6 @@ async def test_changing_the_hook_commands_of_a_pod_takes_the_right_to_exec():
             assert await code("ed", wrong) == 422
 
 
-@pytest.mark.slow
 async def test_patches_and_debug_containers_are_checked():
     async with cluster() as it:
         await it.put(workload("Deployment"), pod())
@@ -504,7 +482,6 @@ async def test_patches_and_debug_containers_are_checked():
             assert await it.code("ed", "PATCH", f"{path(pod())}/ephemeralcontainers", patch) == code
 
 
-@pytest.mark.slow
 async def test_an_administrators_powerful_pod_cannot_be_entered_or_changed():
     async with cluster() as it:
         script = {"envFrom": [{"configMapRef": {"name": "script"}}]}
@@ -524,7 +501,6 @@ async def test_an_administrators_powerful_pod_cannot_be_entered_or_changed():
         assert await it.code("ed", "GET", path(pod())) == 200
 
 
-@pytest.mark.slow
 async def test_what_an_administrators_powerful_objects_use_is_out_of_reach():
     async with cluster() as it:
         mount = [{"name": "d", "persistentVolumeClaim": {"claimName": "x"}}]
@@ -538,7 +514,6 @@ async def test_what_an_administrators_powerful_objects_use_is_out_of_reach():
         await it.refuses("ed", service, "any port of a host")
 
 
-@pytest.mark.slow
 async def test_a_service_account_with_more_rights_is_out_of_reach():
     async with cluster() as it:
         strong, weak = doc("ServiceAccount", "strong"), doc("ServiceAccount", "weak")
@@ -556,7 +531,6 @@ async def test_a_service_account_with_more_rights_is_out_of_reach():
         await it.refuses("ed", pod("y", automountServiceAccountToken=True), "default")
 
 
-@pytest.mark.slow
 async def test_a_claim_cannot_reach_a_static_volume():
     def claim(name="x", **spec):
         return doc("PersistentVolumeClaim", name, spec=SIZE | spec)
@@ -583,7 +557,6 @@ async def test_a_claim_cannot_reach_a_static_volume():
         await it.refuses("ed", claim(storageClassName="local"), "volume free")
 
 
-@pytest.mark.slow
 async def test_a_replicapolicy_and_the_trial_of_a_repository_are_closed_to_an_editor():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["replicapolicies"], "verbs": ["*"]}]
@@ -592,7 +565,6 @@ async def test_a_replicapolicy_and_the_trial_of_a_repository_are_closed_to_an_ed
         assert await it.code("ed", "POST", f"{NATIVE}/backup/probe") == 403
 
 
-@pytest.mark.slow
 async def test_a_backupschedule_and_its_secret_are_closed_to_an_editor_of_everything():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["backupschedules", "secrets"], "verbs": ["*"]}]
@@ -606,7 +578,6 @@ async def test_a_backupschedule_and_its_secret_are_closed_to_an_editor_of_everyt
         assert await it.code("ed", "POST", f"{NATIVE}/backup/offsite?schedule=x&path=/etc") == 403
 
 
-@pytest.mark.slow
 async def test_a_gitsource_and_its_secrets_are_closed_to_an_editor_of_everything():
     async with cluster() as it:
         rules = [{"apiGroups": ["*"], "resources": ["gitsources", "secrets"], "verbs": ["*"]}]
@@ -622,7 +593,6 @@ async def test_a_gitsource_and_its_secrets_are_closed_to_an_editor_of_everything
             await it.refuses("ed", doc("Secret", name, "kube-system"), "GitSource x")
 
 
-@pytest.mark.slow
 async def test_no_field_of_a_notifier_and_none_of_its_secrets_is_open_to_an_editor():
     async with cluster() as it:
         names = ("user", "password", "beat", "beat-ca")
@@ -658,7 +628,6 @@ def secured(host, namespace="shop", **annotations):
     return found
 
 
-@pytest.mark.slow
 async def test_an_editor_gets_from_a_cluster_issuer_only_what_the_namespace_routes():
     async with cluster() as it:
         await it.put(secured("bank.test", "bank"))
@@ -684,7 +653,6 @@ async def test_an_editor_gets_from_a_cluster_issuer_only_what_the_namespace_rout
         assert (await it.create("ed", certificate())).status == 201
 
 
-@pytest.mark.slow
 async def test_acme_issuers_and_their_secrets_are_for_administrators():
     async with cluster() as it:
         acme = {"server": "https://ca.invalid", "privateKeySecretRef": {"name": "account"}}
@@ -701,7 +669,6 @@ async def test_acme_issuers_and_their_secrets_are_for_administrators():
         assert (await it.create("ed", certificate("Issuer"))).status == 201
 
 
-@pytest.mark.slow
 async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
     async with cluster() as it:
         verbs = "get create update patch delete"
@@ -735,7 +702,6 @@ async def test_some_kinds_and_fields_are_reserved_whatever_a_role_says():
             assert await it.code("op", "PATCH", "/api/v1/namespaces/shop", patch) == code
 
 
-@pytest.mark.slow
 async def test_only_an_administrator_joins_a_network_or_sets_an_unsafe_sysctl():
     def named(key):
         return doc("Service", "x", "shop", {"annotations": {key: "a"}}, spec={"clusterIP": "None"})
@@ -750,7 +716,6 @@ async def test_only_an_administrator_joins_a_network_or_sets_an_unsafe_sysctl():
         assert (await it.create("ed", named("edgek.dev/aliases"))).status == 201
 
 
-@pytest.mark.slow
 async def test_only_an_administrator_shares_the_address_of_another_namespace():
     def balancer(name, namespace, port, ip):
         spec = {"type": "LoadBalancer", "loadBalancerIP": ip, "ports": [{"port": port}]}
@@ -766,7 +731,6 @@ async def test_only_an_administrator_shares_the_address_of_another_namespace():
             assert (await it.create("ed", own)).status == 201
 
 
-@pytest.mark.slow
 async def test_an_owner_must_be_the_users_own():
     async with cluster() as it:
         await it.put(workload("ReplicaSet"), workload("ReplicaSet", namespace="bank"))
@@ -780,7 +744,6 @@ async def test_an_owner_must_be_the_users_own():
         assert (await it.create("ed", await owned_by("shop"))).status == 201
 
 
-@pytest.mark.slow
 async def test_nobody_grants_more_than_they_have():
     async with cluster() as it:
         await it.refuses("ed", binding("ed", "admin"), "cannot")
@@ -800,7 +763,6 @@ async def test_nobody_grants_more_than_they_have():
         assert await it.code("ada", "PATCH", path(role), {"rules": [rule("*", "*")]}) == 200
 
 
-@pytest.mark.slow
 async def test_only_an_administrator_aggregates():
     async with cluster() as it:
         maker = doc("ClusterRole", "maker", rules=[rule("create patch", "clusterroles", RBAC)])
@@ -819,7 +781,6 @@ def naming(user):
     return {PRINCIPAL_HEADER: orjson.dumps([user, ["system:masters"] * (user == "root")]).hex()}
 
 
-@pytest.mark.slow
 async def test_only_a_member_can_name_the_principal_and_impersonation_needs_its_verb(monkeypatch):
     monkeypatch.setattr(guard, "authenticate", lambda *_: Principal("vera"))
     async with cluster() as it:
@@ -842,7 +803,6 @@ async def test_only_a_member_can_name_the_principal_and_impersonation_needs_its_
         assert await code(Peer(), {"impersonate-group": "a"}) == 400
 
 
-@pytest.mark.slow
 async def test_a_forwarded_request_names_its_client():
     near, far = trio.testing.memory_stream_pair()
 
@@ -857,7 +817,6 @@ async def test_a_forwarded_request_names_its_client():
         assert f"{PRINCIPAL_HEADER}: {name}\r\n".encode() in await far.receive_some()
 
 
-@pytest.mark.slow
 async def test_a_watch_ends_when_its_credential_is_revoked(monkeypatch, autojump_clock):
     valid = True
     monkeypatch.setattr(guard, "authenticate", lambda *_: Principal("ed", valid=lambda: valid))
@@ -874,7 +833,6 @@ async def test_a_watch_ends_when_its_credential_is_revoked(monkeypatch, autojump
             await answer.produce(send)
 
 
-@pytest.mark.slow
 async def test_listing_processes_needs_the_permission_for_exec():
     async with cluster() as it:
         await it.put(binding("ed", "edit", "default"), binding("vera", "view", "default"))
@@ -886,7 +844,6 @@ async def test_listing_processes_needs_the_permission_for_exec():
         assert await it.code("vera", "GET", files) == 403
 
 
-@pytest.mark.slow
 async def test_a_session_ends_when_its_binding_is_deleted():
     async with cluster() as it:
         await it.put(binding("ed", "edit", "default"))
@@ -908,7 +865,6 @@ async def test_a_session_ends_when_its_binding_is_deleted():
 # --- The log -----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_writes_and_refusals_are_logged_without_their_content(monkeypatch, caplog):
     monkeypatch.setattr(guard, "authenticate", lambda *_: Principal("ed"))
     async with cluster() as it:
@@ -927,7 +883,6 @@ async def test_writes_and_refusals_are_logged_without_their_content(monkeypatch,
         ]
 
 
-@pytest.mark.slow
 async def test_refusals_of_strangers_cannot_flood_the_log(monkeypatch, caplog):
     monkeypatch.setattr(audit, "_anonymous", audit._Anonymous())
     async with cluster() as it:
@@ -941,7 +896,6 @@ async def test_refusals_of_strangers_cannot_flood_the_log(monkeypatch, caplog):
             assert len(caplog.messages) == audit.ANONYMOUS_MAX + 1
 
 
-@pytest.mark.slow
 async def test_only_a_namespaces_editors_remove_files_of_its_claims():
     async with cluster() as it:
         target = f"{NATIVE}/volumes/rm?claim=x&namespace="
@@ -951,7 +905,6 @@ async def test_only_a_namespaces_editors_remove_files_of_its_claims():
         assert await it.code("ed", "GET", f"{target}shop") == 400  # It is no WebSocket.
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("action", ["promote", "resume"])
 async def test_only_a_namespaces_editors_decide_about_its_replicas(action):
     async with cluster() as it:
@@ -962,7 +915,6 @@ async def test_only_a_namespaces_editors_decide_about_its_replicas(action):
         assert await it.code("ed", "POST", f"{target}shop") == 404
 
 
-@pytest.mark.slow
 async def test_an_editor_needs_a_grant_for_another_namespaces_login():
     def site(key, value):
         backend = {"service": {"name": "web", "port": {"number": 80}}}
@@ -1007,7 +959,6 @@ async def test_an_editor_needs_a_grant_for_another_namespaces_login():
         await accepts(*private)
 
 
-@pytest.mark.slow
 async def test_an_editors_ingressroute_stays_in_its_namespace():
     def site(match="Host(`shop.test`)", namespace="shop", **rule):
         return doc("IngressRoute", namespace=namespace, spec={"routes": [{"match": match, **rule}]})
@@ -1033,7 +984,6 @@ async def test_an_editors_ingressroute_stays_in_its_namespace():
         assert made["metadata"]["annotations"]["edgek.dev/approved"] == "false"
 
 
-@pytest.mark.slow
 async def test_only_an_administrator_approves_a_routes_references():
     def asking(url, approved=""):
         meta = {"annotations": {"edgek.dev/approved": approved}} if approved else None
@@ -1063,7 +1013,6 @@ async def test_only_an_administrator_approves_a_routes_references():
         assert await it.code("ed", "PUT", path(asking(own)), asking(own)) == 403
 
 
-@pytest.mark.slow
 async def test_a_signal_needs_the_rights_of_exec():
     async with cluster() as it:
         await it.put(pod())

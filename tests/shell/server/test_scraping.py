@@ -70,7 +70,6 @@ def addresses(document):
 # --- Discovery -----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_a_host_shows_its_port_and_writing_it_back_stores_nothing():
     async with discovered(api_port=7443) as it:
         (node,) = (await it.ask("", "GET", "/api/v1/nodes")).json()["items"]
@@ -81,7 +80,6 @@ async def test_a_host_shows_its_port_and_writing_it_back_stores_nothing():
         assert it.world.store.get(ObjectKey("Node", "", "n1")) == before
 
 
-@pytest.mark.slow
 async def test_the_api_has_the_objects_that_kubernetes_had():
     async with discovered() as it:
         for kind, recorded in json.loads(RECORDING.read_text()).items():
@@ -90,7 +88,6 @@ async def test_the_api_has_the_objects_that_kubernetes_had():
             assert (await it.ask("", "GET", api_path(kind))).json() == listed
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", THREE)
 async def test_a_client_that_could_delete_it_does_not_find_it_in_a_list(kind):
     async with discovered() as it:
@@ -102,7 +99,6 @@ async def test_a_client_that_could_delete_it_does_not_find_it_in_a_list(kind):
         assert await names(it, "vera", path(doc(kind), False)) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("limit", [1, 2, 3, 4])
 @pytest.mark.parametrize("others", ["", "a b", "y z", "a b y z"])
 async def test_it_is_on_one_page_of_a_list(limit, others):
@@ -119,7 +115,6 @@ async def test_it_is_on_one_page_of_a_list(limit, others):
         assert found == sorted(["kubernetes", *others.split()])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Endpoints", "EndpointSlice"])
 async def test_a_watch_follows_the_nodes(kind):
     async with discovered() as it:
@@ -139,7 +134,6 @@ async def test_a_watch_follows_the_nodes(kind):
         assert await names(it, "prom", api_path(kind, False)) == []
 
 
-@pytest.mark.slow
 async def test_the_service_needs_no_account():
     async with discovered() as it:
         assert await it.code("", "DELETE", path(doc("ServiceAccount"))) == 200
@@ -151,7 +145,6 @@ async def test_the_service_needs_no_account():
 # --- Scraping ------------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_each_permission_opens_only_its_paths():
     async with discovered() as it:
         await grant(it, "url", {"verbs": ["get"], "nonResourceURLs": ["/metrics"]})
@@ -171,7 +164,6 @@ async def test_each_permission_opens_only_its_paths():
             assert [await it.code(user, "GET", target) for target in targets] == codes, user
 
 
-@pytest.mark.slow
 async def test_the_proxy_reaches_the_metrics_of_another_node_and_nothing_else(monkeypatch):
     way = Way()
     async with discovered(remote=way) as it, cluster(node="n2") as far:
@@ -223,7 +215,6 @@ async def test_cadvisor_has_the_labels_that_dashboards_select(monkeypatch, host_
     assert "waits" not in text
 
 
-@pytest.mark.slow
 async def test_a_claim_that_two_pods_use_is_reported_once():
     async with cluster() as it:
         await add_node(it, 1, volumes=[{"name": "v", "usedBytes": 1024}])

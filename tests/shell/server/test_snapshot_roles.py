@@ -20,7 +20,6 @@ ROUTES = (
 VOLUMES = SimpleNamespace(classes=dict, directories=dict, class_directory=lambda _: "/volumes")
 
 
-@pytest.mark.slow
 async def test_edit_reaches_only_its_namespace_and_view_nothing():
     async with cluster() as it:
         await it.put(*(doc("PersistentVolumeClaim", "x", n, spec=SIZE) for n in ("shop", "bank")))
@@ -39,7 +38,6 @@ async def test_edit_reaches_only_its_namespace_and_view_nothing():
             assert await it.code(user, "DELETE", path) == 403
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("namespace", "name", "refusal"),
     [("shop", "new", ""), ("bank", "new", "cannot create"), ("shop", "scripts", "hostNetwork")],
@@ -66,7 +64,6 @@ async def test_the_target_of_a_clone_or_import_is_checked(monkeypatch, namespace
             assert (volume.claim_key(), volume.is_deleted_with_claim()) == (key, True)
 
 
-@pytest.mark.slow
 async def test_only_an_administrator_has_a_claim_on_a_folder():
     def on_folder(name):
         made = doc("PersistentVolumeClaim", name, "shop", spec=SIZE)
@@ -90,7 +87,6 @@ async def test_only_an_administrator_has_a_claim_on_a_folder():
             assert await it.code("ed", method, path) == 403, (method, action)
 
 
-@pytest.mark.slow
 async def test_only_who_may_dismiss_a_claims_losses_marks_it_as_an_inbox():
     merge = {"content-type": "application/merge-patch+json"}
     folder = doc("PersistentVolumeClaim", "folder", "shop", spec=SIZE)

@@ -40,7 +40,6 @@ async def is_closed(stream):
         return True
 
 
-@pytest.mark.slow
 async def test_the_port_is_open_only_while_somebody_needs_it(site):
     await trio.testing.wait_all_tasks_blocked()
     assert site.port.number == 0
@@ -57,7 +56,6 @@ async def test_the_port_is_open_only_while_somebody_needs_it(site):
     await until(lambda: site.port.number)
 
 
-@pytest.mark.slow
 async def test_a_busy_port_is_reported_and_opened_when_it_is_free(tmp_path, monkeypatch):
     monkeypatch.setattr(task, "BIND_RETRY_S", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as other:
@@ -71,7 +69,6 @@ async def test_a_busy_port_is_reported_and_opened_when_it_is_free(tmp_path, monk
             assert await status(site, (answer.json()["certificate"].encode(), key)) == 200
 
 
-@pytest.mark.slow
 async def test_only_health_and_version_are_anonymous(site):
     await site.user("ann")
     client = await site.client()
@@ -83,7 +80,6 @@ async def test_only_health_and_version_are_anonymous(site):
     assert await status(site, headers={"authorization": "Bearer nonsense"}) == 401
 
 
-@pytest.mark.slow
 async def test_a_stranger_is_refused_before_its_body_is_read(site):
     await site.user("ann")
     client = await site.client()
@@ -91,7 +87,6 @@ async def test_a_stranger_is_refused_before_its_body_is_read(site):
     assert (await client.stream.receive_some()).startswith(b"HTTP/1.1 401")
 
 
-@pytest.mark.slow
 async def test_a_signature_of_the_ca_is_not_enough(site):
     assert await status(site, await site.user("ann")) == 200
     trust, (key, public) = site.port.trust, api_certificates.make_key()
@@ -116,7 +111,6 @@ def test_no_certificate_of_this_port_passes_for_a_members():
     assert api_certificates.read_user(PEM_cert_to_DER_cert(server.decode())) is None
 
 
-@pytest.mark.slow
 async def test_an_open_connection_ends_with_its_user_and_a_namesake_does_not_revive_it(site):
     await site.user("root")
     client = await site.client(await site.user("ann"))
@@ -130,7 +124,6 @@ async def test_an_open_connection_ends_with_its_user_and_a_namesake_does_not_rev
     assert (await client.ask("GET", PODS)).status == 401
 
 
-@pytest.mark.slow
 async def test_a_user_that_a_finalizer_keeps_is_revoked(site):
     pair = await site.user("ann")
     await site.admin("PATCH", f"{USERS}/ann", {"metadata": {"finalizers": ["example.com/keep"]}})
@@ -149,7 +142,6 @@ def test_a_node_that_booted_in_1970_goes_by_its_newest_write(newest_write_s, exp
     assert known_users.is_expired(context, user) is expired
 
 
-@pytest.mark.slow
 async def test_the_certificate_has_every_name_and_follows_the_address(site):
     await site.user("ann")
     service = "kubernetes.default.svc"
@@ -183,7 +175,6 @@ async def test_bad_input_creates_nothing(site, fields, message):
         assert not site.world.store.list(kind).docs
 
 
-@pytest.mark.slow
 async def test_a_later_user_of_the_same_name_inherits_nothing(site):
     async def roles():
         (row,) = (await site.admin("GET", CREDENTIALS)).json()["users"]
@@ -211,7 +202,6 @@ async def test_a_later_user_of_the_same_name_inherits_nothing(site):
     assert sorted(await roles()) == [("edit", ""), ("view", "")]
 
 
-@pytest.mark.slow
 async def test_remote_clients_cannot_take_the_sockets_connections(site):
     pair = await site.user("ann")
     for _ in range(site.world.config.connections_max):
@@ -220,7 +210,6 @@ async def test_remote_clients_cannot_take_the_sockets_connections(site):
     assert (await site.admin("DELETE", f"{CREDENTIALS}/ann")).status == 200
 
 
-@pytest.mark.slow
 async def test_streams_from_other_members_leave_room_for_the_socket(site):
     for _ in range(site.world.config.connections_max):
         ours, theirs = trio.testing.memory_stream_pair()
@@ -229,7 +218,6 @@ async def test_streams_from_other_members_leave_room_for_the_socket(site):
     assert (await site.admin("GET", PODS)).status == 200
 
 
-@pytest.mark.slow
 async def test_silent_clients_make_room_and_time_out(site, monkeypatch):
     monkeypatch.setattr(tls_listener, "HANDSHAKES_MAX", 3)
     monkeypatch.setattr(tls_listener, "PER_ADDRESS_MAX", 3)

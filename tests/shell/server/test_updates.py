@@ -2,8 +2,6 @@
 
 from types import SimpleNamespace
 
-import pytest
-
 from edgek.api.apps import Deployment
 from edgek.api.core import Namespace
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -13,7 +11,6 @@ from edgek.errors import Unavailable
 from edgek.projects.updates.records import pulled
 from tests.support.server.rolekit import HOST_PATH, NATIVE, binding, cluster, doc, rule, workload
 
-pytestmark = pytest.mark.slow
 PATH, TAKE = f"{NATIVE}/updates", f"{NATIVE}/updates/take?namespace=shop"
 OFFER = offers.Offer(digest=f"sha256:{'2' * 64}", over=f"sha256:{'1' * 64}", is_new=True)
 CLAIM = {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}

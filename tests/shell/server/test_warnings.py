@@ -46,7 +46,6 @@ async def test_an_endpoint_address_with_a_zone_is_refused():
     assert "endpoints[0].addresses[0]" in answer.json()["message"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Pod", "Deployment", "CronJob"])
 async def test_an_editor_may_state_an_selinux_label_and_is_told_that_it_is_ignored(kind):
     make = pod if kind == "Pod" else partial(workload, kind)

@@ -47,7 +47,6 @@ def certificate(tmp_path):
     return path
 
 
-@pytest.mark.slow
 async def test_tls_checks_the_authority_and_the_name(nursery, certificate):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)

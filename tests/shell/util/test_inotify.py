@@ -86,7 +86,6 @@ async def test_close_wakes_the_waiter(tmp_path: Path):
         await watch.events()
 
 
-@pytest.mark.slow
 async def test_a_burst_larger_than_one_read_loses_nothing(tmp_path: Path):
     count = inotify.READ_BYTES_MAX // 272 * 3
     count = min(count, 2000)
@@ -128,7 +127,6 @@ async def test_a_missing_path_names_itself(tmp_path: Path):
 QUEUE_EVENTS_MAX = int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())
 
 
-@pytest.mark.slow
 async def test_an_overflow_is_an_event(tmp_path: Path):
     kernel_max = QUEUE_EVENTS_MAX
     if kernel_max > 50_000:

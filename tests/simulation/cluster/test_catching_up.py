@@ -39,8 +39,6 @@ from tests.simulation.storage.trials import FORCE, _do, _replicated
 from tests.simulation.updates import trials
 from tests.simulation.updates.group import TAGS, GroupWorld
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(autouse=True)
 def _whole_logs() -> Iterator[None]:

@@ -15,8 +15,6 @@ from edgek.host.facts.health import DISK, STORE
 from tests.simulation.cluster.rest import at_rest
 from tests.simulation.cluster.world import ClusterWorld
 
-pytestmark = pytest.mark.slow
-
 MOVED_S = 120.0
 REPLICAS = 4
 KEY = ObjectKey("Deployment", "default", "web")

@@ -87,7 +87,6 @@ class GitWorld(ClusterWorld):
         assert self._within(90, self.is_applied), [self.values(agent) for agent in self.agents]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("accident", ["dies", "is cut off", "applies a commit unseen"])
 def test_another_host_goes_on_and_the_old_one_brings_nothing_back(accident):
     for seed in seeds(2):
@@ -112,7 +111,6 @@ def test_another_host_goes_on_and_the_old_one_brings_nothing_back(accident):
             site._check_quiet()
 
 
-@pytest.mark.slow
 def test_configuration_in_use_outlasts_the_home_node_and_goes_after_its_user():
     user = ObjectKey("Pod", "default", "user")
     for seed in seeds(2):
@@ -138,7 +136,6 @@ def test_configuration_in_use_outlasts_the_home_node_and_goes_after_its_user():
             site._check_quiet()
 
 
-@pytest.mark.slow
 def test_pushes_during_crashes_and_partitions_end_at_the_newest_commit():
     for seed in seeds(3):
         with GitWorld(seed) as site:

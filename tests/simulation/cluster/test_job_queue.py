@@ -22,7 +22,6 @@ def one_round(seed):
         return world.queue.longest
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(20))
 def test_jobs_start_in_order_and_all_finish(seed):
     assert one_round(seed) > 3
@@ -35,7 +34,6 @@ def test_a_scheduler_without_a_queue_is_found(monkeypatch):
         one_round(0)
 
 
-@pytest.mark.slow
 def test_the_jobs_of_a_lost_home_take_one_line_and_hold_no_others_up():
     with small_limits():
         world = ClusterWorld(0, 3, stateful=True)

@@ -17,8 +17,6 @@ from tests.simulation.cluster.rest import at_rest, positions
 from tests.simulation.cluster.world import QUIET_S, ClusterWorld
 from tests.simulation.seeds import seeds
 
-pytestmark = pytest.mark.slow
-
 Fault = Callable[[ClusterWorld, list[Machine]], None]  # the machines in an order by chance
 REST_S = 150.0
 

@@ -19,7 +19,6 @@ HOURS = "0.02"  # a storm of 70 s and its calm; many short lives meet more than 
 BLOCK = 5  # seeds of one test: what fits into its time on a busy machine
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, SEEDS, BLOCK))
 def test_clusters_keep_their_promises_through_storms(first, record_property):
     """Every other block has volumes, StatefulSets and Jobs too."""

@@ -8,8 +8,6 @@ from tests.simulation.cluster import manifests, volumes
 from tests.simulation.cluster.stateful_trials import SEEN_S, expect
 from tests.simulation.storage import restores, terminal
 
-pytestmark = pytest.mark.slow
-
 
 def overtake_next_request(monkeypatch, agent):
     """Return a list that gets the request's write, once another write has come before it."""

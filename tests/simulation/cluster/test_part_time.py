@@ -40,8 +40,6 @@ from tests.simulation.controllers.host import Broken
 from tests.support import release
 from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 
-pytestmark = pytest.mark.slow
-
 BENCHES = ("n3", "n4", "n5")
 CRON = manifests.cron_job("dump", **AT_MOST_ONCE)
 needs_release = pytest.mark.skipif(not release.is_available(), reason="it needs git's history")

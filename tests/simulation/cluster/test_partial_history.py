@@ -28,8 +28,6 @@ from tests.simulation.cluster.backlogs import (
 from tests.simulation.cluster.world import ClusterWorld
 from tests.simulation.seeds import seeds
 
-pytestmark = pytest.mark.slow
-
 LONG_S = 120.0  # Every host has given up on a dead one by then.
 
 

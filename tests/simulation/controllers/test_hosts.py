@@ -6,8 +6,6 @@ from tests.simulation.controllers.hosts import Hosts
 from tests.simulation.controllers.partition import Split
 from tests.simulation.seeds import seeds
 
-pytestmark = pytest.mark.slow
-
 SEEDS = seeds(12)
 
 

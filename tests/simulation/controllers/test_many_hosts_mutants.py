@@ -7,8 +7,6 @@ from tests.simulation.controllers.hosts import REST_S, Hosts
 from tests.simulation.controllers.partition import Split
 from tests.simulation.mutants.controllers import MUTANTS
 
-pytestmark = pytest.mark.slow
-
 SEEDS = 25
 
 

@@ -31,8 +31,6 @@ from tests.support.objects import jobkit
 from tests.support.objects.memberkit import member
 from tests.support.objects.storagekit import claim, claim_yaml, volumes
 
-pytestmark = pytest.mark.slow
-
 NODES = ("n1", "n2", "n3")
 PERSON = "client/alice with edgek"
 RECREATE = "  strategy: {type: Recreate}\n"

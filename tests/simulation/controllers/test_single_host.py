@@ -5,8 +5,6 @@ import pytest
 from tests.simulation.controllers.host import SingleHostWorld
 from tests.simulation.seeds import seeds
 
-pytestmark = pytest.mark.slow
-
 STORMY = seeds(50)
 CALM = seeds(20)
 

@@ -6,8 +6,6 @@ import pytest
 from tests.simulation.fencing import bag, world
 from tests.simulation.mutants import fencing as mutants
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("start", range(0, 60, 10))
 def test_an_identity_never_runs_twice_and_runs_again_after_heal(start: int):

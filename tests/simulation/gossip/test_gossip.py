@@ -39,7 +39,6 @@ def incarnation(host: GossipHost) -> int:
 # --- detection -----------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("size", "weather"), [(2, FAIR), (3, FAIR), (5, FAIR), (5, ROUGH)])
 def test_a_killed_member_is_dead_everywhere_in_about_two_seconds(size, weather):
     """In virtual time, so exact: not a measurement that a loaded machine could spoil."""
@@ -57,7 +56,6 @@ def test_a_killed_member_is_dead_everywhere_in_about_two_seconds(size, weather):
     assert max(took) <= 6.0
 
 
-@pytest.mark.slow
 @seeded
 def test_five_percent_loss_kills_nobody(seed):
     world = GossipWorld(seed, ROUGH)
@@ -67,7 +65,6 @@ def test_five_percent_loss_kills_nobody(seed):
     assert world.net.run(20, world.quiet), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_short_pauses_kill_nobody(seed):
     """A busy host stands still for up to a second, again and again, at 5 % loss."""
@@ -80,7 +77,6 @@ def test_short_pauses_kill_nobody(seed):
     assert not world.false_deaths(), f"seed {seed}: {world.false_deaths()}"
 
 
-@pytest.mark.slow
 @seeded
 def test_whoever_wakes_from_a_long_pause_buries_nobody_and_is_back(seed):
     world = GossipWorld(seed, FAIR)
@@ -95,7 +91,6 @@ def test_whoever_wakes_from_a_long_pause_buries_nobody_and_is_back(seed):
     assert world.net.run(20, world.quiet), f"seed {seed}: not back"
 
 
-@pytest.mark.slow
 @seeded
 def test_a_host_that_hears_but_is_not_heard_is_found_out(seed):
     world = GossipWorld(seed, FAIR)
@@ -108,7 +103,6 @@ def test_a_host_that_hears_but_is_not_heard_is_found_out(seed):
     assert world.net.run(60, world.quiet), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_one_bad_link_between_two_members_harms_neither(seed):
     """The others answer for them, by ping-req."""
@@ -133,7 +127,6 @@ def doubted_in_secret(seed: int) -> tuple[GossipWorld, GossipHost, GossipHost]:
     return world, doubter, doubted
 
 
-@pytest.mark.slow
 @seeded
 def test_nobody_is_buried_without_having_been_asked_lately(seed):
     """A doubt from the last moments of a cut lasts for seconds after it."""
@@ -143,7 +136,6 @@ def test_nobody_is_buried_without_having_been_asked_lately(seed):
     assert world.quiet()
 
 
-@pytest.mark.slow
 @seeded
 def test_who_does_not_answer_the_last_question_is_buried(seed):
     world, doubter, doubted = doubted_in_secret(seed)
@@ -156,7 +148,6 @@ def test_who_does_not_answer_the_last_question_is_buried(seed):
     assert state(doubter, doubted) is State.DEAD
 
 
-@pytest.mark.slow
 @seeded
 def test_a_late_confirmation_does_not_make_us_think_that_we_slept(seed):
     """It moves the end of the doubt into the past."""
@@ -171,7 +162,6 @@ def test_a_late_confirmation_does_not_make_us_think_that_we_slept(seed):
 # --- partitions ------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @seeded
 @pytest.mark.parametrize("weather", [FAIR, ROUGH], ids=["fair", "rough"])
 def test_the_halves_of_a_partition_find_each_other_soon_after(seed, weather):
@@ -194,7 +184,6 @@ def test_the_halves_of_a_partition_find_each_other_soon_after(seed, weather):
     assert world.net.run(20, world.quiet), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_everything_at_once_then_calm_agrees(seed):
     """Kills, restarts, pauses and cuts at random in awful weather; then all is well again."""
@@ -224,7 +213,6 @@ def test_everything_at_once_then_calm_agrees(seed):
     assert world.net.run(120, world.quiet), f"seed {seed}: {[h.core.view() for h in world.live]}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("both", [True, False], ids=["deaf and dumb", "one way"])
 def test_two_groups_that_meet_only_through_a_third_do_not_flood_each_other(both):
     """Everybody's word comes round, and no answer to a ping: each is accused and objects, for as
@@ -245,7 +233,6 @@ def test_two_groups_that_meet_only_through_a_third_do_not_flood_each_other(both)
     assert world.quiet()
 
 
-@pytest.mark.slow
 @seeded
 @pytest.mark.parametrize("beyond", [1, 5])
 def test_members_that_only_a_gateway_leads_to_are_left_in_peace(seed, beyond):
@@ -292,7 +279,6 @@ def miss_its_return(
     assert not world.agreed()
 
 
-@pytest.mark.slow
 @seeded
 def test_a_member_held_dead_is_asked_through_the_gateway(seed):
     world, far, near = behind_a_gateway(seed, evolve(LAN, push_pull_interval_s=3600))
@@ -302,7 +288,6 @@ def test_a_member_held_dead_is_asked_through_the_gateway(seed):
         assert world.agreed()
 
 
-@pytest.mark.slow
 @seeded
 def test_a_host_behind_a_gateway_repairs_its_table_with_the_gateway(seed):
     """Nobody pings a member that left, so only a table can show that it has returned."""
@@ -328,7 +313,6 @@ def test_two_that_reach_each_other_only_through_a_third_know_it(seed, both):
     assert all(h.core.view().answering == everybody for h in hosts)
 
 
-@pytest.mark.slow
 @seeded
 def test_loss_alone_makes_nobody_indirect(seed):
     world = GossipWorld(seed, AWFUL)
@@ -339,7 +323,6 @@ def test_loss_alone_makes_nobody_indirect(seed):
 # --- coming and going ------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @seeded
 def test_a_restart_takes_up_its_incarnation_and_nobody_calls_it_a_clone(seed):
     world = GossipWorld(seed, ROUGH)
@@ -357,7 +340,6 @@ def test_a_restart_takes_up_its_incarnation_and_nobody_calls_it_a_clone(seed):
         assert not host.core.roster.silent, f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_a_dead_member_that_knows_nobody_is_asked_and_returns(seed):
     world = GossipWorld(seed, FAIR)
@@ -369,7 +351,6 @@ def test_a_dead_member_that_knows_nobody_is_asked_and_returns(seed):
     assert world.net.run(15, world.agreed), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_all_restart_at_once_with_seeds_from_before(seed):
     world = GossipWorld(seed, ROUGH)
@@ -384,7 +365,6 @@ def test_all_restart_at_once_with_seeds_from_before(seed):
     assert world.net.run(45, world.agreed), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_two_halves_that_both_restarted_meet_by_their_seeds(seed):
     """Nobody of one half remembers the other in memory: only the addresses on disk do."""
@@ -400,7 +380,6 @@ def test_two_halves_that_both_restarted_meet_by_their_seeds(seed):
     assert world.net.run(60, world.agreed), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_leaving_is_no_death_and_is_not_undone(seed):
     world = GossipWorld(seed, ROUGH)
@@ -418,7 +397,6 @@ def test_leaving_is_no_death_and_is_not_undone(seed):
     assert world.net.run(20, world.agreed), f"seed {seed}: could not come back"
 
 
-@pytest.mark.slow
 @seeded
 @pytest.mark.parametrize("tell", [True, False], ids=["told", "untold"])
 def test_a_host_that_moves_is_the_same_member(seed, tell):
@@ -435,7 +413,6 @@ def test_a_host_that_moves_is_the_same_member(seed, tell):
             assert host.core.view().peers[moved.name].address == "172.16.0.9", f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 @pytest.mark.parametrize("power", [False, True], ids=["running", "booting"])
 def test_all_find_each_other_after_a_new_router_gave_them_other_addresses(seed, power):
@@ -457,7 +434,6 @@ def test_all_find_each_other_after_a_new_router_gave_them_other_addresses(seed, 
     assert {h.core.view().peers["n0"].address for h in world.live} == {"172.16.0.20"}
 
 
-@pytest.mark.slow
 @seeded
 def test_the_long_dead_are_forgotten_by_all_and_stay_forgotten(seed):
     world = GossipWorld(seed, FAIR, evolve(LAN, reap_s=120.0))
@@ -471,7 +447,6 @@ def test_the_long_dead_are_forgotten_by_all_and_stay_forgotten(seed):
 # --- names and clones ------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @seeded
 def test_of_two_with_one_name_the_elder_keeps_it_on_every_node(seed):
     world = GossipWorld(seed, ROUGH)
@@ -491,7 +466,6 @@ def test_of_two_with_one_name_the_elder_keeps_it_on_every_node(seed):
     assert all(len(world.events(h, NameClash)) == 1 for h in world.live), f"seed {seed}: repeated"
 
 
-@pytest.mark.slow
 @seeded
 def test_a_cloned_state_directory_is_found_and_the_younger_falls_silent(seed):
     world = GossipWorld(seed, ROUGH)
@@ -513,7 +487,6 @@ def test_a_cloned_state_directory_is_found_and_the_younger_falls_silent(seed):
         assert host.core.view().peers[original.name].address == original.where, f"seed {seed}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_when_both_boot_at_once_the_one_at_the_old_place_stays(seed):
     """After a power cut: the two processes are of one age, and the copy may be the first."""
@@ -555,7 +528,6 @@ def test_a_hundred_and_fifty_members_agree_and_notice_a_death():
     assert not world.false_deaths()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 20])
 def test_idle_traffic_is_within_the_promise(size):
     """20 kbit/s a member, both directions, headers included (a third is kept in hand)."""
@@ -576,7 +548,6 @@ def test_a_lone_member_sends_nothing_and_needs_no_timer():
     assert host.core.get_timer() is None
 
 
-@pytest.mark.slow
 def test_the_wan_preset_bears_long_ways():
     far = Weather(delay_s=0.1, jitter_s=0.05, loss=0.05)
     world = GossipWorld(1, far, WAN)
@@ -596,7 +567,6 @@ def trace(seed: int) -> str:
     return blake2b(repr((seen, world.net.counts)).encode()).hexdigest()
 
 
-@pytest.mark.slow
 def test_one_seed_is_one_history():
     assert trace(7) == trace(7)
     assert trace(7) != trace(8)

@@ -7,7 +7,7 @@ from edgek.cluster.gossip.settings import LAN, WAN
 from tests.simulation.gossip.world import GossipWorld
 from tests.simulation.seeds import seeds
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("seed", seeds(3))]
+pytestmark = pytest.mark.parametrize("seed", seeds(3))
 
 
 def blamed(world):

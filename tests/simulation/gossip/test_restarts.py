@@ -10,8 +10,6 @@ from edgek.cluster.membership import State
 from tests.simulation.gossip.world import GossipHost, GossipWorld
 from tests.simulation.net import Weather
 
-pytestmark = pytest.mark.slow
-
 FAIR, ROUGH = Weather(), Weather(loss=0.05, duplicate=0.02, tail=0.02)
 AWAY_S = 60.0
 

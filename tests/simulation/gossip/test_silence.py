@@ -60,7 +60,6 @@ def times_to_know(size: int, weather: Weather, **ways: bool) -> list[float]:
 BOTH = {"hears": False, "heard": False}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ways", [BOTH, {**BOTH, "hears": True}, {**BOTH, "heard": True}])
 @pytest.mark.parametrize(("size", "weather"), [(3, FAIR), (5, FAIR), (5, ROUGH), (20, ROUGH)])
 def test_a_host_that_is_cut_off_alone_knows_it(size, weather, ways):
@@ -71,7 +70,6 @@ def test_a_host_that_is_cut_off_alone_knows_it(size, weather, ways):
     assert statistics.median(took) <= ALONE_S
 
 
-@pytest.mark.slow
 @seeded
 def test_what_it_thinks_of_its_own_health_does_not_delay_it(seed):
     world = GossipWorld(seed, FAIR)
@@ -82,7 +80,6 @@ def test_what_it_thinks_of_its_own_health_does_not_delay_it(seed):
     assert world.net.run(KNOWN_S, cut_off), f"seed {seed}: {world.net.now - start}"
 
 
-@pytest.mark.slow
 @seeded
 def test_mended_it_is_known_with_the_first_answer(seed):
     world = GossipWorld(seed, ROUGH)
@@ -95,7 +92,6 @@ def test_mended_it_is_known_with_the_first_answer(seed):
     assert world.net.run(60, lambda: not cut_off() and world.quiet()), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_bad_networks_are_no_silence(seed):
     world = GossipWorld(seed, AWFUL)
@@ -103,7 +99,6 @@ def test_bad_networks_are_no_silence(seed):
     assert not world.net.run(300, lambda: any(h.core.view().alone for h in hosts)), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_one_member_that_answers_is_enough_against_it(seed):
     world = GossipWorld(seed, ROUGH)
@@ -113,7 +108,6 @@ def test_one_member_that_answers_is_enough_against_it(seed):
     assert not world.net.run(60, lambda: any(h.core.view().alone for h in hosts)), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_a_host_that_did_not_run_itself_listens_before_it_judges(seed):
     """Paused for long or short, again and again, and often just after an answer was due."""
@@ -127,7 +121,6 @@ def test_a_host_that_did_not_run_itself_listens_before_it_judges(seed):
         assert not world.net.run(pause_s + world.rng.uniform(0.1, 1.5), alone), f"seed {seed}"
 
 
-@pytest.mark.slow
 @seeded
 def test_paused_while_it_is_cut_off_it_asks_anew_for_the_whole_time(seed):
     world = GossipWorld(seed, FAIR)

@@ -32,7 +32,6 @@ def power_cut(world: GossipWorld, host: GossipHost) -> float:
     return world.net.now - start
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [2, 3, 5])
 def test_stalls_that_recur_are_no_deaths_and_a_real_one_is_still_found(seed, size):
     world = GossipWorld(seed)
@@ -46,7 +45,6 @@ def test_stalls_that_recur_are_no_deaths_and_a_real_one_is_still_found(seed, siz
     assert power_cut(world, wireless) < LAN.stall_s + 5
 
 
-@pytest.mark.slow
 def test_a_wired_host_beside_a_wireless_one_is_missed_as_soon_as_ever(seed):
     world = GossipWorld(seed)
     wired, _, wireless = world.cluster(3)
@@ -55,7 +53,6 @@ def test_a_wired_host_beside_a_wireless_one_is_missed_as_soon_as_ever(seed):
     assert power_cut(world, wired) < QUICK_S
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("outages_s", [(5.0,), (30.0, 30.0, 30.0)])
 def test_one_stall_is_soon_forgotten_and_long_outages_teach_nothing(seed, outages_s):
     world = GossipWorld(seed)
@@ -65,7 +62,6 @@ def test_one_stall_is_soon_forgotten_and_long_outages_teach_nothing(seed, outage
     assert power_cut(world, host) < QUICK_S
 
 
-@pytest.mark.slow
 def test_power_cuts_teach_nothing(seed):
     world = GossipWorld(seed)
     first, host = world.cluster(2)
@@ -76,7 +72,6 @@ def test_power_cuts_teach_nothing(seed):
         world.net.run(30)
 
 
-@pytest.mark.slow
 def test_a_link_that_has_become_healthy_is_trusted_again(seed):
     world = GossipWorld(seed, settings=evolve(LAN, stalls_kept_s=400))
     host = world.cluster(2)[-1]
@@ -86,7 +81,6 @@ def test_a_link_that_has_become_healthy_is_trusted_again(seed):
     assert power_cut(world, host) < QUICK_S
 
 
-@pytest.mark.slow
 def test_the_setting_that_the_verdict_names_bears_longer_stalls(seed):
     world = GossipWorld(seed, settings=WAN)
     host = world.cluster(2, settle_s=60)[-1]

@@ -138,7 +138,6 @@ def lan(seed, monkeypatch):
         yield Lan(seed)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(3))
 def test_a_host_that_returns_or_restarts_moves_no_address(lan):
     world = lan.world
@@ -160,7 +159,6 @@ def test_a_host_that_returns_or_restarts_moves_no_address(lan):
         lan.run(30, unchanged=True)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(3))
 def test_addresses_given_on_both_sides_of_a_partition_end_without_a_conflict(lan):
     world, rng = lan.world, lan.world.rng
@@ -193,7 +191,6 @@ def test_addresses_given_on_both_sides_of_a_partition_end_without_a_conflict(lan
             assert len({s.metadata.annotations[SHARING_KEYS[0]] for s in (a, b)} - {""}) < 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(3))
 def test_a_projects_own_address_needs_no_pool_and_is_on_the_host_of_its_pod(lan):
     world, address = lan.world, "192.0.2.50"

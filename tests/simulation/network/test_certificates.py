@@ -91,7 +91,6 @@ def home_is_cut_off(site):
     isolate(site.world, site.home().agent)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("accident", "orders"),
     [(home_dies, 2), (home_dies_during_an_order, 3), (the_majority_dies, 2), (home_is_cut_off, 3)],
@@ -111,7 +110,6 @@ def test_it_is_renewed_in_time_and_as_seldom_as_can_be(accident, orders):
         assert world._within(90, site.agrees), seed
 
 
-@pytest.mark.slow
 def test_crashes_and_takeovers_do_not_hasten_a_failing_order():
     for seed in seeds(2):
         site = CertificateCluster(seed)

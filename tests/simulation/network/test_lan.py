@@ -24,7 +24,6 @@ from tests.support.objects.storagekit import manifest
 
 GRANTED = ("n1", "n2")
 STEP_S = 0.25
-pytestmark = pytest.mark.slow
 
 
 class Lan:

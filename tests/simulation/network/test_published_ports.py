@@ -14,8 +14,6 @@ from tests.simulation.cluster.world import small_limits
 from tests.simulation.seeds import seeds
 from tests.support.objects.compose import PORTS, service, web
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture(autouse=True)
 def limits():

@@ -1,11 +1,8 @@
 """The crowd that `scripts/bench/sim` measures: a write reaches everybody, and so does a death."""
 
-import pytest
-
 from tests.simulation.replication.crowd import Crowd
 
 
-@pytest.mark.slow
 def test_a_write_and_a_death_are_known_everywhere():
     crowd = Crowd(1, 12, loss=0.01)
     crowd.net.run(5.0)

@@ -94,7 +94,6 @@ def storm(seed: int) -> ReplicationWorld:
     return world
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(20))
 def test_all_end_with_what_either_continuation_had(logs, seed):
     world = fork(seed)
@@ -104,7 +103,6 @@ def test_all_end_with_what_either_continuation_had(logs, seed):
         assert not names & {"deleted-before", "deleted-meanwhile"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(20))
 def test_of_what_both_continuations_wrote_the_later_stands(seed):
     world = fork(seed)
@@ -112,13 +110,11 @@ def test_of_what_both_continuations_wrote_the_later_stands(seed):
     assert world.hosts["n0"].store.get(deployment("contested"))["spec"]["replicas"] == NEWER
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(10))
 def test_all_become_equal_whoever_goes_back_when(logs, seed):
     converge(storm(seed), MENDED_S)
 
 
-@pytest.mark.slow
 def test_more_strays_than_one_write_holds_reach_everybody(short_logs):
     """Their writer never returns to say them again, and nobody's hashes reach back to the fork."""
     world = ReplicationWorld(2, ["writer", "witness", "third"])
@@ -140,7 +136,6 @@ def test_more_strays_than_one_write_holds_reach_everybody(short_logs):
     assert living(world)[1:] == [{"first", *names}] * 2
 
 
-@pytest.mark.slow
 def test_a_snapshot_where_no_log_was_forked_repeats_nothing(short_logs):
     """Else every host would write anew what its side did in a long partition."""
     world = ReplicationWorld(1, ["a", "b", "c", "d"])

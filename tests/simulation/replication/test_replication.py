@@ -11,8 +11,6 @@ from tests.simulation.replication.clients import Clients, converge, deployment, 
 from tests.simulation.replication.replicas import ReplicationWorld, StoreHost
 from tests.simulation.seeds import seeds
 
-pytestmark = pytest.mark.slow
-
 
 def storm(seed: int, count: int, seconds: float, *, deletes: bool = True) -> ReplicationWorld:
     world = ReplicationWorld(seed, [f"n{i}" for i in range(count)])

@@ -70,7 +70,6 @@ class Trial:
         return sum(len(machine.containers) for machine in self.world.machines.values())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("built", ["amd64", "arm64", "s390x"])
 def test_no_pod_goes_to_a_host_that_cannot_run_it(monkeypatch, seed, built):
@@ -82,7 +81,6 @@ def test_no_pod_goes_to_a_host_that_cannot_run_it(monkeypatch, seed, built):
                 assert f"were {host}, but image " in pod.status.conditions[0].message
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("built", ["arm64", "s390x"])
 def test_pods_that_were_placed_without_an_answer_move_once_or_stay(monkeypatch, seed, built):

@@ -44,7 +44,6 @@ def report_loss(agent):
     agent.commit(PutStatus(pod.key, unstructure_part(status), uid=pod.metadata.uid), who="trial")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize(("folder", "follows"), [("/run/udev", True), ("/srv/data", False)])
 def test_the_pod_follows_its_stick(monkeypatch, seed, folder, follows):

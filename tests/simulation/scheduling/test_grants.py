@@ -14,7 +14,6 @@ from tests.support.benches.controllerkit import deployment_yaml
 PRIVILEGED = "name: c, securityContext: {privileged: true},"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_pods_wait_for_a_grant_and_follow_it_to_another_host(seed):
     def give(machine):

@@ -29,7 +29,6 @@ from tests.support.objects.storagekit import manifest
 APPS = {"web": 6, "api": 2, "one": 1}
 POLICY = {"targets": {"selector": {}}, "rebalance": True}
 END_S = 1200.0  # A host that came and went gets no pods for up to 15 minutes.
-pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)

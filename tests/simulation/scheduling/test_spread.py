@@ -73,7 +73,6 @@ def power_cut(seed, order, text, *, delete_originals=False):
     world.calm()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("order", list(permutations(HOSTS)), ids="-".join)
 @pytest.mark.parametrize("case", ["no rule", "a hard rule", "only replacements"])
@@ -82,7 +81,6 @@ def test_the_replicas_end_on_three_hosts_and_none_that_is_ready_is_missed(case, 
     power_cut(f"{seed} {order} {case}", order, text, delete_originals=case == "only replacements")
 
 
-@pytest.mark.slow
 def test_the_trial_notices_when_returned_pods_are_not_waited_for(monkeypatch):
     monkeypatch.setattr(surplus, "awaited", lambda *_: set())
     with pytest.raises(AssertionError, match=r"\[1, 1, 1\]"):

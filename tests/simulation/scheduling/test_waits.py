@@ -18,8 +18,6 @@ from tests.simulation.cluster.waits import WaitsWorld
 from tests.simulation.seeds import seeds
 from tests.support.benches.controllerkit import deployment_yaml
 
-pytestmark = pytest.mark.slow
-
 CHAIN = {"db": "", "app": "db", "web": "app"}
 GRACE_S = 10
 SETTLE_S = 60

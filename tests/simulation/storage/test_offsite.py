@@ -3,8 +3,6 @@
 from functools import partial
 from random import Random
 
-import pytest
-
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
@@ -117,7 +115,6 @@ class BackupWorld(ClusterWorld):
         self.check_repository()
 
 
-@pytest.mark.slow
 def test_another_host_leads_the_runs_and_says_whose_volume_is_missing():
     for seed in seeds(2):
         with BackupWorld(seed) as site:
@@ -131,7 +128,6 @@ def test_another_host_leads_the_runs_and_says_whose_volume_is_missing():
             site.recover()
 
 
-@pytest.mark.slow
 def test_crashes_and_partitions_and_updates_leave_a_complete_point_and_mix_no_instants():
     for seed in seeds(3):
         with BackupWorld(seed) as site:
@@ -152,7 +148,6 @@ def test_crashes_and_partitions_and_updates_leave_a_complete_point_and_mix_no_in
             site.recover()
 
 
-@pytest.mark.slow
 def test_backups_go_on_without_the_part_time_hosts_even_after_a_boot():
     with BackupWorld(0) as world:
         server = next(machine for machine in world.staying if machine is not world.home())
@@ -168,7 +163,6 @@ def test_backups_go_on_without_the_part_time_hosts_even_after_a_boot():
         assert [verdict.state for verdict in world.verdicts()] == ["Settled"]
 
 
-@pytest.mark.slow
 def test_part_time_hosts_that_are_never_on_together_are_each_saved_and_fail_no_run():
     with BackupWorld(0) as world:
         server, repository = world.home(), world.repository

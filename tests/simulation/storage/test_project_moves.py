@@ -12,8 +12,6 @@ from tests.simulation.seeds import seeds
 from tests.simulation.storage import drive, project_moves, restores, workers
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_project_arrives_whole_after_a_power_cut():
     assert (

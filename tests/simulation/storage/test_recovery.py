@@ -10,8 +10,6 @@ from tests.simulation.mutants.cluster import planted
 from tests.simulation.seeds import seeds
 from tests.simulation.storage import keepers, terminal, trials
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("trial", trials.TRIALS, ids=lambda trial: trial.__name__)
 def test_a_single_accident_ends_well(trial):

@@ -8,8 +8,6 @@ from tests.simulation.cluster.stateful_trials import SEEN_S, WIKI, fair, isolate
 from tests.simulation.cluster.world import small_limits
 from tests.simulation.seeds import seeds
 
-pytestmark = pytest.mark.slow
-
 POLICY = {
     "apiVersion": "edgek.dev/v1",
     "kind": "ReplicaPolicy",

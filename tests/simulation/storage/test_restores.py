@@ -11,8 +11,6 @@ from tests.simulation.storage import restores
 from tests.simulation.storage.tasks import Patched
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
 
-pytestmark = pytest.mark.slow
-
 
 def test_a_claim_goes_on_from_a_backup_and_says_where_the_later_writes_are():
     assert restores.run(0, "volume", restores.from_a_backup) == ""

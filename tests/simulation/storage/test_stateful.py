@@ -7,8 +7,6 @@ from tests.simulation.mutants.cluster import planted
 from tests.simulation.running import sim
 from tests.simulation.seeds import seeds
 
-pytestmark = pytest.mark.slow
-
 
 def test_identities_and_data_survive_storms():
     chosen = seeds(4)

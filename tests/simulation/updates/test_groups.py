@@ -11,8 +11,6 @@ from tests.simulation.seeds import seeds
 from tests.simulation.updates import group, trials
 from tests.simulation.updates.group import FILES, TAGS
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("shape", "program", "accident"),

@@ -21,7 +21,7 @@ from tests.simulation.seeds import seeds
 from tests.simulation.updates import group, trials
 from tests.simulation.updates.world import APP, FIRST
 
-pytestmark = [pytest.mark.slow, pytest.mark.long]
+pytestmark = pytest.mark.long
 
 JOB = "migrate"
 

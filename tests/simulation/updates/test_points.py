@@ -12,8 +12,6 @@ from tests.simulation.updates import points, trials
 from tests.simulation.updates.group import FILES, TAGS
 from tests.simulation.updates.points import COMPOSE, ONE_HOST
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("shape", "trial", "accident"),

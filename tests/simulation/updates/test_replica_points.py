@@ -11,8 +11,6 @@ from tests.simulation.updates import replica_points as trials
 from tests.simulation.updates.failovers import TWO, run
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     "trial",

@@ -20,7 +20,6 @@ def uids(world):
     return {box.uid for machine in world.machines.values() for box in machine.containers.values()}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(3))
 def test_every_pod_ends_newer_than_the_last_change(seed):
     with small_limits():

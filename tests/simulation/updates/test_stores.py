@@ -9,8 +9,6 @@ from tests.simulation.seeds import seeds
 from tests.simulation.updates import failovers, stores, trials
 from tests.simulation.updates.failovers import THREE, TWO
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("site", "trial"),

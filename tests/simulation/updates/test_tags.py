@@ -82,7 +82,6 @@ class TagCluster:
         return [int(digests.of(w)[w.key.name][7:], 16) for w in agent.snapshot.list(Deployment)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 def test_one_node_asks_and_another_goes_on_when_it_dies(seed):
     site = TagCluster(seed, 3)
@@ -104,7 +103,6 @@ def test_one_node_asks_and_another_goes_on_when_it_dies(seed):
         assert {entry.state for entry in entries} == {offers.UPDATED}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("size", [2, 3])
 @pytest.mark.parametrize("seed", seeds(1))
 def test_only_one_side_of_a_partition_updates(seed, size):

@@ -7,8 +7,6 @@ from edgek.projects.updates.records import good_template
 from tests.simulation.seeds import seeds
 from tests.simulation.updates import undone
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     "act", [undone.edit, pytest.param(undone.down_and_up, marks=pytest.mark.long)]

@@ -11,8 +11,6 @@ from tests.simulation.seeds import seeds
 from tests.simulation.updates import trials
 from tests.simulation.updates.world import FOLDERS, SHAPES
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("shape", "program", "accident"),

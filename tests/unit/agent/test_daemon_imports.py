@@ -21,7 +21,6 @@ LATER = {
 }
 
 
-@pytest.mark.slow
 def test_importing_the_daemon_leaves_the_heavy_libraries_out() -> None:
     code = "import json, sys, edgek.agent.daemon; print(json.dumps(sorted(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
@@ -34,7 +33,6 @@ def test_importing_the_daemon_leaves_the_heavy_libraries_out() -> None:
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("used", "spared", "name"),
     [
@@ -59,7 +57,6 @@ assert {spared!r} in sys.modules and not hasattr({package}, "nothing_of_the_kind
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.slow
 def test_an_agent_with_pods_and_a_notifier_leaves_out_what_its_libraries_never_use() -> None:
     code = """
 import sys, edgek.util.memory

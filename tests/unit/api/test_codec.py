@@ -39,7 +39,6 @@ def errors_of(doc: object) -> dict[str, str]:
     return {e.path: e.message for e in caught.value.errors}
 
 
-@pytest.mark.slow
 @SLOW_DATA
 @given(objects())
 def test_what_is_written_is_read_back(obj):
@@ -49,7 +48,6 @@ def test_what_is_written_is_read_back(obj):
     assert codec.loads(codec.dumps(doc)) == doc
 
 
-@pytest.mark.slow
 @SLOW_DATA
 @given(JSON)
 def test_strict_reading_of_anything_raises_only_invalid(value):
@@ -140,7 +138,6 @@ def test_all_errors_are_told_at_once():
     }
 
 
-@pytest.mark.slow
 def test_errors_of_one_document_are_bounded():
     doc = pod(**{f"field{n}": 1 for n in range(10_000)})
     with pytest.raises(Invalid) as caught:

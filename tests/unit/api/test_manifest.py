@@ -173,7 +173,6 @@ def test_anchors_end_with_their_document():
 # --- limits ---------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_size():
     fits = configmap().encode()
     assert load(fits, bytes_max=len(fits))
@@ -275,19 +274,16 @@ def test_arbitrary_bytes(data):
     _only_invalid(data)
 
 
-@pytest.mark.slow
 @given(st.text(alphabet=st.sampled_from("ab:-[]{},&*!|>'\"\\#%@` \n\t0~<?x"), max_size=60))
 def test_arbitrary_yaml(text):
     _only_invalid(text.encode())
 
 
-@pytest.mark.slow
 @given(st.text(alphabet=st.sampled_from('{}[]:,"\\u0d8e1-. \ntrfalsn'), max_size=60))
 def test_arbitrary_json(text):
     _only_invalid(b"{" + text.encode())
 
 
-@pytest.mark.slow
 @given(JSON)
 def test_json_is_read_as_the_library_reads_it(value):
     import json
@@ -325,7 +321,6 @@ def test_load_one():
             load_one(bad)
 
 
-@pytest.mark.slow
 def test_the_api_imports_nothing_that_does_io_and_yaml_only_for_yaml():
     code = (
         "import sys; from edgek.api.files import documents\n"

@@ -29,7 +29,6 @@ def test_what_is_no_duration(text):
         Duration.parse(text)
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(st.text(max_size=40))
 def test_any_text_is_a_duration_or_refused(text):

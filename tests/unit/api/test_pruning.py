@@ -151,7 +151,6 @@ def test_the_template_that_a_group_is_trying_keeps_its_configuration():
     assert "the pending template of Deployment web" in kept(MAP, [web], agent=True)
 
 
-@pytest.mark.slow
 def test_it_repeats_constants_so_that_the_cli_need_not_import_attrs():
     made = {persistentvolume.PROVISIONED_BY, persistentvolume.EPOCH}
     repeated = pruning.HOME, pruning.PROJECT, pruning.UPDATE, pruning.PROVISIONED

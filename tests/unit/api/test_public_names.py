@@ -27,7 +27,6 @@ MODULES = {
 }
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.skipif(not release.is_available(), reason="needs the releases in git"),
 ]
 

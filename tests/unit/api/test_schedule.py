@@ -48,7 +48,6 @@ def test_daylight_saving():
     assert berlin("30 * * * *", "2027-10-31") == ["10-31 00:30", "10-31 01:30", "10-31 02:30"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("line", ["30 2 * * *", "*/20 2 * * *", "0,30 1-3 * * *", "@every 7h"])
 @pytest.mark.parametrize("start", ["2027-03-26", "2027-10-29"])
 def test_the_latest_time_is_the_one_that_stepping_finds(line, start):

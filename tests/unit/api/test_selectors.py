@@ -91,7 +91,6 @@ def test_commas_in_parentheses_part_values_only():
     assert not query.matches({"a": "d"})
 
 
-@pytest.mark.slow
 @given(st.text(max_size=60))
 def test_any_text_is_a_selector_or_a_bad_request(text):
     for parse in (parse_label_selector, parse_field_selector):
@@ -163,7 +162,6 @@ def test_times():
     assert times.to_epoch(times.from_epoch(1234.5)) == 1234.0
 
 
-@pytest.mark.slow
 @given(st.integers(-62135596800, 253402300799))
 def test_every_second_comes_back(seconds):
     moment = times.from_epoch(seconds)

@@ -153,7 +153,6 @@ def test_quantities_are_exact():
     assert Quantity.parse("1" + "0" * 20 + ".001Ki").milli == 1024 * 10**23 + 1024
 
 
-@pytest.mark.slow
 @given(QUANTITIES, QUANTITIES)
 def test_rounding_up(a, b):
     assert int(a) - 1 < a.value <= int(a)

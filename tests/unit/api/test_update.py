@@ -89,7 +89,6 @@ SEALABLE = st.builds(
 )
 
 
-@pytest.mark.slow
 @given(SEALABLE, SEALABLE)
 def test_where_no_rule_is_asked_none_would_have_refused(was, becomes):
     if was["kind"] != becomes["kind"]:

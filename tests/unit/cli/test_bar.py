@@ -3,13 +3,10 @@
 import io
 import sys
 
-import pytest
-
 from edgek.cli import options
 from edgek.cli.output.bar import progress_bar
 
 
-@pytest.mark.slow
 def test_a_phase_of_unknown_size_does_not_show_the_size_of_the_one_before(monkeypatch):
     screen = io.StringIO()
     monkeypatch.setattr(options, "on_terminal", lambda _: True)

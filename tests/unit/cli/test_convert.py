@@ -69,7 +69,6 @@ def test_each_fixture_renders_to_the_same_objects(file):
     assert source.dropped == []
 
 
-@pytest.mark.slow
 def test_edgek_render_prints_the_objects_of_the_converted_folder(converted_apps):
     done = edgek("render", "-f", converted_apps)
     assert done.returncode == 0, done.stderr
@@ -77,7 +76,6 @@ def test_edgek_render_prints_the_objects_of_the_converted_folder(converted_apps)
     assert objects(documents(done.stdout)) == objects(docs)
 
 
-@pytest.mark.slow
 def test_the_output_is_formatted_and_has_no_unused_imports(converted_apps):
     ruff = [sys.executable, "-m", "ruff"]
     settings = ["--isolated", "--no-cache", "--line-length=100", converted_apps]
@@ -85,14 +83,12 @@ def test_the_output_is_formatted_and_has_no_unused_imports(converted_apps):
     subprocess.run([*ruff, "format", "--diff", *settings], check=True)
 
 
-@pytest.mark.slow
 def test_mypy_accepts_the_output(converted_apps):
     argv = [sys.executable, "-m", "mypy", "--strict", "--follow-imports=silent", converted_apps]
     done = subprocess.run(argv, cwd=APPS.parents[1], capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.slow
 def test_odd_text_stays_the_same_and_within_the_width():
     rng = random.Random(20)
     blocks = 0
@@ -126,7 +122,6 @@ def test_names_that_collide_or_mean_something_in_python_get_functions_of_their_o
     assert max(map(len, source.splitlines())) <= 100
 
 
-@pytest.mark.slow
 def test_a_small_file_reads_as_if_written_by_hand():
     doc = config_map("site", {"nginx.conf": 'server {\n    return 200 "ok";\n}\n'})
     assert convert("-", json.dumps(doc)).stdout.endswith('''
@@ -148,7 +143,6 @@ def site_config_map(params: Params) -> ConfigMap:
 ''')
 
 
-@pytest.mark.slow
 def test_an_export_loses_only_what_edgek_would_drop_and_ignored_fields_are_named():
     done = convert(
         "/dev/stdin",  # A pipe can be read only once.
@@ -180,7 +174,6 @@ status: {phase: Running}
     assert rendered(done.stdout) == [pod]
 
 
-@pytest.mark.slow
 def test_an_overlay_is_converted_with_its_changes(tmp_path):
     (tmp_path / "base").mkdir()
     (tmp_path / "base" / "a.json").write_text(json.dumps(config_map("a", {"level": "debug"})))
@@ -191,7 +184,6 @@ def test_an_overlay_is_converted_with_its_changes(tmp_path):
     assert rendered(convert(tmp_path).stdout) == [expected]
 
 
-@pytest.mark.slow
 def test_a_compose_project_becomes_the_same_objects_in_yaml_and_python():
     shop = APPS.parent / "compose" / "shop"
     done = edgek("convert", "-f", shop)
@@ -212,14 +204,12 @@ def test_a_claim_template_loses_its_status():
     assert (objects(rendered(source.text)), source.dropped) == (expected, [])
 
 
-@pytest.mark.slow
 def test_a_wrong_manifest_is_reported_and_nothing_is_printed():
     done = convert("-", "apiVersion: v1\nkind: Secret\nmetadata: {name: c}\ndta: {}\n")
     assert (done.returncode, done.stdout) == (1, "")
     assert "<stdin>:4:1: dta: unknown field" in done.stderr
 
 
-@pytest.mark.slow
 def test_an_object_in_two_files_is_refused(tmp_path):
     for name in ("a.json", "b.json"):
         (tmp_path / name).write_text(json.dumps(config_map("a")))

@@ -26,7 +26,6 @@ def test_a_long_wait_names_the_pod_and_its_host_once(monkeypatch, capsys, silenc
     assert capsys.readouterr().err.count("waiting for pod/db-1 to stop on node attic") == lines
 
 
-@pytest.mark.slow
 def test_a_stopped_agent_is_warned_of_before_its_host_counts_as_unreachable(capsys):
     bench = running()
     bench.cache.present(NodeLiveness(restarting=frozenset({"n2", "n3"})))

@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 INTERRUPTED = """
 import sys
 from edgek.cli.main import main
@@ -18,7 +16,6 @@ main()
 """
 
 
-@pytest.mark.slow
 def test_ctrl_c_during_the_imports_prints_no_traceback():
     argv = [sys.executable, "-c", INTERRUPTED, "status", "--help"]
     done = subprocess.run(argv, capture_output=True, text=True, check=False)

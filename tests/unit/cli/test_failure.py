@@ -6,8 +6,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 from edgek.client.failure import from_os_error
 
 COMPOSE = "services: {web: {image: example.test/web}}"
@@ -17,7 +15,6 @@ def test_a_current_folder_that_exists_is_not_blamed():
     assert str(from_os_error(OSError(errno.ENOENT, "No such file"))) == "No such file"
 
 
-@pytest.mark.slow
 def test_a_replaced_current_folder_is_named_and_the_remedy_works(tmp_path):
     def run(name, remedy):
         script = f"""

@@ -16,7 +16,6 @@ from edgek.cli.root import run
 PAGES = sorted((Path(edgek.__file__).parent / "docs").rglob("*.md"))
 
 
-@pytest.mark.slow
 def test_every_page_is_listed_with_its_title_and_printed_whole(capsys):
     assert run(["help"]) == 0
     overview, topics = capsys.readouterr().out.split("Manual topics:")
@@ -79,7 +78,6 @@ def test_a_wrong_topic_names_the_nearest(topic, hint, capsys):
     assert hint in capsys.readouterr().err
 
 
-@pytest.mark.slow
 def test_a_terminal_gets_the_pager(tmp_path):
     pager = tmp_path / "pager"
     pager.write_text(f"#!/bin/sh\ncat > {tmp_path}/paged\n")

@@ -13,7 +13,6 @@ from edgek.cli.root import edgek, run
 HINTS = " ".join([*elsewhere.LINES.values(), elsewhere.RUN, elsewhere.RUN_WITH_VOLUME])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("line", sorted(set(re.findall("`edgek (.*?)`", HINTS))))
 def test_each_line_is_a_command(line):
     words = shlex.split(line.replace("compose -p PROJECT", "compose"))

@@ -95,7 +95,6 @@ def write(request, site, monkeypatch):
 
 @pytest.mark.parametrize("written", ["link/file", "link"])
 @pytest.mark.parametrize("place", ["granted", "other"])
-@pytest.mark.slow
 def test_a_link_of_a_container_is_not_followed(site, write, place, written):
     link = getattr(site, place) / "link"
     link.symlink_to(site.system if "/" in written else site.system / "file")
@@ -138,7 +137,6 @@ def test_no_folder_is_made_behind_a_link(site):
     assert (site.granted / "new/deeper").is_dir()
 
 
-@pytest.mark.slow
 def test_standard_output_can_be_named():
     argv = [Path(sys.executable).with_name("edgek"), "schema", "--save", "/dev/stdout"]
     assert subprocess.check_output(argv).startswith(b"{")

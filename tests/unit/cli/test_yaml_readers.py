@@ -69,7 +69,6 @@ BAD_VALUES = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("reader", READERS)
 def test_a_reader_refuses_what_would_hang_or_crash_it(reader, tmp_path):
     for name, value in BAD_VALUES.items():
@@ -82,7 +81,6 @@ def test_a_reader_refuses_what_would_hang_or_crash_it(reader, tmp_path):
     assert (done.stdout.split(), done.stderr) == (list(BAD_VALUES), "")
 
 
-@pytest.mark.slow
 def test_only_the_two_bounded_readers_parse_yaml():
     root = Path(edgek.__file__).parent
     call = re.compile(r"\byaml\.(\w*load\w*|parse|compose\w*|scan)\(")
@@ -136,7 +134,6 @@ def mutated(rng: random.Random) -> bytes:
     return bytes(data)
 
 
-@pytest.mark.slow
 def test_a_mutated_kit_is_refused_without_its_password_or_can_be_written_again():
     rng, refusals = random.Random(1), []
     for _ in range(1500):

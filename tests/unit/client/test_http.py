@@ -79,7 +79,6 @@ def test_a_stream_that_was_left_is_not_waited_for(answering):
     client.close()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("error", [KeyboardInterrupt, TimeoutError])
 @pytest.mark.parametrize(
     "first",
@@ -205,7 +204,6 @@ def test_a_busy_agent_is_waited_for(tmp_path):
         server.join(5)
 
 
-@pytest.mark.slow
 def test_an_agent_that_hangs_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr("edgek.client.http.CONNECT_TIMEOUT_S", 1)
     path = os.fspath(tmp_path / "s")

@@ -67,7 +67,6 @@ def test_what_cannot_be_is_refused():
     assert book.next_due() is None
 
 
-@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from(["arm", "renew", "disarm", "due"]), st.floats(0, 5)), max_size=40

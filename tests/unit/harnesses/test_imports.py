@@ -33,7 +33,6 @@ def test_each_form_of_importing_a_test_file_is_found(code):
     assert not TEST_MODULE.search(code.format("harness"))
 
 
-@pytest.mark.slow
 def test_nothing_imports_from_a_test_file():
     scripts = [path for path in (ROOT / "scripts").rglob("*") if path.suffix in ("", ".py", ".sh")]
     found = [

@@ -55,7 +55,6 @@ def pass_together(folder, text, runs, prefix=()):
     assert {process.wait() for process in started} == {0}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("runs", "prefix"),
     [
@@ -68,7 +67,6 @@ def test_two_files_may_listen_on_one_address(tmp_path, runs, prefix):
     pass_together(tmp_path, TOGETHER + SAME_ADDRESS, runs, prefix)
 
 
-@pytest.mark.slow
 @privileged
 def test_two_runs_never_share_a_cluster(tmp_path):
     pass_together(tmp_path, "import tests.e2e.conftest" + TOGETHER + SAME_CLUSTER, TWO_RUNS)

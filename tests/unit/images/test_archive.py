@@ -118,7 +118,6 @@ def test_refusals(data, name, words):
         rewritten(data, name)
 
 
-@pytest.mark.slow
 def test_an_archive_is_never_held_in_memory():
     source = io.BytesIO(gzip.compress(docker("a:1", layer=bytes(32 << 20)), 1))
     tracemalloc.start()

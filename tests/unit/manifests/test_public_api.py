@@ -7,7 +7,6 @@ import sys
 from pathlib import Path
 
 import attrs
-import pytest
 
 from edgek import manifests
 from edgek.api.registry import KINDS
@@ -54,7 +53,6 @@ def test_no_public_name_is_lost():
     ] == []
 
 
-@pytest.mark.slow
 def test_the_stub_is_current():
     done = subprocess.run([sys.executable, ROOT / "scripts" / "stubs", "--check"])
     assert done.returncode == 0, "run scripts/stubs"
@@ -65,7 +63,6 @@ def test_the_manual_shows_the_nginx_application():
     assert application in (ROOT / "edgek" / "docs" / "manifests.md").read_text()
 
 
-@pytest.mark.slow
 def test_mypy_accepts_the_examples_and_finds_each_mistake(tmp_path):
     (tmp_path / "bad.py").write_text(BAD)
     page = (ROOT / "edgek" / "docs" / "manifests.md").read_text()

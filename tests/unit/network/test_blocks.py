@@ -195,7 +195,6 @@ def numbers_of(held: AddressBlocks) -> set[int]:
     return {n for first, end in blocks.port_spans(held) for n in range(first, end)}
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(numbers, numbers)
 def test_they_are_sets(a: set[int], b: set[int]) -> None:

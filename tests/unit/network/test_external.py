@@ -35,7 +35,6 @@ def broken(name: str) -> Node:
     return evolve(made, status=evolve(made.status, conditions=(condition,)))
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(st.sets(st.sampled_from(["n1", "n2", "n3", "n4"]), min_size=1))
 def test_each_address_has_exactly_one_announcer(able: set[str]) -> None:
@@ -51,7 +50,6 @@ def test_a_death_moves_only_what_the_dead_one_had() -> None:
     assert before < after
 
 
-@pytest.mark.slow
 @settings(deadline=None, derandomize=True)
 @given(st.lists(st.frozensets(st.sampled_from(["n1", "n2", "n3"]), min_size=1)))
 def test_an_address_moves_only_when_its_host_goes(history):
@@ -133,7 +131,6 @@ def test_a_pool_has_addresses_of_both_families() -> None:
     assert ends == [("192.0.2.8", "192.0.2.9"), ("2001:db8::200", "2001:db8::211")]
 
 
-@pytest.mark.slow
 def test_what_stands_for_an_address_tells_those_of_one_network_apart() -> None:
     """And is nobody's own: of 240.0.0.0/4."""
     networks = [IPv6Network(f"2001:db8:{n:x}::/116") for n in range(8)]

@@ -39,7 +39,6 @@ def test_a_full_block_says_so():
         allocate("10.0.0.0/28", used)
 
 
-@pytest.mark.slow
 @given(nets, st.sets(st.integers(0, 40)), st.integers(0, 10**6))
 def test_allocated_addresses_are_free_inside_and_never_reserved(cidr, taken, start):
     net = IPv4Network(cidr)

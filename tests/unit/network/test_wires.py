@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 from ipaddress import IPv4Network
 
-import pytest
 from attrs import evolve
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -140,7 +139,6 @@ peers = st.builds(
 )
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(peers, max_size=6),
@@ -208,7 +206,6 @@ def sent(*changes: PeerChange) -> list:
     return found
 
 
-@pytest.mark.slow
 def test_a_peer_is_said_whole_in_one_message_with_others():
     (one,) = sent(
         PeerChange(KEYS[1], frozenset({"10.42.2.0/24"}), ("192.0.2.2", 51871)),
@@ -232,7 +229,6 @@ def test_removal_says_the_key_alone():
     assert peer.get_attr("WGPEER_A_ALLOWEDIPS") is None
 
 
-@pytest.mark.slow
 def test_many_peers_go_in_as_few_messages_as_fit():
     many = [
         PeerChange(base64.b64encode(n.to_bytes(32)).decode(), frozenset(blocks(n)))

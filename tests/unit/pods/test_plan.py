@@ -439,7 +439,6 @@ alive = st.sampled_from([make_pod(restartPolicy=p) for p in ("Always", "OnFailur
 pods = alive | alive.map(deleted)
 
 
-@pytest.mark.slow
 @given(pods, containers, sandboxes, facts_any)
 def test_laws(pod, c, sandbox, facts):
     world = seen(c, sandbox=sandbox)

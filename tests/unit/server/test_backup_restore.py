@@ -68,7 +68,6 @@ async def restore(bench, docs, namespace=""):
     return plan
 
 
-@pytest.mark.slow
 async def test_everything_is_admitted_and_settles_on_a_lone_host(docs):
     meta = named(docs, "PersistentVolumeClaim")["metadata"]
     meta["annotations"][f"{EPOCH_PREFIX}9"] = meta["uid"]
@@ -83,7 +82,6 @@ async def test_everything_is_admitted_and_settles_on_a_lone_host(docs):
     assert state(bench, replica(bench)).startswith("Unsettled: no node can keep the copy")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("since", "start"), [(30, "from 1970-01-01T00:00:30Z to"), (losses.BEGINNING, "until")]
 )
@@ -95,7 +93,6 @@ async def test_an_old_loss_is_a_warning(docs, since, start):
     assert not any(name.startswith(LOSS_PREFIX) for name in claim(bench).metadata.annotations)
 
 
-@pytest.mark.slow
 async def test_pod_security_keeps_a_pod_out_and_limits_keep_no_claim_out(docs):
     bench = Bench()
     limits = [{"type": "PersistentVolumeClaim", "max": {"storage": "1Mi"}}]
@@ -110,7 +107,6 @@ async def test_pod_security_keeps_a_pod_out_and_limits_keep_no_claim_out(docs):
     assert pv.CREATED in claims.volume_of(claim(bench), bench.snapshot).metadata.annotations
 
 
-@pytest.mark.slow
 async def test_a_full_restore_judges_pods_by_the_saved_labels_of_a_built_in_namespace(docs):
     old, bench = Bench(), Bench()
     old.apply(manifest("Namespace", "default", meta={"labels": {ENFORCE: "restricted"}}))
@@ -123,7 +119,6 @@ async def test_a_full_restore_judges_pods_by_the_saved_labels_of_a_built_in_name
     assert bench.pods() == ()
 
 
-@pytest.mark.slow
 async def test_a_claim_that_names_the_volume_of_another_namespace_does_not_bring_it(docs):
     volume = named(docs, "PersistentVolume")["spec"]
     volume["persistentVolumeReclaimPolicy"] = "Retain"
@@ -132,7 +127,6 @@ async def test_a_claim_that_names_the_volume_of_another_namespace_does_not_bring
     assert (plan.filled, bench.store.list("PersistentVolume").docs) == ({}, ())
 
 
-@pytest.mark.slow
 async def test_an_invalid_owner_takes_its_dependents_along_but_no_claim(docs):
     owner = named(docs, "Deployment")
     owner["spec"]["replicas"] = -1
@@ -144,7 +138,6 @@ async def test_an_invalid_owner_takes_its_dependents_along_but_no_claim(docs):
     assert claim(bench).status.phase == "Bound"
 
 
-@pytest.mark.slow
 async def test_the_files_of_an_invalid_claim_are_still_unpacked(docs):
     named(docs, "PersistentVolumeClaim")["spec"]["accessModes"] = ["Sideways"]
     plan = await restore(bench := Bench(), docs)
@@ -153,7 +146,6 @@ async def test_the_files_of_an_invalid_claim_are_still_unpacked(docs):
     assert "kept as the orphan pvc-t-0-n1" in plan.warnings[-1]
 
 
-@pytest.mark.slow
 async def test_a_service_whose_address_is_taken_gets_another(docs):
     bench, address = Bench(), named(docs, "Service")["spec"]["clusterIP"]
     spec = {"clusterIP": address, "ports": [{"port": 80}]}
@@ -164,7 +156,6 @@ async def test_a_service_whose_address_is_taken_gets_another(docs):
     assert bench.service("first").spec.cluster_ip == address != bench.service().spec.cluster_ip
 
 
-@pytest.mark.slow
 async def test_a_namespace_that_is_being_deleted_gets_nothing(docs):
     bench = Bench()
     bench.apply(manifest("Namespace", "default", meta={"finalizers": ["a/b"]}))

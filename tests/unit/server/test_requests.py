@@ -3,8 +3,6 @@
 import re
 from pathlib import Path
 
-import pytest
-
 import edgek
 
 ROOT = Path(edgek.__file__).parent
@@ -23,12 +21,10 @@ def having(pattern):
     return {name for name, text in users.items() if re.search(pattern, text)}
 
 
-@pytest.mark.slow
 def test_nothing_invents_a_request():
     assert having(r"(?<!h11\.)\bRequest\(") == MAKERS
 
 
-@pytest.mark.slow
 def test_the_handlers_of_volumes_and_backups_alter_no_request():
     altering = having(r"evolve\(\s*request\b")
     assert "server/guard.py" in altering

@@ -79,7 +79,6 @@ def test_wrong_verbs(method, path):
         routes.parse(method, path)
 
 
-@pytest.mark.slow
 @given(st.text(alphabet="/apisv1nmecod%2F.-", max_size=60), st.sampled_from(["GET", "POST", "X"]))
 def test_any_path_is_a_route_or_an_error_of_ours(path, method):
     with suppress(NotFound, MethodNotAllowed):
@@ -123,7 +122,6 @@ def test_aggregated_discovery_says_the_same():
     assert b'"APIGroupList"' in plain.body
 
 
-@pytest.mark.slow
 def test_openapi_announces_kinds_and_field_validation():
     index = discovery.page(routes.parse("GET", "/openapi/v3"), Request("GET", "/openapi/v3"))
     assert b"apis/apps/v1" in index.body

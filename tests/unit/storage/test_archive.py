@@ -63,7 +63,6 @@ def tar_of(*members):
     return data.getvalue()
 
 
-@pytest.mark.slow
 def test_a_tree_survives(tree, tmp_path):
     os.link(tree / "whiteout", tree / "shared-whiteout")  # as overlayfs makes them
     os.setxattr(tree / "file", "user.key", b"\xff\0\n")
@@ -72,7 +71,6 @@ def test_a_tree_survives(tree, tmp_path):
     assert os.getxattr(tmp_path / "out/file", "user.key") == b"\xff\0\n"
 
 
-@pytest.mark.slow
 def test_unpacking_continues_wherever_it_was_cut_off(tree, tmp_path):
     whole, out = b"".join(pack(str(tree))), tmp_path / "hidden/out"
     for end in (*range(700, len(whole) - 1024, 700), None):
@@ -83,7 +81,6 @@ def test_unpacking_continues_wherever_it_was_cut_off(tree, tmp_path):
         assert described(out) == described(tree), end
 
 
-@pytest.mark.slow
 def test_continuing_writes_only_what_a_power_cut_has_lost(tree, tmp_path):
     def written():
         return int(Path("/proc/self/io").read_text().split()[3])
@@ -110,13 +107,11 @@ def test_an_attribute_with_an_equals_sign_in_its_name_survives(tree, tmp_path, k
     assert os.getxattr(tmp_path / "out/file", key) == b"value"
 
 
-@pytest.mark.slow
 def test_packing_resumes_at_an_offset(tree):
     argv = [sys.executable, "-I", "-S", archive.__file__, "pack", tree, "3001"]
     assert subprocess.check_output(argv) == b"".join(pack(str(tree)))[3001:]
 
 
-@pytest.mark.slow
 @needs_tar
 def test_gnu_tar_reads_an_export(tree, tmp_path):
     (tmp_path / "out").mkdir()
@@ -126,7 +121,6 @@ def test_gnu_tar_reads_an_export(tree, tmp_path):
     assert described(tmp_path / "out") == described(tree)
 
 
-@pytest.mark.slow
 @needs_tar
 @pytest.mark.parametrize("options", ["-z", "-J", "--format=posix", "--format=oldgnu", "-Vlabel"])
 def test_archives_of_gnu_tar_are_read(tree, tmp_path, options):
@@ -169,7 +163,6 @@ def test_unsafe_archives_are_refused(tmp_path, members, words, only_check):
     assert set(os.listdir(tmp_path)) <= {"out"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("compress", [bytes, gzip.compress])
 def test_every_truncation_is_refused(tree, compress):
     data = compress(b"".join(pack(str(tree))))
@@ -203,7 +196,6 @@ def update(tree, target, copied):
     return unpack(io.BytesIO(b"".join(pack(str(tree), copied))), str(target), update=True)
 
 
-@pytest.mark.slow
 def test_an_update_of_a_first_copy_sends_only_what_has_changed(tree, tmp_path):
     for name in ("same", "rewritten", "removed", "to-folder", "to-link", "to-file/a", "gone/b/c"):
         (tree / name).parent.mkdir(parents=True, exist_ok=True)
@@ -225,7 +217,6 @@ def test_an_update_of_a_first_copy_sends_only_what_has_changed(tree, tmp_path):
     assert described(tmp_path / "copy") == described(tree)
 
 
-@pytest.mark.slow
 def test_a_first_copy_leaves_out_what_is_being_written(tree, tmp_path):
     assert first_copy(tree, tmp_path / "copy", age_s=60) == {}
     update(tree, tmp_path / "copy", {})

@@ -19,7 +19,6 @@ WORKER = (
 )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "kind"), [("folder", PathDenied), ("file", Unavailable)])
 def test_a_worker_says_whether_it_was_denied(tmp_path, name, kind):
     (tmp_path / "file").touch()

@@ -48,7 +48,6 @@ def replace(name: str, text: str) -> None:
     os.rename("new", name)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("times", [1, 2])
 def test_it_gets_every_change_and_keeps_the_other_files(before, times):
     kept = os.stat("place/data/same").st_ino
@@ -71,7 +70,6 @@ def test_it_gets_every_change_and_keeps_the_other_files(before, times):
     assert os.stat("place/data/same").st_ino == kept
 
 
-@pytest.mark.slow
 def test_a_new_file_with_a_former_inode_size_and_time_is_copied(before):
     time.sleep(0.02)  # The times of files advance in ticks.
     replace("data/pages", "new")

@@ -38,7 +38,6 @@ def places(tmp_path):
     return found
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("unnamed_files", [True, False])
 def test_a_stream_cut_anywhere_leaves_the_old_or_the_new_file(places, monkeypatch, unnamed_files):
     source, target, _ = places
@@ -172,7 +171,6 @@ def nest(top, depth):
     os.close(fd)
 
 
-@pytest.mark.slow
 def test_du_and_rm_work_deeper_than_the_limits_of_paths_descriptors_and_the_stack(tmp_path):
     def run(verb, **request):
         job = json.dumps({"verb": verb, "root": str(tmp_path)})

@@ -48,7 +48,6 @@ def recorded(folder):
     return sizes.recorded(Saved("id", 0.0, "host", ("edgek", tag)))
 
 
-@pytest.mark.slow
 def test_a_size_counts_a_file_with_two_names_once_and_leaves_out_holes(tmp_path):
     assert recorded(tmp_path) == (0, 0)
     with (tmp_path / "disk.img").open("wb") as image:

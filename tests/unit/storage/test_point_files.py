@@ -53,7 +53,6 @@ def tree(root, **files):
     return root
 
 
-@pytest.mark.slow
 def test_a_file_returns_with_its_folder_and_mode(tmp_path):
     point = tree(tmp_path / "point", **{"up/2026/a": "old"})
     volume = tree(tmp_path / "volume", other="")
@@ -64,7 +63,6 @@ def test_a_file_returns_with_its_folder_and_mode(tmp_path):
     assert (volume / "up/2026/a").stat().st_mode & 0o777 == 0o640
 
 
-@pytest.mark.slow
 def test_a_sparse_file_keeps_its_holes_and_needs_no_room_for_them(tmp_path):
     point, volume = tree(tmp_path / "point", image="head"), tree(tmp_path / "volume", other="")
     with (point / "image").open("r+b") as image:
@@ -79,7 +77,6 @@ def test_a_sparse_file_keeps_its_holes_and_needs_no_room_for_them(tmp_path):
     one_file._require_room(found, 1 << 20)
 
 
-@pytest.mark.slow
 def test_a_folder_keeps_later_files_and_what_it_replaces(tmp_path):
     point = tree(tmp_path / "point", same="1", edited="old", removed="old")
     volume = tree(tmp_path / "volume", same="1", edited="new", later="new")
@@ -90,7 +87,6 @@ def test_a_folder_keeps_later_files_and_what_it_replaces(tmp_path):
     assert texts == {"same": "1", "edited": "old", "removed": "old", "later": "new", **kept}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("beside", "path"),
     [("db-wal", "db"), ("PG_VERSION", "."), ("ibdata1", "db"), ("other", "db-wal")],
@@ -102,7 +98,6 @@ def test_a_database_is_refused(tmp_path, beside, path):
     assert (volume / "db").read_text() == "new"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("path", ["pg/base/1/2", "pg/base", "pg/base/gone/3", "link/1/2"])
 def test_a_part_of_a_stopped_database_is_refused(tmp_path, path):
     volume = tree(tmp_path / "volume", **{"pg/PG_VERSION": "17", "pg/base/1/2": "new"})
@@ -112,7 +107,6 @@ def test_a_part_of_a_stopped_database_is_refused(tmp_path, path):
     assert put_back(tree(tmp_path / "point", dump="old"), volume, "dump")["added"] == 1
 
 
-@pytest.mark.slow
 def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monkeypatch, capsys):
     point = tree(tmp_path / "point", **{"db": "old", "db-wal": "rows", "db-journal": ""})
     monkeypatch.setattr(one_file, "session_at", lambda _: nullcontext(run("read", point, "db")))
@@ -129,7 +123,6 @@ def test_a_database_does_not_leave_the_point_without_its_journal(tmp_path, monke
     assert run("has", point, "db").receive()["journal"] == ""
 
 
-@pytest.mark.slow
 def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monkeypatch):
     point = tree(tmp_path / "point", a="old", b="old")
     volume = tree(tmp_path / "volume", a="new", b="new")
@@ -146,7 +139,6 @@ def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monke
     assert [(volume / name).read_text() for name in ("a", f"{kept}/a")] == ["old", "new"]
 
 
-@pytest.mark.slow
 def test_a_link_and_a_folder_that_have_changed_places_are_put_back(tmp_path):
     point = tree(tmp_path / "point", **{"a": "old", "up/1": "old", "z": "old"})
     (point / "latest").symlink_to("up")
@@ -160,7 +152,6 @@ def test_a_link_and_a_folder_that_have_changed_places_are_put_back(tmp_path):
     assert done["displaced"] == ["latest", "up"]
 
 
-@pytest.mark.slow
 def test_a_path_through_a_link_goes_back_to_where_it_led_in_the_point(tmp_path, monkeypatch):
     point = tree(tmp_path / "point", **{"v1/page": "old"})
     (point / "current").symlink_to("v1")
@@ -171,7 +162,6 @@ def test_a_path_through_a_link_goes_back_to_where_it_led_in_the_point(tmp_path, 
     assert plan.step == "v1/page"
 
 
-@pytest.mark.slow
 def test_a_name_that_is_not_utf_8_reaches_the_volume(tmp_path, monkeypatch):
     name = os.fsdecode(b"caf\xe9 100%")
     point = tree(tmp_path / "point", **{name: "old", f"{name}-wal": "rows"})
@@ -192,7 +182,6 @@ def test_a_name_that_is_not_utf_8_reaches_the_volume(tmp_path, monkeypatch):
     assert json.loads(reply.body)["exists"]
 
 
-@pytest.mark.slow
 def test_only_the_mounts_of_files_need_a_restart(tmp_path):
     volume = tree(tmp_path / "volume", **{"conf/app.ini": "new"})
     mounts = [{"path": path} for path in ("conf", "conf/app.ini", "conf/deleted.ini")]
@@ -209,7 +198,6 @@ def test_nothing_is_put_into_a_read_only_volume(monkeypatch):
         trio.run(routes.put, SimpleNamespace(rights=None), project, request)
 
 
-@pytest.mark.slow
 def test_an_open_file_is_refused(tmp_path):
     volume = tree(tmp_path / "volume", db="new")
     with open(volume / "db", "a"), pytest.raises(Refused, match="open for writing"):

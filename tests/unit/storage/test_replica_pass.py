@@ -83,7 +83,6 @@ def without_a_store(monkeypatch):
     monkeypatch.setattr(Pass, "_describe", lambda _: {})
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("uploads_s", "repeated"), [(5, []), (60, ["db"])])
 async def test_a_quick_and_a_slow_claim_are_copied_in_one_freeze(
     autojump_clock, nursery, uploads_s, repeated

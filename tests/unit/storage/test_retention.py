@@ -60,7 +60,6 @@ def test_a_draft_of_another_run_stays_for_a_day():
     assert [each.id for each in after(saved, saved[-1])] == ["v1.5", "v2", "p2"]
 
 
-@pytest.mark.slow
 def test_what_stays_is_whole_and_has_the_new_point():
     for seed in range(50):
         rng, saved, day = Random(seed), [], 0
@@ -144,7 +143,6 @@ def history(rng):
         yield last, [*new, last.snapshot()]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(25))
 def test_retention_agrees_with_a_model_that_never_forgets(seed):
     rng = Random(seed)

@@ -100,7 +100,6 @@ def test_templates_that_cannot_be_read(template):
         Template(template)
 
 
-@pytest.mark.slow
 @given(st.text(alphabet=".[]{}()*?@$'\"\\,:0123 ab=<>-", max_size=30))
 def test_any_template_is_read_or_refused(text):
     try:

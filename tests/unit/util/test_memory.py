@@ -36,7 +36,6 @@ def test_so_does_one_that_fails():
     assert gc.get_threshold() == usual
 
 
-@pytest.mark.slow
 def test_garbage_waits_but_not_without_end(monkeypatch):
     monkeypatch.setattr(memory, "GC_YOUNG_IN_BULK", 50_000)
     with memory.bulk():
@@ -49,7 +48,6 @@ def test_garbage_waits_but_not_without_end(monkeypatch):
         assert first() is None
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has malloc_trim")
 def test_the_watchdog_returns_what_a_burst_left_free_within_the_heap():
     code = """
@@ -71,7 +69,6 @@ assert resident() < before * 0.75, (before, resident())
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-@pytest.mark.slow
 def test_python_3_12_interns_no_parts_of_paths():
     code = """
 import sys
@@ -85,7 +82,6 @@ assert Path("/pods/some-uid").name is not Path("/logs/some-uid").name
     subprocess.run([sys.executable, "-c", code], check=True)
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="its collector has other generations")
 def test_old_garbage_is_freed_although_little_is_added_to_the_heap():
     code = """

@@ -172,7 +172,6 @@ def systemctl(folder: Path, script: str) -> None:
     tool.chmod(0o755)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "stopping"),
     [

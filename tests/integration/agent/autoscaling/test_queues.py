@@ -222,7 +222,6 @@ def from_rabbit(port, secret=PASSWORD, **fields):
     return rabbitmq.reader(spec, Surroundings(port, secret))
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
 async def test_a_rabbitmq_queue_counts_its_ready_messages(rabbit):
     name = "größe (1)"
@@ -243,7 +242,6 @@ async def test_a_rabbitmq_queue_counts_its_ready_messages(rabbit):
             assert await reader.read() == Reading(6)
 
 
-@pytest.mark.slow
 async def test_rabbitmq_errors_name_the_cause(rabbit):
     for _ in range(2):  # The first reading did not create the queue.
         assert "there is no queue 'jbos'" in await failure(from_rabbit(rabbit, queue="jbos"))

@@ -12,7 +12,7 @@ from tests.support.clients import on_path as on_path
 from tests.support.services.git_follower import SITE, GitFollower, key
 from tests.support.services.gitkit import gitsource, maps
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
+pytestmark = [pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
 
 PREFIX = "namePrefix: k-\nresources: "
 FLAT = {"kustomization.yaml": PREFIX + "[a.yaml]", "a.yaml": maps("a")}

@@ -1,6 +1,5 @@
 """A GitSource that waits for an image holds up no other."""
 
-import pytest
 import trio
 
 from edgek.api.codec import structure_lenient
@@ -12,7 +11,6 @@ from tests.fakes.store import MemoryStore
 from tests.support.services.gitkit import gitsource, maps
 
 
-@pytest.mark.slow
 async def test_another_source_is_read_during_a_pull(repo, tmp_path):
     repo.commit({"shop/compose.yaml": "services: {app: {image: app}}", "maps/a.yaml": maps("a")})
     config = Config(node_name="n", state_dir=tmp_path)

@@ -189,7 +189,6 @@ class Library:
             os.kill(pid, signal.SIGCONT)
 
 
-@pytest.mark.slow
 async def test_a_second_backup_is_one_run_of_restic_without_placeholders(node, monkeypatch):
     ask, made = sender.Worker.ask, []
 

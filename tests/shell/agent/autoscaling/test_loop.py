@@ -26,8 +26,6 @@ from edgek.status.printers.autoscalers import lines
 from tests.fakes.store import MemoryStore
 from tests.support.benches.controllerkit import config
 
-pytestmark = pytest.mark.slow
-
 WEB = ObjectKey("Deployment", "default", "web")
 SCALER = ObjectKey("Autoscaler", "default", "web")
 QUEUE = {"queueDepth": {"redis": {"service": "redis", "list": "jobs"}, "perReplica": 16}}

@@ -65,7 +65,6 @@ READERS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", READERS)
 async def test_a_server_that_is_down_silent_or_not_of_that_system(name, nursery, monkeypatch):
     async def hangs_up(stream):
@@ -81,7 +80,6 @@ async def test_a_server_that_is_down_silent_or_not_of_that_system(name, nursery,
     assert "no answer within" in await failure(READERS[name](await serve(nursery, sends(b""))))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "first", "forever"),
     [
@@ -243,7 +241,6 @@ async def test_a_counter_is_read_as_its_rate(nursery, mock_clock):
         assert await reader.read() == Reading(0, pods=0)
 
 
-@pytest.mark.slow
 async def test_a_histogram_of_the_real_client_library(nursery, mock_clock):
     from prometheus_client.exposition import generate_latest
     from prometheus_client.metrics import Histogram

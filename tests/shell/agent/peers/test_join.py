@@ -33,8 +33,6 @@ from edgek.host.facts import ranges
 from edgek.util import files
 from tests.support.cluster.peerkit import BLOCKS, line, make_host, running, until
 
-pytestmark = pytest.mark.slow
-
 
 def key_of(name):
     return ObjectKey("Member", "", name)

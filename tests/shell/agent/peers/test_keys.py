@@ -30,7 +30,6 @@ def rings(hosts):
     return [h.trust.ring for h in hosts]
 
 
-@pytest.mark.slow
 async def test_a_rotation_replaces_the_key_everywhere_step_by_step(tmp_path):
     hosts = await trio_of(tmp_path)
     old = hosts[0].trust.ring
@@ -52,7 +51,6 @@ async def test_a_rotation_replaces_the_key_everywhere_step_by_step(tmp_path):
     assert [keyring.load(h.trust.folder) for h in hosts] == [new] * 3, "on every disk"
 
 
-@pytest.mark.slow
 async def test_a_live_member_that_does_not_answer_stops_it_before_anybody_is_cut_off(tmp_path):
     hosts = await trio_of(tmp_path)
     old = hosts[0].trust.ring
@@ -69,7 +67,6 @@ async def test_a_live_member_that_does_not_answer_stops_it_before_anybody_is_cut
         assert len(hosts[0].trust.ring.keys) == 1
 
 
-@pytest.mark.slow
 async def test_an_unreachable_member_gets_the_ring_when_it_is_back(tmp_path):
     hosts = await trio_of(tmp_path)
     first, second, third = hosts
@@ -87,7 +84,6 @@ async def test_an_unreachable_member_gets_the_ring_when_it_is_back(tmp_path):
             await until(lambda: third.trust.ring == first.trust.ring)
 
 
-@pytest.mark.slow
 async def test_live_members_retry_unreachable_ones(tmp_path, monkeypatch):
     """The one that was cut off did not restart: only the others know that something changed."""
     monkeypatch.setattr(keys, "UNREACHABLE_RETRY_S", 0.05)
@@ -109,7 +105,6 @@ def _fields(peer):
     }  # fmt: skip
 
 
-@pytest.mark.slow
 async def test_a_member_that_missed_the_last_step_gets_it_later(tmp_path, monkeypatch):
     monkeypatch.setattr(keys, "UNREACHABLE_RETRY_S", 0.05)
     hosts = await trio_of(tmp_path)
@@ -132,7 +127,6 @@ async def test_a_member_that_missed_the_last_step_gets_it_later(tmp_path, monkey
         await until(lambda: not first.peers.keys._outdated)
 
 
-@pytest.mark.slow
 async def test_two_rotations_at_once_leave_one_ring_that_opens_everything(tmp_path):
     hosts = await trio_of(tmp_path)
     async with running(*hosts):
@@ -170,7 +164,6 @@ async def test_a_lone_node_rotates_too_and_reveals_no_key(tmp_path):
         assert host.trust.ring.keys[0].hex() not in str(after)
 
 
-@pytest.mark.slow
 async def test_a_ring_that_is_none_costs_the_connection(tmp_path):
     hosts = await trio_of(tmp_path)
     from edgek.agent.peers import frames

@@ -107,7 +107,6 @@ def test_a_store_is_marked_by_the_commit_that_brings_a_newer_object():
         assert store.level == store_of(name, disk=store.disk).level == 2
 
 
-@pytest.mark.slow
 async def test_an_older_host_joins_until_a_newer_feature_is_used(tmp_path, monkeypatch):
     n1, n2, n3 = (make_host(tmp_path / name, name) for name in ("n1", "n2", "n3"))
     async with running(n1):
@@ -123,7 +122,6 @@ async def test_an_older_host_joins_until_a_newer_feature_is_used(tmp_path, monke
         assert levels.recorded(n1.store.get(member("n3"))) == LEVEL
 
 
-@pytest.mark.slow
 async def test_newer_objects_are_not_imported_beside_an_older_member(tmp_path):
     n1, old, n3 = (make_host(tmp_path / name, name) for name in ("n1", "old", "n3"))
     async with running(n1):

@@ -12,7 +12,6 @@ from tests.shell.agent.peers.tls_pair import SYNC, _ended, echo, pair, together
 from tests.support.cluster.peerkit import line, make_host, running, until
 
 
-@pytest.mark.slow
 async def test_the_total_of_unauthenticated_connections_is_limited(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "UNAUTHENTICATED_MAX", 2)
     host = make_host(tmp_path / "1", "n1")
@@ -27,7 +26,6 @@ async def test_the_total_of_unauthenticated_connections_is_limited(tmp_path, mon
             await stream.aclose()
 
 
-@pytest.mark.slow
 async def test_members_in_all(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "MEMBERS_MAX", 1)
     first, second = await pair(tmp_path)
@@ -40,7 +38,6 @@ async def test_members_in_all(tmp_path, monkeypatch):
         assert (await echo(second, first))[0] == b"hello"
 
 
-@pytest.mark.slow
 async def test_a_key_ring_and_a_refusal_have_a_size(tmp_path):
     first, second = await pair(tmp_path)
 
@@ -80,7 +77,6 @@ async def test_a_frame_that_ends_in_the_middle():
             await frames.receive(Pretend(data), 100)
 
 
-@pytest.mark.slow
 async def test_an_exchange_and_a_join_have_a_time(tmp_path, monkeypatch):
     first, second = await pair(tmp_path)  # This join gets the usual time.
     monkeypatch.setattr(keys, "EXCHANGE_TIMEOUT_S", 0.3)
@@ -109,7 +105,6 @@ def test_token_addresses_and_welcome_peers_are_limited():
     assert len(joining.frame(welcome.message())) < joining.ANSWER_BYTES_MAX
 
 
-@pytest.mark.slow
 def test_files_have_a_size_and_seeds_a_number(tmp_path, monkeypatch):
     host = make_host(tmp_path, "n1")
     many = [Seed(f"n{n}", "0" * 16, "10.0.0.1", 1, 1) for n in range(joining.PEERS_MAX + 5)]

@@ -25,7 +25,6 @@ from tests.support.cluster.peerkit import line, make_host, running, until
 DAY_S = 86_400
 
 
-@pytest.mark.slow
 async def test_both_sides_know_who_the_other_is(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):
@@ -38,7 +37,6 @@ async def test_both_sides_know_who_the_other_is(tmp_path):
     ]
 
 
-@pytest.mark.slow
 async def test_a_certificate_is_renewed_at_half_its_life_for_new_connections(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):
@@ -57,7 +55,6 @@ async def test_a_certificate_is_renewed_at_half_its_life_for_new_connections(tmp
         await open_.aclose()
 
 
-@pytest.mark.slow
 async def test_a_full_disk_keeps_nobody_from_its_certificate(tmp_path, monkeypatch):
     first, second = await pair(tmp_path)
     async with together(first, second):
@@ -76,7 +73,6 @@ async def test_a_full_disk_keeps_nobody_from_its_certificate(tmp_path, monkeypat
         assert second.peers._contexts.renewals == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("late_s", [60 * DAY_S, -50 * 365 * DAY_S])
 async def test_one_whose_clock_is_far_off_comes_back_by_its_pinned_key(tmp_path, late_s):
     """Off past its expiry, or a board that boots in 1970: both ways."""
@@ -87,7 +83,6 @@ async def test_one_whose_clock_is_far_off_comes_back_by_its_pinned_key(tmp_path,
         assert (await echo(first, second))[0] == b"hello"
 
 
-@pytest.mark.slow
 async def test_a_member_admitted_elsewhere_is_taken_before_its_member_object_comes(tmp_path):
     first, second = await pair(tmp_path)
     third = make_host(tmp_path / "3", "n3")
@@ -102,7 +97,6 @@ async def test_a_member_admitted_elsewhere_is_taken_before_its_member_object_com
             await echo(newcomer, second)
 
 
-@pytest.mark.slow
 async def test_a_joining_host_takes_its_issuer_for_no_former_host_of_that_name(tmp_path):
     first, _ = await pair(tmp_path)
     caught_up = trio.Event()
@@ -123,7 +117,6 @@ async def test_a_joining_host_takes_its_issuer_for_no_former_host_of_that_name(t
             await echo(first, second)
 
 
-@pytest.mark.slow
 async def test_a_removed_member_is_refused_and_told_so(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):
@@ -138,7 +131,6 @@ async def test_a_removed_member_is_refused_and_told_so(tmp_path):
         assert first.peers.listener.statistics().refused == 1
 
 
-@pytest.mark.slow
 async def test_another_cluster_is_refused_in_both_directions(tmp_path):
     first, _ = await pair(tmp_path)
     other = make_host(tmp_path / "o", "n2")
@@ -154,7 +146,6 @@ async def test_another_cluster_is_refused_in_both_directions(tmp_path):
     assert first.served == []
 
 
-@pytest.mark.slow
 async def test_a_cloned_name_with_another_key_is_refused(tmp_path):
     first, second = await pair(tmp_path)
     twin = make_host(tmp_path / "t", "n2")
@@ -169,7 +160,6 @@ async def test_a_cloned_name_with_another_key_is_refused(tmp_path):
             assert (await echo(twin, first))[0] == b"hello"
 
 
-@pytest.mark.slow
 async def test_an_address_where_another_member_answers_is_named(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):
@@ -182,7 +172,6 @@ async def test_an_address_where_another_member_answers_is_named(tmp_path):
             await second.peers.dialer.dial(first.peer(), "edgek-later/9")
 
 
-@pytest.mark.slow
 async def test_nobody_there_nobody_answering_and_something_else_there(tmp_path, monkeypatch):
     first, second = await pair(tmp_path)
     async with together(first, second), trio.open_nursery() as nursery:
@@ -229,7 +218,6 @@ async def raw(host, context, data, protocol=None):
     return got
 
 
-@pytest.mark.slow
 async def test_random_bytes_on_the_port_cost_nothing_but_themselves(tmp_path):
     first, second = await pair(tmp_path)
     rng = random.Random(7)
@@ -255,7 +243,6 @@ async def test_random_bytes_on_the_port_cost_nothing_but_themselves(tmp_path):
         await until(lambda: not first.peers.listener.statistics().open)
 
 
-@pytest.mark.slow
 async def test_half_open_and_slow_ones_end_at_the_deadline(tmp_path):
     first = make_host(tmp_path / "1", "n1")
     async with running(first):  # A member's own handshake could miss so short a deadline too.
@@ -283,7 +270,6 @@ async def test_half_open_and_slow_ones_end_at_the_deadline(tmp_path):
         await dripping.aclose()
 
 
-@pytest.mark.slow
 async def test_who_names_no_protocol_or_shows_no_certificate_is_refused(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):
@@ -309,7 +295,6 @@ async def join_says(host, data):
     return joining.parse(rest[joining.HEAD.size :]) if rest else {}
 
 
-@pytest.mark.slow
 async def test_giant_frames_future_versions_and_nonsense_in_a_join_are_answered(tmp_path):
     first = make_host(tmp_path / "1", "n1")
     async with running(first):
@@ -324,7 +309,6 @@ async def test_giant_frames_future_versions_and_nonsense_in_a_join_are_answered(
     assert first.trust.tokens.issued.records[0].used == ()
 
 
-@pytest.mark.slow
 async def test_a_join_that_says_nothing_more_ends(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "JOIN_TIMEOUT_S", 0.3)
     first = make_host(tmp_path / "1", "n1")
@@ -335,7 +319,6 @@ async def test_a_join_that_says_nothing_more_ends(tmp_path, monkeypatch):
             )
 
 
-@pytest.mark.slow
 async def test_unauthenticated_clients_of_one_address_cannot_crowd_out_members(tmp_path):
     first, second = await pair(tmp_path)
     async with running(first):  # nobody else dials here
@@ -354,7 +337,6 @@ async def test_unauthenticated_clients_of_one_address_cannot_crowd_out_members(t
         assert (await echo(second, first))[0] == b"hello"
 
 
-@pytest.mark.slow
 async def test_one_member_has_so_many_connections_and_no_more(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "CONNECTIONS_PER_MEMBER_MAX", 2)
     first, second = await pair(tmp_path)
@@ -368,7 +350,6 @@ async def test_one_member_has_so_many_connections_and_no_more(tmp_path, monkeypa
         await held[1][0].aclose()
 
 
-@pytest.mark.slow
 async def test_a_handler_that_fails_costs_its_connection_only(tmp_path, caplog):
     first, second = await pair(tmp_path)
 
@@ -384,7 +365,6 @@ async def test_a_handler_that_fails_costs_its_connection_only(tmp_path, caplog):
     assert "a bug" in caplog.text
 
 
-@pytest.mark.slow
 async def test_a_port_that_is_taken_does_not_keep_the_agent_from_starting(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "BIND_RETRY_S", 0.05)
     first = make_host(tmp_path / "1", "n1")
@@ -408,7 +388,6 @@ def test_addresses_are_those_of_the_other_side():
 # --- the API for members ------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_http_is_served_to_members_and_says_who_asks(tmp_path):
     first, second = await pair(tmp_path)
     asked = []
@@ -461,7 +440,6 @@ def test_a_node_without_a_ca_says_what_to_restore(tmp_path):
         host.peers._contexts.server((SYNC,))
 
 
-@pytest.mark.slow
 async def test_a_newcomer_of_1970_reaches_its_admitter_before_any_object_came(tmp_path):
     first, lone = make_host(tmp_path / "1", "n1"), make_host(tmp_path / "2", "n2", now=60.0)
     async with running(first):
@@ -474,7 +452,6 @@ async def test_a_newcomer_of_1970_reaches_its_admitter_before_any_object_came(tm
         assert first.trust.founder
 
 
-@pytest.mark.slow
 async def test_where_others_are_is_kept_for_the_next_start(tmp_path, monkeypatch):
     monkeypatch.setattr(task, "SAVE_DELAY_S", 0.01)
     first, second = await pair(tmp_path)
@@ -495,7 +472,6 @@ async def test_where_others_are_is_kept_for_the_next_start(tmp_path, monkeypatch
         await until(lambda: first.trust.seeds()[0].address == "10.9.9.9")
 
 
-@pytest.mark.slow
 async def test_what_a_removed_member_has_open_ends_at_once(tmp_path):
     first, second = await pair(tmp_path)
     async with together(first, second):

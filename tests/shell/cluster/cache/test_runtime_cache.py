@@ -147,7 +147,6 @@ async def test_it_goes_on_following_after_a_relist(nursery):
     assert len(held(cache)) == 15
 
 
-@pytest.mark.slow
 async def test_a_revision_is_waited_for_across_epochs(store, nursery):
     """Their order says nothing: half of all new epochs have lower revisions."""
     cache = await started(nursery, store)
@@ -161,7 +160,6 @@ async def test_a_revision_is_waited_for_across_epochs(store, nursery):
         assert f"new-{epoch}" in held(cache)
 
 
-@pytest.mark.slow
 async def test_a_long_listing_and_a_long_batch_give_others_a_turn(store, nursery, monkeypatch):
     monkeypatch.setattr("edgek.util.timeslice.TURN_S", 0)
     store.commit_now(create(*(f"a{n}" for n in range(100))))

@@ -33,7 +33,6 @@ async def test_an_agent_is_found(nursery):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_question_that_is_lost_is_asked_again(nursery, monkeypatch):
     monkeypatch.setattr(ask, "REPEAT_S", 0.1)
     monkeypatch.setattr(
@@ -89,7 +88,6 @@ async def test_when_no_network_takes_the_question_it_is_an_error():
         await trio.to_thread.run_sync(partial(ask.ask, LOOPBACK, 0, 0.1))
 
 
-@pytest.mark.slow
 async def test_the_verb_says_what_to_do_and_that_nothing_is_verified(nursery, tmp_path):
     port = await nursery.start(task.run, config("attic"), "c")
     code = (

@@ -156,7 +156,6 @@ async def ended(child: subprocess.Popen) -> int:
     return await trio.to_thread.run_sync(child.wait, DEADLINE_S)
 
 
-@pytest.mark.slow
 async def test_a_pod_gets_its_lease_and_moves_when_its_node_is_cut_off(tmp_path):
     async with net(tmp_path) as n:
         one, two, _ = n.nodes.values()
@@ -180,7 +179,6 @@ async def test_a_pod_gets_its_lease_and_moves_when_its_node_is_cut_off(tmp_path)
         assert one.fencing.may_start(pod.uid) is None
 
 
-@pytest.mark.slow
 async def test_a_lease_that_is_given_back_is_free_at_once(tmp_path):
     async with net(tmp_path) as n:
         one, two, _ = n.nodes.values()
@@ -197,7 +195,6 @@ async def test_a_lease_that_is_given_back_is_free_at_once(tmp_path):
         assert boottime() - began < LEASE_S
 
 
-@pytest.mark.slow
 async def test_a_pod_whose_identity_changes_lives_by_the_old_lease_until_it_has_the_new_one(
     tmp_path,
 ):
@@ -224,7 +221,6 @@ async def test_a_pod_whose_identity_changes_lives_by_the_old_lease_until_it_has_
         assert one.children[0].poll() is None, "it ran all the time"
 
 
-@pytest.mark.slow
 async def test_an_agent_that_dies_leaves_the_pod_to_the_fencer(tmp_path):
     async with net(tmp_path) as n:
         one = n.nodes[NAMES[0]]
@@ -235,7 +231,6 @@ async def test_an_agent_that_dies_leaves_the_pod_to_the_fencer(tmp_path):
         assert await ended(one.children[0]) in (-signal.SIGKILL, -signal.SIGTERM)
 
 
-@pytest.mark.slow
 async def test_an_agent_that_restarts_in_time_keeps_the_pod(tmp_path):
     async with net(tmp_path, lease_s=RESTARTING_S) as n:
         one = n.nodes[NAMES[0]]
@@ -251,7 +246,6 @@ async def test_an_agent_that_restarts_in_time_keeps_the_pod(tmp_path):
         assert one.fencing.may_start(pod.uid)
 
 
-@pytest.mark.slow
 async def test_without_a_fencer_nothing_fenced_may_start(tmp_path):
     async with net(tmp_path, fencers=False) as n:
         one = n.nodes[NAMES[0]]
@@ -263,7 +257,6 @@ async def test_without_a_fencer_nothing_fenced_may_start(tmp_path):
         await one.until(lambda: one.fencing.may_start(pod.uid))
 
 
-@pytest.mark.slow
 async def test_while_the_fencer_is_down_leases_end_and_the_agent_kills(tmp_path):
     async with net(tmp_path) as n:
         one, two, _ = n.nodes.values()
@@ -279,7 +272,6 @@ async def test_while_the_fencer_is_down_leases_end_and_the_agent_kills(tmp_path)
         assert await ended(one.children[0]) in (-signal.SIGKILL, -signal.SIGTERM)
 
 
-@pytest.mark.slow
 async def test_a_fencer_that_comes_back_is_armed_again(tmp_path):
     async with net(tmp_path, lease_s=OUTLIVING_S) as n:
         one = n.nodes[NAMES[0]]
@@ -291,7 +283,6 @@ async def test_a_fencer_that_comes_back_is_armed_again(tmp_path):
         assert one.children[0].poll() is None
 
 
-@pytest.mark.slow
 async def test_what_runs_without_lease_and_without_fencer_entry_is_ended(tmp_path):
     """Agent and fencer were both away; nobody else would ever end it."""
     async with net(tmp_path) as n:
@@ -302,7 +293,6 @@ async def test_what_runs_without_lease_and_without_fencer_entry_is_ended(tmp_pat
         assert await ended(one.children[0]) in (-signal.SIGKILL, -signal.SIGTERM)
 
 
-@pytest.mark.slow
 async def test_voters_change_and_a_non_voter_cannot_decide(tmp_path):
     async with net(tmp_path) as n:
         one, two, three = n.nodes.values()
@@ -331,7 +321,6 @@ async def test_a_lone_node_writes_nothing(tmp_path):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_voter_whose_disk_refuses_says_nothing(tmp_path, monkeypatch):
     async with net(tmp_path) as n:
         one = n.nodes[NAMES[0]]
@@ -469,7 +458,6 @@ async def test_a_fencer_that_hangs_costs_its_link_and_not_the_agent(tmp_path, au
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_an_agent_that_is_about_to_end_leaves_a_whole_lease_to_the_next(tmp_path):
     async with net(tmp_path, lease_s=LEASE_S_MAX) as made:  # no renewal is due within the test
         node = made.nodes[NAMES[0]]

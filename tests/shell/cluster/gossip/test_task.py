@@ -109,7 +109,6 @@ async def nodes(count: int, **options):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_three_find_each_other_and_a_killed_one_is_dead():
     async with nodes(3) as ((a, b, c), _):
         found = a.gossip.view.peers["n2"]
@@ -121,7 +120,6 @@ async def test_three_find_each_other_and_a_killed_one_is_dead():
         assert a.gossip.view.live == {"n1", "n2"}
 
 
-@pytest.mark.slow
 async def test_leaving_is_told_and_is_not_a_death():
     async with nodes(3) as ((a, b, c), _):
         await c.gossip.leave()
@@ -131,7 +129,6 @@ async def test_leaving_is_told_and_is_not_a_death():
         assert c.address not in a.gossip.known_addresses()
 
 
-@pytest.mark.slow
 async def test_a_restarted_node_is_back_with_a_higher_incarnation():
     async with nodes(2) as ((a, b), nursery):
         before = a.gossip.view.peers["n2"].incarnation
@@ -144,7 +141,6 @@ async def test_a_restarted_node_is_back_with_a_higher_incarnation():
         assert a.gossip.view.peers["n2"].incarnation > before
 
 
-@pytest.mark.slow
 async def test_join_by_hand_and_what_it_says_when_nobody_answers():
     async with trio.open_nursery() as nursery:
         a = await start(nursery, 1)
@@ -159,7 +155,6 @@ async def test_join_by_hand_and_what_it_says_when_nobody_answers():
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("ring", "cluster"), [(KeyRing(1, (b"x" * 32,)), "c"), (RING, "d")])
 async def test_another_key_or_cluster_never_meets(ring, cluster):
     async with trio.open_nursery() as nursery:
@@ -172,7 +167,6 @@ async def test_another_key_or_cluster_never_meets(ring, cluster):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_keys_rotate_under_way():
     old, new = RING.keys[0], b"n" * 32
     async with nodes(2) as ((a, b), nursery):
@@ -205,7 +199,6 @@ async def test_own_words_change_everywhere():
         assert a.gossip.view.peers["n2"].version == "2"
 
 
-@pytest.mark.slow
 async def test_a_removed_node_is_not_spoken_to():
     async with nodes(3) as ((a, b, c), _):
         for node in (a, b):
@@ -245,7 +238,6 @@ async def test_a_lone_node_is_silent_and_sets_no_timer():
 # --- bad input -------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 async def test_garbage_on_both_ports_changes_nothing():
     rng = Random(1)
     async with nodes(2) as ((a, b), _):
@@ -270,7 +262,6 @@ async def test_a_frame_longer_than_the_limit_is_cut_off_at_its_length():
             await closed(stream)
 
 
-@pytest.mark.slow
 async def test_a_connection_that_says_nothing_is_ended_and_frees_its_place(monkeypatch):
     monkeypatch.setattr(transport, "CONNECTIONS_MAX", 2)
     short = evolve(FAST, stream_timeout_s=0.2)
@@ -292,7 +283,6 @@ async def test_calls_at_once_are_bounded(monkeypatch):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("code", [errno.ENETUNREACH, errno.EPERM, errno.ENOBUFS, errno.EMSGSIZE])
 async def test_a_refusing_kernel_loses_packets_and_nothing_else(code):
     class Refusing:
@@ -354,7 +344,6 @@ async def test_ipv6_and_ipv4_meet():
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_clone_is_found_by_itself_and_by_others_and_one_falls_silent():
     async with nodes(2) as ((a, b), nursery):
         copy = await start(nursery, 9, [a.address], me=peer(2))
@@ -370,7 +359,6 @@ async def test_a_clone_is_found_by_itself_and_by_others_and_one_falls_silent():
         assert len(silent) <= 1
 
 
-@pytest.mark.slow
 async def test_one_that_restarts_in_good_order_is_waited_for():
     async with nodes(3) as (made, nursery):
         first, second, third = made
@@ -393,7 +381,6 @@ async def test_one_that_restarts_in_good_order_is_waited_for():
             assert node.state("n3") is State.ALIVE
 
 
-@pytest.mark.slow
 async def test_who_asked_for_a_moment_only_is_missed_after_it():
     async with nodes(2) as ((first, second), _):
         await second.gossip.pause(1)

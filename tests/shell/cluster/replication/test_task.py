@@ -29,8 +29,6 @@ from edgek.errors import Diverged, StoreUnavailable
 from tests.shell.cluster.replication.nodes import WEB, Node
 from tests.support.cluster.replicas import dump
 
-pytestmark = pytest.mark.slow
-
 
 @asynccontextmanager
 async def cluster(

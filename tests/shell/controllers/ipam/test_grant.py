@@ -72,7 +72,6 @@ async def test_a_newcomer_gets_its_member_and_half_of_ours(world, autojump_clock
     assert world.pending.given == {}
 
 
-@pytest.mark.slow
 async def test_newcomers_at_once_are_admitted_one_after_another(world, autojump_clock):
     world.store.takes_s = 1.0
     async with trio.open_nursery() as several:
@@ -114,7 +113,6 @@ async def test_a_disk_that_hangs_keeps_its_promise_from_everybody(world, autojum
         await world.door.admit(name="n3", **WHO)
 
 
-@pytest.mark.slow
 async def test_services_made_during_an_admission_stay_off_what_is_given(world, autojump_clock):
     from edgek.api.decoding.decode import admit
     from edgek.api.meta import ObjectKey

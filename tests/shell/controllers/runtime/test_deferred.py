@@ -90,7 +90,6 @@ UNUSED = (
 )
 
 
-@pytest.mark.slow
 def test_an_idle_agent_imports_no_unused_feature():
     done = subprocess.run(
         [sys.executable, "-c", IDLE],
@@ -126,7 +125,6 @@ async def start(nursery, store):
     return handle
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("stored_before_the_start", [True, False])
 async def test_the_first_object_starts_its_controllers(
     stored_before_the_start, nursery, autojump_clock
@@ -147,7 +145,6 @@ async def test_the_first_object_starts_its_controllers(
     assert "cronjob" not in handle.runners
 
 
-@pytest.mark.slow
 async def test_a_pod_that_outlived_the_last_job_loses_its_finalizer(nursery, autojump_clock):
     store = MemoryStore()
     key = put(store, ORPHAN)
@@ -155,7 +152,6 @@ async def test_a_pod_that_outlived_the_last_job_loses_its_finalizer(nursery, aut
     assert not store.get(key)["metadata"].get("finalizers")
 
 
-@pytest.mark.slow
 async def test_a_project_that_is_down_and_has_no_policy_can_be_restored(nursery, autojump_clock):
     store = MemoryStore()
     meta = "{name: history, namespace: default}"

@@ -266,7 +266,6 @@ async def test_one_key_is_never_with_two_workers(store, nursery, autojump_clock)
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_all_controllers_together_roll_a_deployment(store, nursery, autojump_clock):
     """Every controller at once, concurrently, over one cache; a fake agent runs the pods."""
     board = HealthRegistry()
@@ -314,7 +313,6 @@ async def test_all_controllers_together_roll_a_deployment(store, nursery, autoju
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_workers_that_commit_at_once_never_give_one_address_twice(nursery, autojump_clock):
     class Slow(Flaky):
         async def commit(self, writes):

@@ -72,7 +72,6 @@ def owners(store):
     return [doc.get("data", {}).get("by") for doc in found]
 
 
-@pytest.mark.slow
 async def test_two_members_share_the_keys_and_do_none_twice(store, nursery, autojump_clock):
     one, two = MemberRuntime("n1", "n2"), MemberRuntime("n2", "n1")
     for host in (one, two):
@@ -84,7 +83,6 @@ async def test_two_members_share_the_keys_and_do_none_twice(store, nursery, auto
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_what_a_dead_member_owned_is_taken_up_once_the_view_is_still(
     store, nursery, autojump_clock
 ):
@@ -102,7 +100,6 @@ async def test_what_a_dead_member_owned_is_taken_up_once_the_view_is_still(
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_member_that_cannot_write_decides_nothing(store, nursery, autojump_clock):
     one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
@@ -118,7 +115,6 @@ async def test_a_member_that_cannot_write_decides_nothing(store, nursery, autoju
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_what_a_newcomer_owns_is_let_go_of_at_once(store, nursery, autojump_clock):
     one = MemberRuntime("n1", "n2")
     await one.start(nursery, store)
@@ -131,7 +127,6 @@ async def test_what_a_newcomer_owns_is_let_go_of_at_once(store, nursery, autojum
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_lone_node_does_everything_at_once(nursery, autojump_clock):
     store = MemoryStore(clock=wall)
     one = MemberRuntime("n1")
@@ -143,7 +138,6 @@ async def test_a_lone_node_does_everything_at_once(nursery, autojump_clock):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_keys_of_a_local_controller_are_everybodys(store, nursery, autojump_clock):
     one = MemberRuntime("n1", "n2")
     await one.start(nursery, store, local=True)
@@ -178,7 +172,6 @@ async def test_the_cache_tells_who_went_and_who_came_back(store, nursery, autoju
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_members_nobody_ever_heard_of_and_members_that_are_removed(
     store, nursery, autojump_clock
 ):

@@ -125,7 +125,6 @@ def visible(value):
     return {"env": [{"name": "NVIDIA_VISIBLE_DEVICES", "value": value}]}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("runtime_class", "container", "given"),
     [("nvidia", {}, [FIRST, SECOND]),
@@ -144,7 +143,6 @@ async def test_the_variable_counts_only_with_the_class(host, runtime_class, cont
         assert made == given
 
 
-@pytest.mark.slow
 async def test_a_pod_waits_for_what_its_spec_lacks(host):
     async def waits(name, words, **container):
         rig.create(pod_document(name, runtimeClassName="nvidia", container=container))

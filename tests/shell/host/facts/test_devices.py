@@ -82,7 +82,6 @@ def wanting(name: str, count: str = "1"):
     return pod_document(name, container={"resources": {"limits": {KIND: count}}})
 
 
-@pytest.mark.slow
 async def test_pods_get_theirs_and_a_new_agent_knows_whose_they_are(tmp_path, autojump_clock):
     rig = Rig(tmp_path, devices=(TWO,))
     async with trio.open_nursery() as nursery:
@@ -102,7 +101,6 @@ async def test_pods_get_theirs_and_a_new_agent_knows_whose_they_are(tmp_path, au
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_pod_waits_for_a_device_that_another_has(tmp_path, autojump_clock):
     async with running_rig(tmp_path, devices=(TWO,)) as rig:
         job = wanting("a", "2")

@@ -46,7 +46,6 @@ def test_short_of_room(size, free, was_short, short):
     assert short_of(Room(size, free), was_short=was_short) is short
 
 
-@pytest.mark.slow
 @given(st.integers(0, 1 << 50), st.integers(0, 1 << 50))
 def test_it_never_flaps_on_one_figure(size, free):
     room = Room(size, free)
@@ -92,7 +91,6 @@ async def nobody(_):
     return "", {}
 
 
-@pytest.mark.slow
 async def test_the_disk_is_looked_at_after_changes_and_twice_a_minute(autojump_clock):
     board, cache, disk = HealthRegistry(), Changing(), Disk(NEARLY_FULL_BYTES)
     async with trio.open_nursery() as nursery:

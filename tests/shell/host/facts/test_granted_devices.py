@@ -94,7 +94,6 @@ def board(tmp_path, monkeypatch):
     return made
 
 
-@pytest.mark.slow
 def test_each_name_has_a_twin_that_closes_with_its_device_or_its_grant(board):
     board.plug("A", 0)
     board.node("video0", 81, 0)
@@ -160,7 +159,6 @@ def test_the_command_names_the_class(board, monkeypatch, words, name):
     assert [(g.name, g.options) for g in board.grants] == [(name, {"paths": words[0].rstrip("/")})]
 
 
-@pytest.mark.slow
 def test_containers_keep_their_sticks_when_the_kernel_swaps_the_names(board):
     board.give("ttyUSB*")
     board.plug("A", 0)
@@ -192,7 +190,6 @@ def test_each_container_of_a_shared_class_gets_all_its_devices(board):
     assert int(devices.counts[SERIAL]) == 100
 
 
-@pytest.mark.slow
 async def test_a_pod_stops_without_its_stick_and_runs_with_it(board, monkeypatch, autojump_clock):
     board.give("serial/by-id/*")
     board.plug("A", 0)
@@ -229,7 +226,6 @@ async def test_a_pod_stops_without_its_stick_and_runs_with_it(board, monkeypatch
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_after_a_restart_of_the_agent_a_returning_device_is_awaited_with_its_twin(
     board, monkeypatch, autojump_clock
 ):
@@ -272,7 +268,6 @@ async def listed(world, query=""):
     return (await (await world.client()).ask("GET", f"/apis/edgek.dev/v1/devices{query}")).json()
 
 
-@pytest.mark.slow
 @pytest.mark.real_clock
 async def test_each_host_lists_what_could_be_granted(board, monkeypatch):
     monkeypatch.setattr("edgek.server.rest.metrics.ANSWER_S", 120)

@@ -40,7 +40,6 @@ async def test_a_host_without_an_installation_has_none(tmp_path, nursery):
     assert grants.all == ()
 
 
-@pytest.mark.slow
 @pytest.mark.real_clock
 async def test_a_grant_ends_the_back_off_of_a_waiting_pod(tmp_path, nursery, monkeypatch):
     monkeypatch.setattr(actions, "backoff_s", lambda *_: 1e6)

@@ -59,7 +59,6 @@ def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client_module, "PING_TIMEOUT_S", 0.2)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "garbage",
     [
@@ -82,7 +81,6 @@ async def test_garbage_is_unavailable_never_a_crash(config, nursery, garbage):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_garbage_in_a_list(config, nursery):
     await nursery.start(listen, config.podman_socket, always(answer(b'[{"Id": 3}, "x"]')))
     gives_up = pytest.raises(RuntimeUnavailable, match="unexpected response")
@@ -99,7 +97,6 @@ async def test_garbage_is_no_missing_image(config, nursery):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_refusal_carries_its_words(config, nursery):
     body = b'{"cause": "c", "message": "no space left on device", "response": 500}'
     refusal = always(answer(body, "500 Internal Server Error"))
@@ -111,7 +108,6 @@ async def test_a_refusal_carries_its_words(config, nursery):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_silence_is_found_out_by_a_ping(config, nursery, hasty):
     await nursery.start(listen, config.podman_socket, silence)
     with Client(config) as client:
@@ -141,7 +137,6 @@ async def test_an_endless_answer_is_cut_off(config, nursery, monkeypatch):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_an_answer_that_drips_ends_with_the_time_out(config, nursery):
     async def drip(stream: trio.SocketStream) -> None:
         await stream.receive_some()
@@ -169,7 +164,6 @@ async def test_nobody_listens_then_somebody_does(config, nursery):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_it_hangs_up_when_nothing_is_called(config, nursery, hasty):
     """An open connection keeps Podman's service awake, with its 52 MB."""
     send, ended = trio.open_memory_channel[int](10)
@@ -194,7 +188,6 @@ async def test_it_hangs_up_when_nothing_is_called(config, nursery, hasty):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_calls_are_limited(config, nursery):
     asked = trio.Event()
     connected = 0
@@ -223,7 +216,6 @@ async def test_calls_are_limited(config, nursery):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_the_wait_behind_other_calls_is_no_timeout(config, nursery):
     """A slow host that starts many pods would else declare Podman unavailable again and again."""
 
@@ -267,7 +259,6 @@ async def test_garbage_drives_no_terminal(config, nursery):
     nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_exports_leave_the_pods_their_threads_and_hang_up_when_cancelled(config, nursery):
     waiting, hung_up = trio.Semaphore(0), trio.Semaphore(0)
 
@@ -294,7 +285,6 @@ async def test_exports_leave_the_pods_their_threads_and_hang_up_when_cancelled(c
         assert client.health.ok
 
 
-@pytest.mark.slow
 async def test_an_export_has_no_size_limit_and_fails_if_it_is_cut_short(config, nursery):
     size, sizes = client_module.ANSWER_BYTES_MAX + (2 << 20), []
 

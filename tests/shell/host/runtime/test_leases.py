@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
 import trio
 import trio.testing
 
@@ -49,7 +48,6 @@ def created(rig: Rig) -> bool:
     )
 
 
-@pytest.mark.slow
 async def test_it_is_created_told_and_started_only_under_its_lease(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         uid, leases = fenced_rig(rig)
@@ -69,7 +67,6 @@ async def test_it_is_created_told_and_started_only_under_its_lease(tmp_path, aut
         await rig.until(lambda: leases.wanted[uid].pids == (pid,))
 
 
-@pytest.mark.slow
 async def test_one_that_was_killed_is_made_again_and_waits_for_a_lease(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         uid, leases = fenced_rig(rig)
@@ -85,7 +82,6 @@ async def test_one_that_was_killed_is_made_again_and_waits_for_a_lease(tmp_path,
         assert (run_pod_dir(rig.config, uid) / "lease" / TOKEN_FILE).read_text() == "42\n"
 
 
-@pytest.mark.slow
 async def test_a_lease_lost_between_plan_and_start_starts_nothing(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         uid, leases = fenced_rig(rig)
@@ -105,7 +101,6 @@ async def test_a_lease_lost_between_plan_and_start_starts_nothing(tmp_path, auto
         assert uid in leases.wanted
 
 
-@pytest.mark.slow
 async def test_the_lease_is_kept_until_nothing_runs_then_given_back(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         _, leases = fenced_rig(rig)
@@ -127,7 +122,6 @@ async def test_the_lease_is_kept_until_nothing_runs_then_given_back(tmp_path, au
         assert leases.wanted == {}
 
 
-@pytest.mark.slow
 async def test_a_pod_that_has_run_to_its_end_gives_it_back(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         _, leases = fenced_rig(rig, restartPolicy="Never")
@@ -138,7 +132,6 @@ async def test_a_pod_that_has_run_to_its_end_gives_it_back(tmp_path, autojump_cl
         assert leases.wanted == {}
 
 
-@pytest.mark.slow
 async def test_the_next_agent_wants_what_runs_before_the_fencer_hears_of_it(
     tmp_path, autojump_clock
 ):
@@ -159,7 +152,6 @@ async def test_the_next_agent_wants_what_runs_before_the_fencer_hears_of_it(
         rig.stop()
 
 
-@pytest.mark.slow
 async def test_one_that_no_store_knows_any_more_stays_under_its_lease(tmp_path, autojump_clock):
     async with trio.open_nursery() as nursery:
         rig = Rig(tmp_path)
@@ -180,7 +172,6 @@ async def test_one_that_no_store_knows_any_more_stays_under_its_lease(tmp_path, 
         rig.stop()
 
 
-@pytest.mark.slow
 async def test_without_its_policy_it_needs_no_lease_any_more(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         uid, leases = fenced_rig(rig)
@@ -190,7 +181,6 @@ async def test_without_its_policy_it_needs_no_lease_any_more(tmp_path, autojump_
         assert leases.wanted == {}
 
 
-@pytest.mark.slow
 async def test_an_agent_that_fences_nothing_starts_nothing_fenced(tmp_path, autojump_clock):
     async with trio.open_nursery() as nursery:
         rig = Rig(tmp_path)
@@ -207,7 +197,6 @@ async def test_an_agent_that_fences_nothing_starts_nothing_fenced(tmp_path, auto
         rig.stop()
 
 
-@pytest.mark.slow
 async def test_it_stays_fenced_to_its_end_though_its_policy_knows_it_no_more(
     tmp_path, autojump_clock
 ):

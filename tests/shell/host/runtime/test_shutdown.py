@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from types import SimpleNamespace as Namespace
 
-import pytest
 import trio
 
 from edgek.agent import daemon
@@ -14,7 +13,6 @@ from tests.shell.pods.helpers import WORDS, running
 from tests.support.pods.podman_rig import Rig, pod_document, running_rig
 
 
-@pytest.mark.slow
 async def test_pods_end_in_order_and_stay_ended(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         deaf = {"command": ["/bin/ignore-term"]}
@@ -36,7 +34,6 @@ async def test_pods_end_in_order_and_stay_ended(tmp_path, autojump_clock):
         assert rig.pod("web") is not None
 
 
-@pytest.mark.slow
 async def test_it_takes_no_longer_than_it_may(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("deaf", container={"command": ["/bin/ignore-term"]}))
@@ -46,7 +43,6 @@ async def test_it_takes_no_longer_than_it_may(tmp_path, autojump_clock):
         assert trio.current_time() - began < 6
 
 
-@pytest.mark.slow
 async def test_the_next_agent_starts_them_again(tmp_path, autojump_clock):
     rig = Rig(tmp_path)
     async with trio.open_nursery() as nursery:
@@ -60,7 +56,6 @@ async def test_the_next_agent_starts_them_again(tmp_path, autojump_clock):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_work_that_the_hosts_end_cut_short_is_not_done(tmp_path, autojump_clock):
     """It left politely, with 0."""
     rig = Rig(tmp_path)

@@ -198,7 +198,6 @@ async def test_the_node_says_so_while_no_upstream_answers(monkeypatch, silent):
             nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_burst_is_answered_whole():
     async with serving() as (udp, _, _, _):
         with trio.socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
@@ -297,7 +296,6 @@ async def test_idle_connections_end_and_make_room(monkeypatch):
             await one.aclose()
 
 
-@pytest.mark.slow
 async def test_a_client_that_never_reads_is_cut_off(monkeypatch):
     monkeypatch.setattr(task, "TCP_SEND_S", 0.05)
     async with serving() as (_, tcp, _, _), await trio.open_tcp_stream(*tcp) as stream:
@@ -332,7 +330,6 @@ async def test_an_external_name_comes_with_the_address_that_upstream_knows():
         assert fake.asked == ["udp example.com."]
 
 
-@pytest.mark.slow
 async def test_those_who_ask_the_same_wait_for_one_answer(monkeypatch):
     monkeypatch.setattr(forward, "TRY_TIMEOUT_S", 0.3)
     held: list[dns.message.Message] = []
@@ -373,7 +370,6 @@ def unable(query: dns.message.Message) -> dns.message.Message:
     return reply
 
 
-@pytest.mark.slow
 async def test_one_that_cannot_say_leaves_it_to_the_next():
     async with serving(unable, answer_with()) as (udp, _, (poor, live), _):
         for name in ("a.example.com", "b.example.com"):
@@ -414,7 +410,6 @@ async def test_without_upstreams_the_answer_is_servfail_at_once():
             assert (await read_tcp(stream)).rcode() == dns.rcode.SERVFAIL
 
 
-@pytest.mark.slow
 async def test_a_truncated_answer_is_fetched_over_tcp():
     async with serving(answer_with(count=100)) as (udp, tcp, (fake,), _):
         cut = await ask(udp, "example.com")  # too large for this client: it is told so
@@ -470,7 +465,6 @@ async def test_questions_in_flight_are_limited(monkeypatch):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_an_upstream_that_forwards_back_to_us_ends_in_servfail(monkeypatch):
     monkeypatch.setattr(forward, "TRY_TIMEOUT_S", 0.2)
     async with trio.open_nursery() as nursery:
@@ -525,7 +519,6 @@ def config(port: int) -> Config:
     return Config(node_name="n", dns_port=port, dns_upstream=("192.0.2.1",))
 
 
-@pytest.mark.slow
 async def test_run_waits_for_the_address_and_follows_changes():
     cache, port = Cache(), free_port()
     with trio.fail_after(DEADLINE_S):

@@ -62,7 +62,6 @@ def machine(tmp_path, monkeypatch):
     return made
 
 
-@pytest.mark.slow
 async def test_the_cause_goes_with_its_grace_period_and_the_others_stay(
     machine, nursery, autojump_clock
 ):
@@ -92,7 +91,6 @@ async def test_the_cause_goes_with_its_grace_period_and_the_others_stay(
     assert len(rig.events("Evicted")) == 1
 
 
-@pytest.mark.slow
 async def test_a_program_outside_pods_is_named_and_no_pod_goes(machine, nursery, autojump_clock):
     await machine.rig.start(nursery)
     await machine.run("db", 80)
@@ -105,7 +103,6 @@ async def test_a_program_outside_pods_is_named_and_no_pod_goes(machine, nursery,
     assert machine.rig.runtime.signals == []
 
 
-@pytest.mark.slow
 async def test_a_replacement_that_needs_as_much_stays(machine, nursery, autojump_clock):
     await machine.rig.start(nursery)
     await machine.run("first", 970, owned=True)

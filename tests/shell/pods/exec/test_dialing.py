@@ -10,7 +10,6 @@ from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.pods.exec.dialing import dial
 
 
-@pytest.mark.slow
 async def test_a_socket_is_handed_over_and_nothing_is_left_behind():
     async with open_zygote() as zygote, trio.open_nursery() as nursery:
 
@@ -31,7 +30,6 @@ async def test_a_socket_is_handed_over_and_nothing_is_left_behind():
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_a_port_where_nobody_listens_is_said():
     async with open_zygote() as zygote:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

@@ -174,7 +174,6 @@ async def test_cleanup_removes_what_is_ours(tmp_path):
     assert pod_dir(config, "u-1").parent.is_dir()
 
 
-@pytest.mark.slow
 async def test_directories_a_thousand_deep_are_left_to_the_user_namespace(tmp_path):
     config = Config(node_name="attic", state_dir=tmp_path / "s", run_dir=tmp_path / "r")
     place = pod_dir(config, "u-1")

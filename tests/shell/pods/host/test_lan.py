@@ -3,7 +3,6 @@
 import time
 from contextlib import asynccontextmanager
 
-import pytest
 import trio
 
 from edgek.api.grant import Grant
@@ -57,7 +56,6 @@ def told(rig):
     return condition and (condition.status, condition.reason)
 
 
-@pytest.mark.slow
 async def test_containers_wait_for_the_address_which_lasts_as_long_as_the_policy(
     tmp_path, autojump_clock
 ):
@@ -85,14 +83,12 @@ async def test_containers_wait_for_the_address_which_lasts_as_long_as_the_policy
             rig.stop()
 
 
-@pytest.mark.slow
 async def test_a_node_without_the_grant_takes_no_address(tmp_path, autojump_clock):
     async with on_lan(tmp_path, granted=False) as (rig, device, _):
         await rig.until(lambda: waits(rig) == "WaitingForLanAddress")
         assert (told(rig), device.asked) == (("False", "NotGranted"), 0)
 
 
-@pytest.mark.slow
 async def test_a_fenced_pod_takes_the_address_under_a_lease_that_covers_its_sandbox(
     tmp_path, autojump_clock
 ):
@@ -108,7 +104,6 @@ async def test_a_fenced_pod_takes_the_address_under_a_lease_that_covers_its_sand
         assert set(covered) == {True}
 
 
-@pytest.mark.slow
 async def test_a_pod_that_is_stopped_for_a_partition_gives_the_address_up(tmp_path, autojump_clock):
     async with on_lan(tmp_path, onPartition="stop") as (rig, device, _):
         await rig.until_phase("web", "Running")

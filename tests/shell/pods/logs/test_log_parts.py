@@ -92,7 +92,6 @@ async def test_a_slow_follower_misses_nothing_that_is_kept(path):
     assert got == b"0\n1\n2\n3\n4\n5\n"
 
 
-@pytest.mark.slow
 async def test_the_keeper_is_woken_by_a_replacement(path):
     replace(path, "0")
     with LogKeeper(2) as keeper:

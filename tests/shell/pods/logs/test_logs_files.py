@@ -94,7 +94,6 @@ async def test_a_symlink_is_not_followed(path):
         await read(path)
 
 
-@pytest.mark.slow
 async def test_a_short_tail_of_a_large_file_reads_little(path, monkeypatch):
     path.write_bytes(lines(*(f"line {i}" for i in range(100_000))))
     read_bytes = 0

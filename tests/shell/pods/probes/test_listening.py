@@ -1,6 +1,5 @@
 """A node reports the ports that Services need and that a ready pod does not listen on."""
 
-import pytest
 import trio
 import yaml
 
@@ -28,7 +27,6 @@ def send_to(rig, port):
     rig.store.commit_now([Apply(ObjectKey("Service", "default", "web"), admit(doc, create=True))])
 
 
-@pytest.mark.slow
 async def test_it_looks_until_the_port_is_open(tmp_path, monkeypatch, autojump_clock):
     proc = tmp_path / "proc"
     monkeypatch.setattr(listening, "PROC", proc)
@@ -53,7 +51,6 @@ async def test_it_looks_until_the_port_is_open(tmp_path, monkeypatch, autojump_c
         rig.stop()
 
 
-@pytest.mark.slow
 async def test_an_optional_published_port_is_reported_and_then_left_alone(
     tmp_path, monkeypatch, autojump_clock
 ):
@@ -77,7 +74,6 @@ async def test_an_optional_published_port_is_reported_and_then_left_alone(
         rig.stop()
 
 
-@pytest.mark.slow
 async def test_the_dataplane_hears_which_published_ports_lack_ipv6(
     tmp_path, monkeypatch, autojump_clock
 ):

@@ -103,7 +103,6 @@ async def test_servers_of_other_protocols_and_none():
     assert (result, "connection refused" in said) == (Result.FAILURE, True)
 
 
-@pytest.mark.slow
 def test_nobody_else_loads_the_library():
     code = "import sys, edgek.agent.daemon; sys.exit('h2' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -117,7 +117,6 @@ async def test_a_named_port():
         assert (await probe_http(HTTPGetAction(port="http"), c, HOST, 5.0))[0] is Result.SUCCESS
 
 
-@pytest.mark.slow
 async def test_redirects_are_followed_on_the_same_host_and_no_further():
     def to(location):
         return f"HTTP/1.1 302 F\r\nlocation: {location}\r\ncontent-length: 0\r\n\r\n"
@@ -204,7 +203,6 @@ async def test_tcp_needs_no_more_than_a_listener():
         assert await probe_tcp(TCPSocketAction(port=port), C, HOST, 5.0) == (Result.SUCCESS, "")
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl to make a certificate")
 async def test_https_does_not_ask_who_it_is(tmp_path):
     key, cert = tmp_path / "k", tmp_path / "c"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-import pytest
 import trio
 
 from edgek.api.container import Container
@@ -40,7 +39,6 @@ def is_second_try(found: Listed) -> bool:
     return found.labels["io.edgek.attempt"] == "1" and found.phase is Phase.RUNNING
 
 
-@pytest.mark.slow
 async def test_a_program_that_hung_and_left_politely_is_not_done(tmp_path, autojump_clock):
     async with running_rig(tmp_path, probing=GivesUp()) as rig:
         hangs = {"livenessProbe": PROBE, "command": ["/bin/ignore-term"]}

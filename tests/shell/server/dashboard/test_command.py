@@ -9,7 +9,6 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import orjson
-import pytest
 import trio
 
 from tests.shell.server.dashboard.page import LOGIN, PODS, WATCH, Page, bearer, upgrade
@@ -54,7 +53,6 @@ async def running(*arguments, **environment):
             await process.wait()
 
 
-@pytest.mark.slow
 async def test_only_the_page_with_the_link_reaches_the_agent(site):
     async with running("--socket", site.world.config.socket, "dashboard", "--no-open") as local:
         assert "content-security-policy" in (await local.ask("GET", "/ui/")).headers
@@ -77,7 +75,6 @@ async def test_only_the_page_with_the_link_reaches_the_agent(site):
         assert b"".join([data async for data in stream]).count(b"HTTP/1.1 ") == 1
 
 
-@pytest.mark.slow
 async def test_a_session_outlasts_the_agent(tmp_path, nursery):
     link = tmp_path / "s"
 
@@ -102,7 +99,6 @@ async def test_a_session_outlasts_the_agent(tmp_path, nursery):
         assert await page.list(1, PODS) == set()
 
 
-@pytest.mark.slow
 async def test_the_browsers_arguments_have_no_code(site, tmp_path):
     browser, seen = tmp_path / "browser", tmp_path / "seen"
     browser.write_text(f'#!/bin/sh\nprintf %s "$*" > {seen}.new; mv {seen}.new {seen}\n')
@@ -117,7 +113,6 @@ async def test_the_browsers_arguments_have_no_code(site, tmp_path):
         assert await local.login()
 
 
-@pytest.mark.slow
 async def test_a_kubeconfig_gives_its_users_role_on_loopback_and_on_the_tls_port(site, tmp_path):
     certificate, key = await site.user("ann", role="view")
     await site.user("bob")

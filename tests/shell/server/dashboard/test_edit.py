@@ -33,7 +33,6 @@ async def spec(it):
     return (await it.ask("", "GET", path(WEB))).json()["spec"]
 
 
-@pytest.mark.slow
 async def test_a_dry_run_shows_the_diff_and_saving_is_logged_under_the_user(it, caplog):
     caplog.set_level(logging.INFO, "edgek.audit")
     tried = await save(it, "app:1", "app:2", "?dryRun=All")
@@ -49,7 +48,6 @@ async def test_a_dry_run_shows_the_diff_and_saving_is_logged_under_the_user(it, 
     assert f"method=PATCH path={path(WEB)} status=200 as='ed'" in line
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "words"),
     [
@@ -67,7 +65,6 @@ async def test_errors_have_their_lines(it, old, new, words):
     assert await spec(it) == before
 
 
-@pytest.mark.slow
 async def test_a_change_by_somebody_else_is_shown_and_kept(it):
     await it.ask("ada", "PATCH", path(WEB), {"spec": {"replicas": 5}})
     newer = (await save(it, "app:1", "app:2"))["newer"]
@@ -78,7 +75,6 @@ async def test_a_change_by_somebody_else_is_shown_and_kept(it):
     assert (await spec(it))["replicas"] == 5
 
 
-@pytest.mark.slow
 async def test_it_needs_the_role_and_shows_a_secret_only_on_request(it):
     assert await it.code("vera", "GET", EDIT) == 403
     assert await it.code("vera", "POST", EDIT, {"base": it.base, "text": it.base}) == 403

@@ -4,12 +4,9 @@ import gzip
 import subprocess
 import sys
 
-import pytest
-
 from edgek.server.dashboard import files
 
 
-@pytest.mark.slow
 async def test_a_stranger_gets_the_files_compressed_and_with_the_policy(site):
     await site.user("ann")
     client = await site.client()
@@ -27,7 +24,6 @@ async def test_a_stranger_gets_the_files_compressed_and_with_the_policy(site):
     assert (await client.ask("GET", "/ui/app.js", headers=known)).status == 200
 
 
-@pytest.mark.slow
 async def test_no_other_path_is_served(site):
     await site.user("ann")
     client = await site.client()
@@ -36,7 +32,6 @@ async def test_no_other_path_is_served(site):
     assert (await client.ask("POST", "/ui/")).status == 401
 
 
-@pytest.mark.slow
 def test_an_agent_imports_nothing_of_the_page_until_it_is_asked():
     program = (
         "import sys, edgek.agent.daemon, edgek.server.guard, edgek.server.tls_listener;"

@@ -24,7 +24,6 @@ from tests.support.cluster.peerkit import until
 from tests.support.paths import FIXTURES
 from tests.support.server.accesskit import CREDENTIALS, serving_tls
 
-pytestmark = pytest.mark.slow
 MONTH_S = 30 * 86_400
 LASTING = f"{LINK}?open=true&ttlSeconds={MONTH_S}"
 ANN = "/apis/edgek.dev/v1/users/ann"

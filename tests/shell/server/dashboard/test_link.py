@@ -17,7 +17,6 @@ from tests.shell.server.documents import EDGEK
 from tests.support.cluster.peerkit import until
 from tests.support.server.accesskit import serving_tls
 
-pytestmark = pytest.mark.slow
 OPEN = f"{LINK}?open=true"
 NO_SCREEN = {"DISPLAY": "", "WAYLAND_DISPLAY": "", "BROWSER": ""}
 

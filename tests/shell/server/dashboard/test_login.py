@@ -13,7 +13,6 @@ from tests.support.server.accesskit import CREDENTIALS
 from tests.support.server.serverkit import websocket_headers
 
 
-@pytest.mark.slow
 async def test_a_link_works_once_with_its_users_role_until_revoked(site, caplog):
     caplog.set_level(logging.DEBUG)
     own = await site.client(await site.user("ann", role="view"))
@@ -37,7 +36,6 @@ async def test_a_link_works_once_with_its_users_role_until_revoked(site, caplog)
     assert token not in caplog.text
 
 
-@pytest.mark.slow
 async def test_a_link_needs_the_users_own_credential(site):
     own = await site.client(await site.user("ann"))
     assert (await own.ask("POST", LINK, headers={"impersonate-user": "bob"})).status == 403
@@ -49,7 +47,6 @@ async def test_a_link_needs_the_users_own_credential(site):
     assert (await (await site.client()).ask("POST", LOGIN, body=b" " * 1000)).status == 401
 
 
-@pytest.mark.slow
 async def test_only_the_nodes_own_page_can_use_a_browsers_certificate(site):
     pair = await site.user("ann")
     browser = {"user-agent": "Mozilla/5.0 (X11; Linux x86_64)"}
@@ -71,7 +68,6 @@ async def test_only_the_nodes_own_page_can_use_a_browsers_certificate(site):
         assert opened.status == (101 if status == 200 else status), headers
 
 
-@pytest.mark.slow
 async def test_a_websocket_library_may_send_an_origin_with_its_certificate(site):
     pair = await site.user("ann")
     for origin, status in (("http://localhost", 101), ("https://other.example", 403)):
@@ -103,7 +99,6 @@ def test_codes_and_sessions_expire_and_are_bounded_for_each_user():
     assert not user.valid()
 
 
-@pytest.mark.slow
 async def test_a_shell_needs_the_role_and_the_pages_origin_and_ends_with_the_session(site, caplog):
     caplog.set_level(logging.DEBUG)
     await site.world.put_pod()

@@ -1,14 +1,11 @@
 """What the project's page is told about the protection of its data."""
 
-import pytest
-
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import PutStatus, Replace
 from edgek.controllers.storage.losses import Loss, marks
 from tests.shell.server.documents import projects
 from tests.support.server.rolekit import NATIVE, SIZE, binding, cluster, doc, rule, workload
 
-pytestmark = pytest.mark.slow
 CLAIM = "PersistentVolumeClaim"
 
 

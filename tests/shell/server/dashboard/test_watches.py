@@ -17,7 +17,6 @@ async def create(site, path, name, **fields):
     assert answer.status == 201, answer.body
 
 
-@pytest.mark.slow
 async def test_it_lists_and_follows_several_collections_and_the_status(site, monkeypatch):
     monkeypatch.setattr(watches, "OBJECTS_PER_MESSAGE", 2)
     for name in "abc":
@@ -40,7 +39,6 @@ async def test_it_lists_and_follows_several_collections_and_the_status(site, mon
     assert "default/d" not in page.objects[1]
 
 
-@pytest.mark.slow
 async def test_a_secret_has_only_its_keys(site):
     page = await Page.open(await site.world.client())
     await page.list(1, "/api/v1/secrets")
@@ -56,7 +54,6 @@ async def test_a_secret_has_only_its_keys(site):
     assert base64.b64encode(b"hunter2") not in page.received
 
 
-@pytest.mark.slow
 async def test_a_user_sees_its_namespaces_and_follows_changes_of_its_roles(site):
     for namespace in ("mine", "other"):
         await create(site, "/api/v1/namespaces", namespace)
@@ -84,7 +81,6 @@ async def test_a_user_sees_its_namespaces_and_follows_changes_of_its_roles(site)
     await page.until(lambda: 3 in page.errors and set(page.objects[1]) == {"mine/m", "mine/n"})
 
 
-@pytest.mark.slow
 async def test_a_revoked_role_ends_its_subscription_before_the_streams_own_check(site, monkeypatch):
     monkeypatch.setattr(guard, "RECHECK_S", 3600)
     await create(site, "/api/v1/namespaces", "mine")
@@ -96,7 +92,6 @@ async def test_a_revoked_role_ends_its_subscription_before_the_streams_own_check
     assert page.errors[1] == 403
 
 
-@pytest.mark.slow
 async def test_a_bad_subscription_ends_only_itself(site, monkeypatch):
     monkeypatch.setattr(watches, "SUBSCRIPTIONS_MAX", 4)
     page = await Page.open(await site.world.client())
@@ -117,7 +112,6 @@ async def test_a_malformed_message_ends_the_connection(site, message):
     await page.until(lambda: page.closed)
 
 
-@pytest.mark.slow
 async def test_an_editor_of_the_whole_cluster_is_not_sent_the_secrets_of_kube_system(site):
     await create(site, "/api/v1/namespaces/kube-system/secrets", "offsite")
     await create(site, "/api/v1/namespaces/default/secrets", "plain")

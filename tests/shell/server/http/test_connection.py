@@ -333,7 +333,6 @@ PIECES = st.sampled_from([
 ])  # fmt: skip
 
 
-@pytest.mark.slow
 @settings(max_examples=examples(150))
 @given(st.lists(st.one_of(PIECES, st.binary(max_size=40)), max_size=8))
 def test_whatever_bytes_come_it_answers_or_closes_and_holds_no_body(pieces):
@@ -428,7 +427,6 @@ async def test_in_one_piece_or_in_two_a_request_has_the_same_answer(nursery, ask
     )  # fmt: skip
 
 
-@pytest.mark.slow
 async def test_replies_and_streams_take_turns_on_one_connection(nursery):
     async def handler(request):
         async def produce(send):

@@ -86,7 +86,6 @@ async def answer_of(client, patience_s=5):
     return [*map(json.loads, re.findall(interim, text))], re.sub(interim, "", text)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("through_member", [False, True])
 async def test_the_client_is_told_the_progress_until_the_answer(through_member):
     async with asking(Work().handle_slowly, through_member=through_member) as client:
@@ -97,7 +96,6 @@ async def test_the_client_is_told_the_progress_until_the_answer(through_member):
     assert answer.endswith('{"items":[]}')
 
 
-@pytest.mark.slow
 async def test_a_late_error_keeps_its_status():
     async with asking(Work(NotFound("no such point")).handle) as client:
         _, answer = await answer_of(client)
@@ -115,7 +113,6 @@ async def test_the_work_ends_when_the_client_leaves(through_member):
     assert work.ended_at - left_at < 5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("through_member", [False, True])
 async def test_a_client_of_an_older_release_gets_white_space_as_before(through_member):
     async with asking(Work().handle_slowly, "", through_member=through_member) as client:

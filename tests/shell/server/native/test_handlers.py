@@ -2,7 +2,6 @@
 
 from copy import deepcopy
 
-import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
@@ -39,7 +38,6 @@ def names(answer):
     return [(i["kind"], i["name"], i["outcome"]) for i in answer.json()["items"]]
 
 
-@pytest.mark.slow
 async def test_apply_says_what_became_of_each():
     async with serving() as world:
         client = await world.client()
@@ -50,7 +48,6 @@ async def test_apply_says_what_became_of_each():
         assert names(second) == [("ConfigMap", "a", "unchanged"), ("ConfigMap", "b", "configured")]
 
 
-@pytest.mark.slow
 async def test_apply_checks_everything_and_then_stores_all_or_nothing():
     async with serving() as world:
         client = await world.client()
@@ -86,7 +83,6 @@ async def test_apply_takes_a_namespace_and_what_is_in_it_in_any_order():
         assert names(answer) == [("ConfigMap", "a", "created"), ("Namespace", "new", "created")]
 
 
-@pytest.mark.slow
 async def test_nothing_is_applied_to_what_is_being_deleted():
     async with serving() as world:
         client = await world.client()
@@ -99,7 +95,6 @@ async def test_nothing_is_applied_to_what_is_being_deleted():
         assert "Namespace new is being deleted" in answer.json()["message"]
 
 
-@pytest.mark.slow
 async def test_a_dry_run_shows_before_and_after_and_stores_nothing():
     async with serving() as world:
         client = await world.client()
@@ -118,7 +113,6 @@ async def test_a_dry_run_shows_before_and_after_and_stores_nothing():
         assert world.store.revision() == before
 
 
-@pytest.mark.slow
 async def test_a_dry_run_shows_the_labels_and_annotations_that_an_apply_removes():
     async with serving() as world:
         client = await world.client()
@@ -136,7 +130,6 @@ async def test_a_dry_run_shows_the_labels_and_annotations_that_an_apply_removes(
             assert (meta["labels"], meta.get("annotations")) == ({"owner": "ops"}, None)
 
 
-@pytest.mark.slow
 async def test_apply_without_replicas_leaves_the_scale_alone():
     async with serving() as world:
         client = await world.client()
@@ -154,7 +147,6 @@ async def test_a_new_object_without_replicas_has_one():
         assert doc["spec"]["replicas"] == 1
 
 
-@pytest.mark.slow
 async def test_a_long_apply_is_one_commit_and_lets_others_run(monkeypatch):
     monkeypatch.setattr("edgek.util.timeslice.TURN_S", 0)
     async with serving() as world:
@@ -183,7 +175,6 @@ async def test_a_long_apply_is_one_commit_and_lets_others_run(monkeypatch):
         assert turns > 5
 
 
-@pytest.mark.slow
 async def test_apply_refuses_bodies_of_another_shape():
     async with serving() as world:
         client = await world.client()
@@ -312,7 +303,6 @@ def node_port(name, number=30080):
     return {"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}
 
 
-@pytest.mark.slow
 async def test_a_node_port_that_is_taken_is_refused_by_every_way_in():
     path = "/api/v1/namespaces/default/services"
     async with serving() as world:

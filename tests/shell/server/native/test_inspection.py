@@ -2,7 +2,6 @@
 
 import base64
 
-import pytest
 import yaml
 from cryptography import x509
 
@@ -42,7 +41,6 @@ async def test_a_secret_shows_its_values_and_annotations_only_on_request():
         assert await it.code("vera", "GET", f"{NATIVE}/inspect/secrets/shop/db") == 403
 
 
-@pytest.mark.slow
 async def test_a_routes_certificate_is_shown_to_a_role_that_may_read_its_secret(tmp_path):
     _, pem = certificate(tmp_path, "shop.example")
     end = x509.load_pem_x509_certificate(pem.encode()).not_valid_after_utc
@@ -71,7 +69,6 @@ async def test_a_routes_certificate_is_shown_to_a_role_that_may_read_its_secret(
         ]
 
 
-@pytest.mark.slow
 async def test_the_tree_has_the_owners_and_children_that_the_role_allows():
     async with cluster() as it:
         top = doc("ConfigMap", "top")
@@ -87,7 +84,6 @@ async def test_the_tree_has_the_owners_and_children_that_the_role_allows():
         assert (await get(it, "inspect/configmaps/shop/none"))["object"] is None
 
 
-@pytest.mark.slow
 async def test_the_patch_of_an_undo_restores_the_template():
     async with cluster() as it:
         web, old = workload("Deployment", "web"), workload("ReplicaSet", "web")

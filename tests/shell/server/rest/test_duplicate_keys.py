@@ -48,7 +48,6 @@ def test_two_objects_without_a_separator_stay_an_error():
     assert "---" in raised.value.errors[0].hint
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("flags", "code"), [((), 0), (("--strict",), 1)])
 def test_validate(flags, code):
     argv = [Path(sys.executable).with_name("edgek"), "validate", *flags, "-"]

@@ -14,7 +14,6 @@ def written(name, ip="192.0.2.7"):
     return {"metadata": {"name": name}, "subsets": [subset]}
 
 
-@pytest.mark.slow
 async def test_they_are_computed_from_all_slices_and_not_stored():
     async with serving() as world:
         client = await world.client()
@@ -38,7 +37,6 @@ async def test_they_are_computed_from_all_slices_and_not_stored():
             assert "remove the Service's selector" in refused.json()["message"]
 
 
-@pytest.mark.slow
 async def test_pages_hold_stored_and_computed_ones_in_order():
     async with serving() as world:
         client = await world.client()
@@ -52,7 +50,6 @@ async def test_pages_hold_stored_and_computed_ones_in_order():
         assert "continue" not in second["metadata"]
 
 
-@pytest.mark.slow
 async def test_a_watch_follows_the_service_and_its_slices_and_can_be_resumed():
     async with serving() as world:
         client, watch = await world.client(), await world.client()

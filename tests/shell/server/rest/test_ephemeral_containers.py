@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from edgek.api.meta import ObjectKey
 from tests.support.server.serverkit import serving
 
@@ -57,7 +55,6 @@ async def test_a_write_without_containers_changes_nothing():
             assert (await client.ask("PATCH", path, body, headers=STRATEGIC)).status == 400
 
 
-@pytest.mark.slow
 async def test_what_cannot_be_added():
     async with serving() as world:
         client = await world.client()
@@ -72,7 +69,6 @@ async def test_what_cannot_be_added():
             assert (answer.status, words in answer.json()["message"]) == (422, True), answer.json()
 
 
-@pytest.mark.slow
 async def test_an_ordinary_write_neither_adds_nor_takes_away():
     async with serving() as world:
         client = await world.client()

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from tests.shell.server.rest.measured_nodes import two
 from tests.support.server.serverkit import serving
 
@@ -15,7 +13,6 @@ async def ask(world, path):
     return answer.status, answer.json()
 
 
-@pytest.mark.slow
 async def test_pods_of_every_node():
     async with two() as (near, _):
         status, said = await ask(near, "/namespaces/default/pods")

@@ -12,7 +12,6 @@ MAPS, PODS = collection("ConfigMap"), collection("Pod")
 APPLY = {"content-type": "application/apply-patch+yaml"}
 
 
-@pytest.mark.slow
 async def test_pages_survive_a_change_of_status_but_an_exact_list_expires():
     async with serving() as world:
         client = await world.client()
@@ -31,7 +30,6 @@ async def test_pages_survive_a_change_of_status_but_an_exact_list_expires():
             assert (await client.ask("GET", exact + revision)).status == 410
 
 
-@pytest.mark.slow
 async def test_a_later_page_shows_nothing_of_another_namespace():
     async with serving() as world:
         client, other = (
@@ -46,7 +44,6 @@ async def test_a_later_page_shows_nothing_of_another_namespace():
         assert [doc["metadata"]["name"] for doc in rest["items"]] == ["b"]
 
 
-@pytest.mark.slow
 async def test_only_what_nobody_knows_is_dropped_and_only_on_request():
     async with serving() as world:
         client, pod = await world.client(), sample("Pod")
@@ -60,7 +57,6 @@ async def test_only_what_nobody_knows_is_dropped_and_only_on_request():
         assert (patched.json()["newer"], "colour" in patched.json()) == (1, False)
 
 
-@pytest.mark.slow
 async def test_finalize_leaves_the_finalizers_that_it_did_not_set():
     async with serving() as world:
         client, doc = await world.client(), sample("Namespace")
@@ -73,7 +69,6 @@ async def test_finalize_leaves_the_finalizers_that_it_did_not_set():
             await client.ask("DELETE", path)
 
 
-@pytest.mark.slow
 async def test_a_mistake_in_a_scale_does_not_scale_to_zero():
     async with serving() as world:
         client, path = await world.client(), f"{collection('Deployment')}/web/scale"
@@ -99,7 +94,6 @@ async def test_a_mistake_in_a_scale_does_not_scale_to_zero():
         assert zero.json()["spec"] == {"replicas": 0}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["Node", "PersistentVolume", "EndpointSlice"])
 async def test_what_a_controller_stored_is_not_changed_by_writing_it_back(kind):
     doc, path = sample(kind), f"{collection(kind)}/sample"
@@ -121,7 +115,6 @@ async def test_what_a_controller_stored_is_not_changed_by_writing_it_back(kind):
         assert labelled["metadata"]["generation"] == read["metadata"]["generation"]
 
 
-@pytest.mark.slow
 async def test_the_answer_to_deleting_a_namespace_says_terminating():
     async with serving() as world:
         client, key = await world.client(), ObjectKey("Namespace", "", "sample")

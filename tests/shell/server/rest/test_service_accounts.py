@@ -13,7 +13,6 @@ REVIEWS = "/apis/authentication.k8s.io/v1/tokenreviews"
 PULL = {"imagePullSecrets": [{"name": "registry"}]}
 
 
-@pytest.mark.slow
 async def test_the_default_account_is_stored_only_when_it_is_changed():
     async with serving() as world:
         client = await world.client()
@@ -36,7 +35,6 @@ async def test_the_default_account_is_stored_only_when_it_is_changed():
         assert listed["imagePullSecrets"] == PULL["imagePullSecrets"]
 
 
-@pytest.mark.slow
 async def test_the_kubernetes_service_exists_without_an_account_and_cannot_be_changed():
     async with serving() as world:
         client = await world.client()
@@ -47,7 +45,6 @@ async def test_the_kubernetes_service_exists_without_an_account_and_cannot_be_ch
         assert (await client.ask("GET", SERVICES)).json()["items"] == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("method", ["PUT", "PATCH", "DELETE"])
 async def test_a_write_to_a_built_in_role_says_why_it_fails(method):
     async with serving() as world:
@@ -58,7 +55,6 @@ async def test_a_write_to_a_built_in_role_says_why_it_fails(method):
         assert (await client.ask(method, f"{roles}/missing", role)).status == 404
 
 
-@pytest.mark.slow
 async def test_a_requested_token_passes_a_review_for_its_audience_only(tmp_path):
     async with serving(state_dir=tmp_path) as world:
         member = {"apiVersion": "edgek.dev/v1", "kind": "Member", "metadata": {"name": "n1"}}

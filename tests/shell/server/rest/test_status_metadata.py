@@ -1,7 +1,5 @@
 """Where a write to `status` differs from Kubernetes'. tests/reference/fields.py has the rest."""
 
-import pytest
-
 from tests.support.server.rolekit import binding, cluster, doc, path, rule, workload
 
 MERGE = {"content-type": "application/merge-patch+json"}
@@ -9,7 +7,6 @@ JOB = workload("Job") | {"metadata": {"name": "x", "namespace": "shop", "labels"
 STATUS = f"{path(JOB)}/status"
 
 
-@pytest.mark.slow
 async def test_the_right_to_the_status_alone_changes_no_annotation():
     async with cluster() as it:
         await it.put(JOB, doc("Role", "r", rules=[rule("patch", "jobs/status", "batch")]))
@@ -24,7 +21,6 @@ async def test_the_right_to_the_status_alone_changes_no_annotation():
         assert answer.json()["metadata"]["annotations"]["note"] == "b"
 
 
-@pytest.mark.slow
 async def test_replacing_the_status_removes_no_label():
     async with cluster() as it:
         await it.put(JOB)

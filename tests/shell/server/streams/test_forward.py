@@ -14,7 +14,6 @@ from tests.support.server.serverkit import FakeSession, websocket_headers
 from tests.support.server.two_nodes import POD, two
 
 
-@pytest.mark.slow
 async def test_a_log_is_read_where_the_pod_runs():
     async with two() as (near, far, way):
         answer = await (await near.client()).ask("GET", f"{POD}/log?tailLines=5&timestamps=true")
@@ -25,7 +24,6 @@ async def test_a_log_is_read_where_the_pod_runs():
         assert near.pod_io.asked == []
 
 
-@pytest.mark.slow
 async def test_a_large_log_comes_through_whole():
     lines = [b"x" * 99_999 + b"\n"] * 20
     async with two(lines=lines) as (near, _, _way):
@@ -33,7 +31,6 @@ async def test_a_large_log_comes_through_whole():
         assert answer.body == b"".join(lines)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("headers", [{}, websocket_headers("log.edgek.dev")])
 async def test_following_ends_on_the_far_side_when_the_client_leaves(headers):
     async with two() as (near, far, _way):
@@ -51,7 +48,6 @@ async def test_following_ends_on_the_far_side_when_the_client_leaves(headers):
                 await trio.sleep(0.01)
 
 
-@pytest.mark.slow
 async def test_what_the_far_side_refuses_is_refused_here_in_its_words():
     async with two(lines=[]) as (near, far, _way):
         far.pod_io.lines.clear()
@@ -60,7 +56,6 @@ async def test_what_the_far_side_refuses_is_refused_here_in_its_words():
         assert "container c has no log yet" in answer.json()["message"]
 
 
-@pytest.mark.slow
 async def test_exec_runs_where_the_pod_runs_with_stdin_size_and_exit_code():
     async with two() as (near, far, _way):
         query = "command=cat&stdin=1&stdout=1"
@@ -87,7 +82,6 @@ async def test_exec_runs_where_the_pod_runs_with_stdin_size_and_exit_code():
         assert near.pod_io.sessions == []
 
 
-@pytest.mark.slow
 async def test_leaving_an_exec_ends_the_process_over_there():
     async with two() as (near, far, _way):
         client = await near.client()
@@ -98,7 +92,6 @@ async def test_leaving_an_exec_ends_the_process_over_there():
                 await trio.sleep(0.01)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("passed_on", [False, True])
 async def test_leaving_ends_a_process_that_takes_no_input(monkeypatch, passed_on):
     monkeypatch.setattr(websocket, "HEARTBEAT_S", 0.02)
@@ -126,7 +119,6 @@ async def test_leaving_ends_a_process_that_takes_no_input(monkeypatch, passed_on
         assert far.pod_io.sessions[0].killed
 
 
-@pytest.mark.slow
 async def test_a_program_that_is_not_there_is_told_as_if_it_were_local():
     async with two() as (near, _far, _way):
         session, _ = await Exec.open(await near.client(), "command=missing&stdout=1")
@@ -134,7 +126,6 @@ async def test_a_program_that_is_not_there_is_told_as_if_it_were_local():
         assert "no such program" in orjson.loads(told[3])["message"]
 
 
-@pytest.mark.slow
 async def test_a_node_that_is_away_is_named():
     async with two() as (near, _far, way):
         way.away = True
@@ -149,7 +140,6 @@ async def test_a_node_that_is_away_is_named():
         assert told == {0: b"\x07\0", 1: b"\x07\0reach node n2: it is away (dead for 12 s)"}
 
 
-@pytest.mark.slow
 async def test_a_node_that_dies_in_the_middle_ends_an_exec_with_words():
     async with two() as (near, _far, way):
         session, _ = await Exec.open(await near.client(), "command=cat&stdin=1&stdout=1")
@@ -159,7 +149,6 @@ async def test_a_node_that_dies_in_the_middle_ends_an_exec_with_words():
         assert "ask node n2: it ended the connection" in orjson.loads(told[3])["message"]
 
 
-@pytest.mark.slow
 async def test_a_node_that_is_found_dead_in_the_middle_ends_an_exec_with_words():
     async with two() as (near, _far, _way):
         session, _ = await Exec.open(await near.client(), "command=cat&stdin=1&stdout=1")
@@ -169,7 +158,6 @@ async def test_a_node_that_is_found_dead_in_the_middle_ends_an_exec_with_words()
         assert "ask node n2: it became unreachable" in orjson.loads(told[3])["message"]
 
 
-@pytest.mark.slow
 async def test_what_was_passed_on_is_never_passed_on_again():
     """Nodes that do not agree where a pod is: an error, not a circle."""
     async with two(where="n3") as (near, _far, way):
@@ -179,7 +167,6 @@ async def test_what_was_passed_on_is_never_passed_on_again():
         assert way.asked == ["n3"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("said", [
     b"SSH-2.0-OpenSSH\r\n", b"HTTP/1.1 500 X\r\ncontent-length: 2\r\n\r\n{}", b"",
     b"HTTP/1.1 101 Switching Protocols\r\nupgrade: x\r\nconnection: upgrade\r\n\r\n",
@@ -203,7 +190,6 @@ async def test_nonsense_from_the_far_side_is_an_error_here(said):
         assert "node n2" in answer.json()["message"]
 
 
-@pytest.mark.slow
 async def test_a_far_side_that_says_nothing_is_given_up(monkeypatch):
     monkeypatch.setattr(forward, "ANSWER_TIMEOUT_S", 0.1)
     async with two() as (near, _far, way):

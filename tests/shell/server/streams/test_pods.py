@@ -11,7 +11,6 @@ from tests.shell.server.streams.scripted import POD, Exec
 from tests.support.server.serverkit import FakePodIO, serving, websocket_headers
 
 
-@pytest.mark.slow
 async def test_a_log_over_websocket_ends_with_a_status():
     async with serving(pod_io=FakePodIO({"c": [b"one\n", b"two\n"]})) as world:
         await world.put_pod()
@@ -28,7 +27,6 @@ async def test_a_log_over_websocket_ends_with_a_status():
         assert (text, status["code"]) == (None, 400)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["", "binary.k8s.io", "base64.binary.k8s.io"])
 async def test_a_log_over_kubernetes_websocket_has_no_channels(protocol):
     async with serving(pod_io=FakePodIO({"c": [b"one\n", b"two\n"]})) as world:
@@ -71,7 +69,6 @@ async def test_exec_passes_the_exit_code_as_a_cause():
         assert status["details"]["causes"] == [{"reason": "ExitCode", "message": "7"}]
 
 
-@pytest.mark.slow
 async def test_exec_takes_stdin_and_its_end_answers_pings_and_joins_fragments():
     async with serving() as world:
         await world.put_pod()
@@ -86,7 +83,6 @@ async def test_exec_takes_stdin_and_its_end_answers_pings_and_joins_fragments():
         assert told["pong"] == b"there?"
 
 
-@pytest.mark.slow
 async def test_exec_resizes_a_terminal_and_ignores_nonsense():
     async with serving() as world:
         await world.put_pod()
@@ -102,7 +98,6 @@ async def test_exec_resizes_a_terminal_and_ignores_nonsense():
         assert world.pod_io.sessions[0].sizes == [(100, 40)]
 
 
-@pytest.mark.slow
 async def test_a_client_that_leaves_ends_the_process():
     async with serving() as world:
         await world.put_pod()
@@ -114,7 +109,6 @@ async def test_a_client_that_leaves_ends_the_process():
                 await trio.testing.wait_all_tasks_blocked()
 
 
-@pytest.mark.slow
 async def test_a_message_over_the_limit_closes_the_socket_and_ends_the_process():
     async with serving() as world:
         await world.put_pod()
@@ -136,7 +130,6 @@ async def test_exec_that_cannot_start_says_so_on_the_error_channel():
         assert "no such program" in orjson.loads(told[3])["message"]
 
 
-@pytest.mark.slow
 async def test_exec_refuses_what_it_cannot_serve():
     async with serving() as world:
         await world.put_pod(containers=("a", "b"))
@@ -162,7 +155,6 @@ async def test_exec_refuses_what_it_cannot_serve():
         await refused("command=x&stdout=1", socket, 400, "not assigned to a node", waiting)
 
 
-@pytest.mark.slow
 async def test_logs_pass_their_options_and_stream():
     pod_io = FakePodIO({"c": [b"one\n", b"two\n", b"three\n"]})
     async with serving(pod_io=pod_io) as world:
@@ -201,7 +193,6 @@ async def test_following_a_log_ends_with_its_client():
                 await trio.testing.wait_all_tasks_blocked()
 
 
-@pytest.mark.slow
 async def test_attach_feeds_the_containers_own_program():
     async with serving() as world:
         await world.put_pod()
@@ -216,7 +207,6 @@ async def test_attach_feeds_the_containers_own_program():
         assert world.pod_io.asked[-1] == {"pod": "web", "container": "c", "stdin": True}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("version", ["v5", "v4"])
 async def test_a_port_is_forwarded_with_its_ends(version):
     async with serving() as world:
@@ -235,7 +225,6 @@ async def test_a_port_is_forwarded_with_its_ends(version):
             assert (await session.messages())[1] == b"\x07\0"
 
 
-@pytest.mark.slow
 async def test_a_port_that_cannot_be_forwarded_is_told():
     async with serving() as world:
         await world.put_pod()
@@ -249,7 +238,6 @@ async def test_a_port_that_cannot_be_forwarded_is_told():
             assert answer.status == 400
 
 
-@pytest.mark.slow
 async def test_input_after_the_end_of_a_program_does_not_break_the_connection():
     async with serving() as world:
         await world.put_pod()

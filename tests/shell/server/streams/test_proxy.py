@@ -30,7 +30,6 @@ async def world(pod):
         yield made
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("method", ["POST", "PUT", "PATCH", "DELETE", "OPTIONS"])
 async def test_a_request_arrives_unchanged_but_without_credentials(world, pod, method):
     secret = dict.fromkeys(("authorization", "cookie", "proxy-authorization"), "Bearer secret")
@@ -45,7 +44,6 @@ async def test_a_request_arrives_unchanged_but_without_credentials(world, pod, m
     assert pod.targets == [Target("http", "10.42.0.2", 8080)]
 
 
-@pytest.mark.slow
 async def test_an_answer_is_streamed_and_cannot_act_on_the_origin_of_the_api(world, pod):
     pod.answer = (
         b"HTTP/1.1 418 x\r\nset-cookie: a=b\r\nservice-worker-allowed: /\r\nx-own: \xe4\r\n"
@@ -63,7 +61,6 @@ async def test_an_answer_is_streamed_and_cannot_act_on_the_origin_of_the_api(wor
     assert sandboxed.status == 403
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("location", "expected"),
     [("/login?a=1", "/login?a=1"), ("next", "/dir/next"), ("http://10.42.0.2:8080", "/"),
@@ -77,7 +74,6 @@ async def test_a_redirect_stays_below_the_proxy_route(world, pod, location, expe
     assert (answer.status, answer.headers.get("location")) == wanted
 
 
-@pytest.mark.slow
 async def test_a_service_leads_to_a_ready_endpoint_only(world, pod):
     client = await world.client()
     await client.ask("POST", f"{CORE}/services", service("web"))
@@ -94,7 +90,6 @@ async def test_a_service_leads_to_a_ready_endpoint_only(world, pod):
     )
 
 
-@pytest.mark.slow
 async def test_nothing_else_is_reached(world, pod):
     await put_pod(world, "local", "Running", "127.0.0.9")
     await put_pod(world, "ended", "Succeeded", "10.42.0.9")
@@ -106,7 +101,6 @@ async def test_nothing_else_is_reached(world, pod):
     assert pod.targets == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("answer", [b"", b"SSH-2.0\r\n\r\n"])
 async def test_a_pod_that_is_silent_or_speaks_no_http_is_a_bad_gateway(
     world, pod, answer, monkeypatch
@@ -116,7 +110,6 @@ async def test_a_pod_that_is_silent_or_speaks_no_http_is_a_bad_gateway(
     assert (await (await world.client()).ask("GET", f"{WEB}/")).status == 502
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl")
 async def test_https_takes_any_certificate_and_a_closed_port_is_a_bad_gateway(tmp_path, nursery):
     pem = tmp_path / "pod.pem"

@@ -48,7 +48,6 @@ async def outcome(client, *streams):
     return told[STDOUT], orjson.loads(told[ERROR])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("where", ["n1", "n2"])
 @pytest.mark.parametrize("verb", ["exec?command=cat&", "attach?"])
 async def test_input_and_its_end_reach_the_process(where, verb):
@@ -61,7 +60,6 @@ async def test_input_and_its_end_reach_the_process(where, verb):
         assert bool(far.pod_io.asked) == (where == "n2")
 
 
-@pytest.mark.slow
 async def test_a_terminal_size_may_arrive_in_pieces():
     async with two("n1") as (near, _, _way):
         client = await begin(near, "exec?command=size&stdout=1&tty=1", ERROR, STDOUT, RESIZE)
@@ -70,7 +68,6 @@ async def test_a_terminal_size_may_arrive_in_pieces():
         assert (await outcome(client, ERROR, STDOUT, RESIZE))[0] == b"100x40\n"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("away", "words"), [(False, "no such program"), (True, "it is away")])
 async def test_a_failure_to_start_is_told_on_the_error_stream(away, words):
     async with two() as (near, _, way):

@@ -37,7 +37,6 @@ def test_the_dictionary_has_the_checksum_that_clients_announce():
     assert zlib.adler32(spdy.DICTIONARY) == 0xE3C6A7C2
 
 
-@pytest.mark.slow
 @given(FRAMES, st.integers(1, 40))
 def test_frames_are_read_back_however_the_bytes_are_cut(frames, size):
     data, parser = encoded(frames), Parser()
@@ -45,7 +44,6 @@ def test_frames_are_read_back_however_the_bytes_are_cut(frames, size):
     assert [frame for piece in pieces for frame in parser.feed(piece)] == frames
 
 
-@pytest.mark.slow
 @given(FRAMES, st.lists(st.tuples(st.integers(0), st.integers(0, 255)), max_size=6), st.binary())
 def test_damaged_input_raises_only_bad_request(frames, changes, tail):
     data = bytearray(encoded(frames))
@@ -55,7 +53,6 @@ def test_damaged_input_raises_only_bad_request(frames, changes, tail):
         list(Parser().feed(bytes(data) + tail))
 
 
-@pytest.mark.slow
 @given(st.integers(0, 5).map(lambda n: n.to_bytes(4)) | st.binary(), st.binary())
 def test_any_header_block_raises_only_bad_request(count, rest):
     deflate = zlib.compressobj(zdict=spdy.DICTIONARY)
@@ -124,7 +121,6 @@ async def test_streams_are_refused_when_malformed_or_too_many(monkeypatch):
             await ended.wait()
 
 
-@pytest.mark.slow
 async def test_plain_spdy_reaches_a_pod_on_another_node():
     async with two() as (near, _far, way):
         http, upgrade = await near.client(), {"connection": "Upgrade", "upgrade": "SPDY/3.1"}

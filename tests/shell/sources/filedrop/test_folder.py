@@ -25,7 +25,6 @@ from tests.shell.sources.filedrop.watched_folder import (  # noqa: F401
 
 __all__ = ["busy", "world"]
 
-pytestmark = pytest.mark.slow
 
 SHOP = ObjectKey("Namespace", "", "shop")
 STAYS = manifest("stays")

@@ -11,8 +11,6 @@ from tests.shell.sources.filedrop.watched_folder import directory, manifest, qui
 from tests.support.objects import storagekit
 from tests.support.objects.prunekit import MARKED, SHOP, gateway, pod, secret, text
 
-pytestmark = pytest.mark.slow
-
 SPACE, DISK = ObjectKey("Namespace", "", "db"), ObjectKey("PersistentVolume", "", "disk")
 CLASS = ObjectKey("StorageClass", "", "ssd")
 DATA, UNUSED = (ObjectKey("PersistentVolumeClaim", "db", name) for name in ("data", "unused"))
@@ -212,7 +210,6 @@ async def test_marked_and_used_objects_stay_until_their_reasons_end(world):  # n
         assert len(world.store.list("Secret").docs) == len(MARKED) - 1
 
 
-@pytest.mark.slow
 async def test_a_certificate_stays_for_a_gateway_that_arrives_as_it_leaves(world):  # noqa: F811
     certificate = ObjectKey("Secret", "default", "tls")
     async with world.agent():

@@ -17,7 +17,7 @@ from tests.shell.sources.filedrop.busy_folder import (
 from tests.shell.sources.filedrop.watched_folder import directory, manifest, quick  # noqa: F401
 
 # ruff: noqa: F811
-pytestmark = [pytest.mark.slow, pytest.mark.real_clock]
+pytestmark = pytest.mark.real_clock
 
 COMPOSE = "name: shop\nservices: {app: {image: app, volumes: ['./data:/data']}}"
 APP = ObjectKey("Deployment", "shop", "app")

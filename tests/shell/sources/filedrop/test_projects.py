@@ -19,7 +19,7 @@ from tests.support.objects.mounting import mounting_pod
 from tests.support.objects.prunekit import pod
 
 # ruff: noqa: F811
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
+pytestmark = [pytest.mark.usefixtures("on_path"), pytest.mark.real_clock]
 
 PREFIXED = "namePrefix: k-\nresources: [a.yaml]"
 

@@ -29,8 +29,6 @@ from tests.support.objects.jobkit import job_doc
 
 __all__ = ["directory", "quick", "world"]
 
-pytestmark = pytest.mark.slow
-
 
 async def test_adding_applies_and_editing_updates(world: WatchedFolder):
     async with world.agent():

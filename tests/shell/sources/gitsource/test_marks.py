@@ -47,7 +47,6 @@ def uid(it, key=JOB):
     return it.store.get(key)["metadata"]["uid"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "marks",
     [
@@ -71,7 +70,6 @@ async def test_a_changed_job_is_replaced_and_an_unchanged_one_is_not(marks):
         assert it.store.get(JOB) is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "commit", [job("two", {}), job("two", FORCE) + maps("a", namespace="none")]
 )
@@ -82,7 +80,6 @@ async def test_a_job_stays_without_a_mark_and_in_a_refused_commit(commit):
         assert (uid(it), it.verdict().state) == (first, "Unsettled")
 
 
-@pytest.mark.slow
 async def test_a_claim_is_never_replaced_nor_deleted_with_its_job():
     data = ObjectKey("PersistentVolumeClaim", "default", "data")
     marks = FORCE | {f"{FLUX}prune": "disabled"}
@@ -100,7 +97,6 @@ async def test_a_claim_is_never_replaced_nor_deleted_with_its_job():
         assert not it.store.get(data)["metadata"].get("ownerReferences")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "marks",
     [
@@ -120,7 +116,6 @@ async def test_an_object_that_is_not_for_a_sync_is_neither_written_nor_deleted(m
         assert await it.rests()
 
 
-@pytest.mark.slow
 async def test_a_mark_that_was_set_by_hand_holds_until_it_is_removed():
     async with following(config("1", {}), selfHeal=True) as it:
         await it.apply(config("by hand", {f"{FLUX}reconcile": "disabled"}))
@@ -131,7 +126,6 @@ async def test_a_mark_that_was_set_by_hand_holds_until_it_is_removed():
         assert (it.values(), it.status().warnings) == ({"a": "2"}, ())
 
 
-@pytest.mark.slow
 async def test_if_not_present_only_creates():
     once = {f"{FLUX}ssa": "IfNotPresent"}
     async with following(config("1", once), selfHeal=True) as it:
@@ -141,7 +135,6 @@ async def test_if_not_present_only_creates():
         assert it.values() == {"a": "2"}
 
 
-@pytest.mark.slow
 async def test_each_ignored_mark_is_named():
     marks = {f"{ARGO}sync-wave": "1", f"{ARGO}sync-options": "Prune=false,PruneLast=true"}
     async with following(config("1", marks | {f"{FLUX}ssa": "Merge"})) as it:
@@ -157,7 +150,6 @@ async def finish(it, how="Complete"):
     return uid(it)
 
 
-@pytest.mark.slow
 async def test_a_finished_sync_hook_runs_once_for_each_commit_that_changes_something():
     hook, world = job("one", {f"{ARGO}hook": "PostSync"}), GitFollower()
     async with world.agent() as it:
@@ -179,7 +171,6 @@ async def test_a_finished_sync_hook_runs_once_for_each_commit_that_changes_somet
         assert (it.values(), uid(it), it.verdict().state) == ({"a": "2"}, third, "Settled")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("marks", [FORCE, {"helm.sh/hook": "pre-install"}])
 async def test_another_finished_job_does_not_run_again(marks):
     async with following(job("one", marks)) as it:

@@ -2,7 +2,6 @@
 
 import json
 
-import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
@@ -22,7 +21,6 @@ def project(folder, service):
     return "\n---\n".join(json.dumps(it.value) for it in found)
 
 
-@pytest.mark.slow
 async def test_a_renamed_service_waits_for_an_old_one_that_is_not_pruned(tmp_path, autojump_clock):
     new = ObjectKey("Deployment", "shop", "new")
     async with GitFollower().agent() as world:
@@ -36,7 +34,6 @@ async def test_a_renamed_service_waits_for_an_old_one_that_is_not_pruned(tmp_pat
         assert world.store.get(new)
 
 
-@pytest.mark.slow
 async def test_an_older_member_is_named(tmp_path, autojump_clock):
     async with GitFollower().agent() as world:
         world.git.push(project(tmp_path, "app"))

@@ -34,7 +34,6 @@ CLAIM = """---
 """
 
 
-@pytest.mark.slow
 async def test_a_class_that_edgek_was_told_to_serve_stays_so():
     text, envoy = gateway_class("envoy", "x.test/y"), ObjectKey("GatewayClass", "", "envoy")
     async with following(text) as it:
@@ -46,7 +45,6 @@ async def test_a_class_that_edgek_was_told_to_serve_stays_so():
         assert (found.spec.description, found.is_ours()) == ("new", True)
 
 
-@pytest.mark.slow
 async def test_commits_are_applied_and_pruned_and_then_nothing_is_written():
     async with following(maps("a", "b")) as it:
         assert (it.values(), it.status().commit) == ({"a": "1", "b": "1"}, it.first)
@@ -62,7 +60,6 @@ async def test_commits_are_applied_and_pruned_and_then_nothing_is_written():
     assert it.store.revision() == before
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "words"),
     [
@@ -84,7 +81,6 @@ async def test_a_broken_commit_changes_nothing_and_a_revert_heals_it(text, words
         assert it.verdict().state == "Settled"
 
 
-@pytest.mark.slow
 async def test_a_server_that_is_down_is_no_alarm_but_a_refusal_and_a_wrong_address_are():
     async with following(maps("a"), selfHeal=True) as it:
         numbers = itertools.count()
@@ -104,7 +100,6 @@ async def test_a_server_that_is_down_is_no_alarm_but_a_refusal_and_a_wrong_addre
         assert (it.values(), it.verdict().state) == ({"b": "1"}, "Settled")
 
 
-@pytest.mark.slow
 async def test_only_what_it_created_is_pruned():
     async with following(maps("a", "replaced")) as it:
         await it.write(Delete(key("replaced")))
@@ -117,7 +112,6 @@ async def test_only_what_it_created_is_pruned():
         assert events["NotDeleted"].count("was not created by this GitSource") == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name", "left"), [("site", set()), ("other", {"a"})])
 async def test_a_gitsource_that_is_created_again_prunes_what_it_created_before(name, left):
     async with following(maps("a")) as it:
@@ -131,7 +125,6 @@ async def test_a_gitsource_that_is_created_again_prunes_what_it_created_before(n
         assert it.values().keys() == {"b", "older", *left}
 
 
-@pytest.mark.slow
 async def test_data_and_a_namespace_with_other_content_are_kept():
     claim, shop = (
         ObjectKey("PersistentVolumeClaim", "shop", "data"),
@@ -154,7 +147,6 @@ async def test_data_and_a_namespace_with_other_content_are_kept():
         assert (it.store.get(shop), it.status().kept) == (None, ())
 
 
-@pytest.mark.slow
 async def test_marked_objects_stay():
     async with following(text_of(*MARKED) + maps("a")) as it:
         await it.push(maps("b"))
@@ -163,7 +155,6 @@ async def test_marked_objects_stay():
         assert await it.rests()
 
 
-@pytest.mark.slow
 async def test_a_certificate_stays_for_a_gateway_that_arrives_as_it_leaves():
     async with following(SHOP + text_of(secret("tls"))) as it:
         await it.push(SHOP + text_of(gateway("tls", "shop")))
@@ -175,7 +166,6 @@ async def test_a_certificate_stays_for_a_gateway_that_arrives_as_it_leaves():
         assert not it.store.list("Secret").docs
 
 
-@pytest.mark.slow
 async def test_configuration_stays_for_a_rollback_and_goes_without_a_poll():
     def commit(name):
         return maps(name) + text_of(deployment("web", name))
@@ -201,7 +191,6 @@ async def test_configuration_stays_for_a_rollback_and_goes_without_a_poll():
         assert (it.values().keys(), it.status().kept) == ({"new"}, ())
 
 
-@pytest.mark.slow
 async def test_without_prune_objects_stay_until_it_is_set():
     async with following(maps("a"), prune=False) as it:
         await it.push(maps("b"))
@@ -210,7 +199,6 @@ async def test_without_prune_objects_stay_until_it_is_set():
         assert it.values().keys() == {"b"}
 
 
-@pytest.mark.slow
 async def test_drift_is_shown_and_stays_until_a_sync():
     async with following(maps("a", "b")) as it:
         await it.apply(maps("a", value="by hand"))
@@ -225,7 +213,6 @@ async def test_drift_is_shown_and_stays_until_a_sync():
         assert it.status().last_handled_sync == "1"
 
 
-@pytest.mark.slow
 async def test_self_heal_puts_back_the_last_good_commit_and_still_prunes_it_later():
     async with following(maps("a", "b"), selfHeal=True) as it:
         await it.push("broken: [")
@@ -237,7 +224,6 @@ async def test_self_heal_puts_back_the_last_good_commit_and_still_prunes_it_late
         assert it.values() == {"c": "1"}
 
 
-@pytest.mark.slow
 async def test_what_edgek_itself_changes_is_no_drift():
     job = job_doc(ttlSecondsAfterFinished=1)
     text = "\n---\n".join((deployment_yaml(), service_yaml(), json.dumps(job)))
@@ -257,7 +243,6 @@ async def test_what_edgek_itself_changes_is_no_drift():
         assert it.store.get(WEB)["spec"]["replicas"] == 8
 
 
-@pytest.mark.slow
 async def test_two_sources_neither_fight_nor_delete_what_the_other_lists():
     async with following(maps("a", "shared"), selfHeal=True) as it:
         it.git.push(maps("shared", value="2"), "other")
@@ -284,7 +269,6 @@ async def test_suspending_stops_a_fetch_and_deleting_deletes_nothing():
         assert it.values() == {"a": "1"}
 
 
-@pytest.mark.slow
 async def test_a_secret_is_awaited_and_new_variables_are_applied():
     def secret(name, value):
         meta = {"name": name, "namespace": "kube-system"}
@@ -350,7 +334,6 @@ async def test_an_error_quotes_no_password_that_yaml_takes_for_syntax(sign):
         assert "hunter2" not in f"{it.status()} {it.events()}"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("commits", [0, 1, 2])
 async def test_a_disk_that_fills_at_any_write_loses_track_of_nothing(commits, monkeypatch):
     async with following(maps("a")) as it:
@@ -369,7 +352,6 @@ async def test_a_disk_that_fills_at_any_write_loses_track_of_nothing(commits, mo
         assert (it.values(), it.verdict().state) == ({"d": "1"}, "Settled")
 
 
-@pytest.mark.slow
 async def test_a_repository_may_hold_its_own_gitsource():
     text = maps("a") + "---\n" + json.dumps(gitsource(selfHeal=True))
     async with following(text) as it:
@@ -405,7 +387,6 @@ def test_the_usual_urls_are_accepted(url):
     assert load(json.dumps(gitsource(url=url)).encode())[0].obj.spec.url == url
 
 
-@pytest.mark.slow
 async def test_an_applied_commit_is_read_as_it_was_when_a_member_was_older(monkeypatch):
     with monkeypatch.context() as older:
         older.setattr(Committer, "has_level_4", lambda _: False)
@@ -419,7 +400,6 @@ async def test_an_applied_commit_is_read_as_it_was_when_a_member_was_older(monke
         assert it.git.as_docker
 
 
-@pytest.mark.slow
 async def test_the_wait_for_a_home_node_is_as_old_as_its_absence():
     async with following(maps("a")) as it:
         await trio.sleep(240)
@@ -428,7 +408,6 @@ async def test_the_wait_for_a_home_node_is_as_old_as_its_absence():
         assert it.verdict().since_s == pytest.approx(20)
 
 
-@pytest.mark.slow
 async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(monkeypatch):
     with monkeypatch.context() as older:
         older.setattr(
@@ -444,7 +423,6 @@ async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(
         assert it.git.selects
 
 
-@pytest.mark.slow
 async def test_a_commit_records_a_projects_files_but_an_upgrade_does_not():
     world, record_key = GitFollower(), project_record.key_of("shop")
     files = {"compose.yaml": b"services: {}"}

@@ -22,7 +22,6 @@ from tests.support.services.webhook import cause, key, private_authority, secret
 
 PASSWORD = "s3cret with spaces"
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.real_clock,
     # aiosmtpd does not count implicit TLS as TLS, and uses an attribute that it has deprecated.
     pytest.mark.filterwarnings("ignore:Requiring AUTH while not", "ignore:Session.login_data"),

@@ -23,7 +23,6 @@ from tests.support.services.webhook import (
 
 __all__ = ["_quick"]
 
-pytestmark = pytest.mark.slow
 
 NOTIFIER = "/apis/edgek.dev/v1/namespaces/default/notifiers/phone"
 

@@ -102,7 +102,6 @@ async def test_the_end_of_patience_is_noticed_and_so_is_a_deletion(nursery, auto
     assert world.events() == ["NoLongerUnsettled", "Unsettled"]
 
 
-@pytest.mark.slow
 async def test_it_judges_only_what_changed_and_nothing_at_rest(nursery, autojump_clock, judged):
     world = await MonitoredNode().start(nursery)
     await world.store.commit([pod(f"p{n}", phase="Succeeded") for n in range(1000)])
@@ -160,7 +159,6 @@ async def test_time_alone_raises_a_warning(nursery, autojump_clock, monkeypatch)
     assert [(s.state, s.causes[0].state) for s in world.told] == [(SETTLED, WARNING)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_it_always_agrees_with_judging_everything(nursery, autojump_clock, seed, caplog):
     rng, bench = random.Random(seed), Bench()

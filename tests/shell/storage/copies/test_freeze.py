@@ -96,7 +96,6 @@ async def container(request, tmp_path):
                 made.group.rmdir()
 
 
-@pytest.mark.slow
 async def test_two_files_are_never_a_mixture_and_others_keep_running(container):
     async with open_zygote() as zygote:
         for _ in range(3):
@@ -111,7 +110,6 @@ async def test_two_files_are_never_a_mixture_and_others_keep_running(container):
             await container.advances()
 
 
-@pytest.mark.slow
 async def test_an_overrun_thaws_and_raises(container):
     async with open_zygote() as zygote:
         with pytest.raises(Unavailable, match="time"):
@@ -120,7 +118,6 @@ async def test_an_overrun_thaws_and_raises(container):
     await container.advances()
 
 
-@pytest.mark.slow
 async def test_a_process_that_something_else_resumed_raises(container):
     async with open_zygote() as zygote:
         with pytest.raises(Unavailable, match="resumed"):
@@ -128,7 +125,6 @@ async def test_a_process_that_something_else_resumed_raises(container):
                 container.processes[1].send_signal(signal.SIGCONT)
 
 
-@pytest.mark.slow
 async def test_a_killed_agent_thaws(container):
     argv = [sys.executable, "-c", AGENT, container.id, str(container.processes[0].pid)]
     agent = await trio.lowlevel.open_process(argv, stdout=subprocess.PIPE)

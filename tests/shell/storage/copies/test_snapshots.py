@@ -73,7 +73,6 @@ async def kept(rig):
     return [name for name, _ in await rig.pods.storage.volumes.get().snapshots.kept()]
 
 
-@pytest.mark.slow
 async def test_no_container_starts_during_a_freeze_and_an_overrun_raises(rig, autojump_clock):
     context = rig.pods.storage.volumes.get()._context
     with pytest.raises(Unavailable, match="within the 30 s"):  # noqa: PT012
@@ -85,7 +84,6 @@ async def test_no_container_starts_during_a_freeze_and_an_overrun_raises(rig, au
     await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_snapshots_stay_as_long_as_their_claim(rig, autojump_clock, disk):
     await take(rig, "one")
     with pytest.raises(Conflict, match="already exists"):
@@ -98,7 +96,6 @@ async def test_snapshots_stay_as_long_as_their_claim(rig, autojump_clock, disk):
     assert (disk.complete, [name[-4:] for name in disk.trashed]) == ({}, ["-one"])
 
 
-@pytest.mark.slow
 async def test_temporary_and_interrupted_snapshots_expire_after_a_restart(
     rig, autojump_clock, disk
 ):
@@ -112,14 +109,12 @@ async def test_temporary_and_interrupted_snapshots_expire_after_a_restart(
     assert (disk.complete, disk.unfinished, disk.trashed) == ({}, set(), [])
 
 
-@pytest.mark.slow
 async def test_a_snapshot_that_a_person_deletes_skips_the_trash(rig, autojump_clock, disk):
     await take(rig, "one")
     await rig.pods.storage.volumes.get().snapshots.remove(rig.volume().claim_uid(), "one")
     assert (disk.complete, disk.trashed) == ({}, [])
 
 
-@pytest.mark.slow
 async def test_a_failed_snapshot_leaves_nothing(rig, autojump_clock, disk):
     disk.failure = Unavailable("the disk is full")
     with pytest.raises(Unavailable, match="full"):
@@ -127,7 +122,6 @@ async def test_a_failed_snapshot_leaves_nothing(rig, autojump_clock, disk):
     assert not disk.unfinished
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reason", "stays"), [("its data is being replaced", False), ("a move", True)]
 )
@@ -139,7 +133,6 @@ async def test_only_the_hold_of_a_crashed_restore_is_released(rig, autojump_cloc
     assert (HOLD in rig.volume().metadata.annotations) == stays
 
 
-@pytest.mark.slow
 async def test_a_cancelled_restore_leaves_the_claim_as_it_was(rig, autojump_clock, monkeypatch):
     volumes = rig.pods.storage.volumes.get()
     await volumes.ensure(rig.volume())
@@ -158,7 +151,6 @@ async def test_a_cancelled_restore_leaves_the_claim_as_it_was(rig, autojump_cloc
     assert sorted(path.name for path in rig.directory.iterdir()) == [".edgek", "pvc-data"]
 
 
-@pytest.mark.slow
 async def test_the_copy_of_a_move_that_ended_unseen_expires(rig, autojump_clock, disk, monkeypatch):
     def mark(value):
         rig.store.commit_now(edit(rig.volume(), with_annotations(rig.volume(), {MOVE: value})))
@@ -179,7 +171,6 @@ async def test_the_copy_of_a_move_that_ended_unseen_expires(rig, autojump_clock,
     assert not disk.unfinished
 
 
-@pytest.mark.slow
 async def test_the_stop_event_names_the_hold(rig, autojump_clock):
     rig.user()
     await rig.until_phase("web", "Running")
@@ -188,7 +179,6 @@ async def test_the_stop_event_names_the_hold(rig, autojump_clock):
     assert rig.events("Killing")[0].endswith(": the claim data is on hold: a move")
 
 
-@pytest.mark.slow
 async def test_a_snapshot_that_is_being_deleted_cannot_be_read(rig, autojump_clock, disk):
     await take(rig, "one")
 
@@ -205,7 +195,6 @@ async def test_a_snapshot_that_is_being_deleted_cannot_be_read(rig, autojump_clo
                 pass
 
 
-@pytest.mark.slow
 async def test_an_import_gets_the_room_of_one_that_a_crash_has_left(rig, autojump_clock):
     await rig.pods.storage.volumes.get().ensure(rig.volume())
     (left := rig.directory / ".edgek/import-00").mkdir()

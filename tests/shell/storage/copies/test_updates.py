@@ -47,8 +47,6 @@ from tests.simulation.seeds import share
 from tests.support.benches.rollbackkit import rollback_policy
 from tests.support.pods.podman_rig import IMAGE, NODE, pod_document
 
-pytestmark = pytest.mark.slow
-
 CLAIMS = ("data", "logs")
 LIMIT_S = 120  # of virtual time
 CONTROLLERS = {

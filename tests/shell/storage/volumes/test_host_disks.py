@@ -22,7 +22,6 @@ def create_pod(rig, path):
     rig.create(pod_document("web", volumes=volumes, container=container))
 
 
-@pytest.mark.slow
 async def test_a_pod_waits_for_the_disk_of_a_mount_unit(
     node, autojump_clock, tmp_path, monkeypatch
 ):
@@ -39,7 +38,6 @@ async def test_a_pod_waits_for_the_disk_of_a_mount_unit(
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_a_disk_that_a_pod_has_used_is_awaited_until_it_is_forgotten(
     node, autojump_clock, tmp_path
 ):
@@ -96,7 +94,6 @@ async def test_a_directory_that_is_mounted_on_itself_is_no_missing_disk(
     assert not folder.is_hidden(disks.host_table())
 
 
-@pytest.mark.slow
 async def test_no_copy_is_made_of_a_folder_whose_inner_disk_is_missing(
     node, autojump_clock, tmp_path
 ):
@@ -113,7 +110,6 @@ async def test_no_copy_is_made_of_a_folder_whose_inner_disk_is_missing(
         assert await volumes.source_of(rig.volume()) == str(inner.parent)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("disk_came_later", [False, True])
 async def test_a_folder_whose_disk_is_missing_does_not_pass_for_removed(
     node, autojump_clock, tmp_path, disk_came_later
@@ -137,7 +133,6 @@ async def test_a_folder_whose_disk_is_missing_does_not_pass_for_removed(
         assert not await restore.is_removed(rig.volume(), must_return=True)
 
 
-@pytest.mark.slow
 async def test_a_removed_folder_that_edgek_may_not_create_names_the_grant(
     node, autojump_clock, tmp_path, monkeypatch
 ):

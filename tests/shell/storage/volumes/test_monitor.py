@@ -17,7 +17,6 @@ from edgek.status.behaviours.registry import settled
 from edgek.storage.volumes.monitor import CHECK_S
 
 
-@pytest.mark.slow
 async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock):
     async with node() as rig:
         path = rig.claim()
@@ -36,7 +35,6 @@ async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock)
         assert result.writes[-1].status["volumes"][0]["usedBytes"] == report.used_bytes
 
 
-@pytest.mark.slow
 async def test_a_larger_deletion_elsewhere_does_not_hide_a_volumes_growth(node, autojump_clock):
     async with node() as rig:
         path = rig.claim()
@@ -49,7 +47,6 @@ async def test_a_larger_deletion_elsewhere_does_not_hide_a_volumes_growth(node, 
         assert rig.report().used_bytes >= 8 << 20
 
 
-@pytest.mark.slow
 async def test_small_changes_are_not_reported_and_idle_volumes_are_not_walked(node, autojump_clock):
     async with node() as rig:
         path = rig.claim()
@@ -72,7 +69,6 @@ async def test_small_changes_are_not_reported_and_idle_volumes_are_not_walked(no
         assert len(rig.root.commands) <= walks + 2, "no pod uses it"
 
 
-@pytest.mark.slow
 async def test_a_full_disk_is_reported_but_lets_pods_start(node, autojump_clock):
     async with node() as rig:
         rig.claim()
@@ -86,7 +82,6 @@ async def test_a_full_disk_is_reported_but_lets_pods_start(node, autojump_clock)
         await rig.until_waiting("is full")
 
 
-@pytest.mark.slow
 async def test_a_deleted_volume_leaves_the_status(node, autojump_clock):
     async with node() as rig:
         rig.claim()
@@ -95,7 +90,6 @@ async def test_a_deleted_volume_leaves_the_status(node, autojump_clock):
         await rig.until(lambda: rig.board.volumes == ())
 
 
-@pytest.mark.slow
 async def test_a_problem_keeps_the_time_at_which_it_began(node, autojump_clock, monkeypatch):
     async with node() as rig:
         path = rig.claim()
@@ -112,7 +106,6 @@ async def test_a_problem_keeps_the_time_at_which_it_began(node, autojump_clock, 
         assert rig.report().problem_since is None
 
 
-@pytest.mark.slow
 async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock, tmp_path):
     (folder := tmp_path / "data").mkdir()
     async with node() as rig:
@@ -125,7 +118,6 @@ async def test_a_removed_folder_is_reported_within_a_minute(node, autojump_clock
         assert rig.report().reason() == "FolderMissing"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("type_", ["ext4", "fuse.mergerfs"])
 async def test_a_container_that_writes_into_a_moved_or_removed_folder_is_reported(
     node, autojump_clock, tmp_path, monkeypatch, type_
@@ -165,7 +157,6 @@ async def test_a_container_that_writes_into_a_moved_or_removed_folder_is_reporte
         assert "still uses" not in verdict().reason
 
 
-@pytest.mark.slow
 async def test_a_pod_does_not_wait_for_the_checks_of_other_folders(node, autojump_clock, tmp_path):
     async with node() as rig:
         for name in ("slow-1", "slow-2", "slow-3", "data"):
@@ -179,7 +170,6 @@ async def test_a_pod_does_not_wait_for_the_checks_of_other_folders(node, autojum
         assert not any(report.problem for report in rig.board.volumes), "a check timed out first"
 
 
-@pytest.mark.slow
 async def test_the_folders_of_a_disk_are_checked_by_one_helper(node, autojump_clock, tmp_path):
     async def helpers_of_a_round(rig):
         await trio.sleep(CHECK_S)
@@ -201,7 +191,6 @@ async def test_the_folders_of_a_disk_are_checked_by_one_helper(node, autojump_cl
         assert [r.path for r in rig.board.volumes if r.problem] == [str(tmp_path / "c")]
 
 
-@pytest.mark.slow
 async def test_features_follow_the_disk_and_are_never_tried_out_among_data(node, autojump_clock):
     async with node() as rig:
         folder = rig.mounts.with_name("folder")

@@ -30,7 +30,6 @@ async def test_an_unused_node_reports_the_built_in_classes_and_touches_nothing(
         assert not rig.config.state_dir.exists()
 
 
-@pytest.mark.slow
 async def test_the_first_mount_creates_the_directory_and_later_pods_find_the_data(
     node, autojump_clock
 ):
@@ -48,7 +47,6 @@ async def test_the_first_mount_creates_the_directory_and_later_pods_find_the_dat
         assert os.listdir(path) == ["rows"]
 
 
-@pytest.mark.slow
 async def test_no_container_is_created_until_the_volume_is_marked_as_created(
     node, autojump_clock, monkeypatch
 ):
@@ -69,7 +67,6 @@ async def test_no_container_is_created_until_the_volume_is_marked_as_created(
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_a_created_directory_is_never_created_again(node, autojump_clock, tmp_path):
     async with node() as rig:
         path = rig.claim()
@@ -84,7 +81,6 @@ async def test_a_created_directory_is_never_created_again(node, autojump_clock, 
         await rig.until(lambda: rig.report().problem is None)
 
 
-@pytest.mark.slow
 async def test_a_crashed_container_does_not_restart_on_a_disk_that_has_gone(
     node, autojump_clock, tmp_path
 ):
@@ -104,7 +100,6 @@ async def test_a_crashed_container_does_not_restart_on_a_disk_that_has_gone(
         await rig.until(lambda: rig.status("web").container_statuses[0].state.running)
 
 
-@pytest.mark.slow
 async def test_the_bare_mount_point_of_a_class_is_refused_after_a_restart(
     node, autojump_clock, tmp_path
 ):
@@ -125,7 +120,6 @@ async def test_the_bare_mount_point_of_a_class_is_refused_after_a_restart(
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("static", [False, True])
 async def test_a_disk_in_fstab_must_be_mounted_even_at_first_use(
     node, autojump_clock, tmp_path, static
@@ -144,7 +138,6 @@ async def test_a_disk_in_fstab_must_be_mounted_even_at_first_use(
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_a_static_directory_is_created_only_once(node, autojump_clock, tmp_path):
     async with node() as rig:
         rig.claim(hostPath={"path": str(tmp_path / "made"), "type": "DirectoryOrCreate"})
@@ -161,7 +154,6 @@ async def test_a_shared_directory_is_not_created(node, autojump_clock, tmp_path)
         assert "does not exist" in rig.storage("nas").problem
 
 
-@pytest.mark.slow
 async def test_a_pod_waits_for_data_on_another_node(node, autojump_clock):
     async with node() as rig:
         path = rig.claim(node="cellar")
@@ -170,7 +162,6 @@ async def test_a_pod_waits_for_data_on_another_node(node, autojump_clock):
         assert not path.exists()
 
 
-@pytest.mark.slow
 async def test_an_ephemeral_volume_uses_only_a_claim_that_the_pod_owns(node, autojump_clock):
     async with node() as rig:
         rig.claim("web-v")
@@ -180,7 +171,6 @@ async def test_an_ephemeral_volume_uses_only_a_claim_that_the_pod_owns(node, aut
         await rig.until_waiting("was not created for this pod")
 
 
-@pytest.mark.slow
 async def test_a_second_volume_stops_nothing_and_lets_nothing_start(node, autojump_clock):
     async with node() as rig:
         rig.claim()
@@ -195,7 +185,6 @@ async def test_a_second_volume_stops_nothing_and_lets_nothing_start(node, autoju
         await rig.until(lambda: rig.status("web").container_statuses[0].state.running)
 
 
-@pytest.mark.slow
 async def test_read_write_once_pod_admits_one_pod_at_a_time(node, autojump_clock):
     async with node() as rig:
         rig.claim(mode="ReadWriteOncePod")
@@ -210,7 +199,6 @@ async def test_read_write_once_pod_admits_one_pod_at_a_time(node, autojump_clock
         await rig.until_phase(second, "Running")
 
 
-@pytest.mark.slow
 async def test_a_force_deleted_pod_stops_before_its_successor_starts(
     node, autojump_clock, monkeypatch
 ):
@@ -227,7 +215,6 @@ async def test_a_force_deleted_pod_stops_before_its_successor_starts(
         await rig.until_phase("db-0", "Running")
 
 
-@pytest.mark.slow
 @as_root
 async def test_a_fresh_volume_belongs_to_the_first_user_who_fills_it(node, autojump_clock):
     async with node() as rig:
@@ -239,7 +226,6 @@ async def test_a_fresh_volume_belongs_to_the_first_user_who_fills_it(node, autoj
         assert path.stat().st_uid == 999
 
 
-@pytest.mark.slow
 @as_root
 async def test_a_user_that_only_the_image_knows_gets_the_volume(node, autojump_clock):
     async with node() as rig:
@@ -250,7 +236,6 @@ async def test_a_user_that_only_the_image_knows_gets_the_volume(node, autojump_c
         assert path.stat().st_uid == 70
 
 
-@pytest.mark.slow
 @as_root
 async def test_fs_group_walks_the_tree_only_when_needed(node, autojump_clock, tmp_path):
     async with node() as rig:
@@ -270,7 +255,6 @@ async def test_fs_group_walks_the_tree_only_when_needed(node, autojump_clock, tm
         assert (path / "old").stat().st_gid == 50
 
 
-@pytest.mark.slow
 async def test_nfs_is_found_among_the_hosts_mounts(node, autojump_clock, tmp_path):
     async with node() as rig:
         (tmp_path / "nas" / "films").mkdir(parents=True)
@@ -285,7 +269,6 @@ async def test_nfs_is_found_among_the_hosts_mounts(node, autojump_clock, tmp_pat
         await rig.until(lambda: rig.report().problem is None and rig.report().shared)
 
 
-@pytest.mark.slow
 async def test_a_dead_server_takes_one_helper_and_delays_no_other_pod(
     node, autojump_clock, tmp_path
 ):
@@ -306,7 +289,6 @@ async def test_a_dead_server_takes_one_helper_and_delays_no_other_pod(
         await rig.until_phase("j", "Running")
 
 
-@pytest.mark.slow
 def test_a_mount_that_the_host_and_podman_do_not_share_is_noticed(tmp_path):
     (tmp_path / "my disk").mkdir()
     requests = [

@@ -146,7 +146,6 @@ async def history(site):
     return site.snapshot.get(kinds.ProjectHistory, "default", kinds.HISTORY)
 
 
-@pytest.mark.slow
 async def test_a_folder_without_points_needs_the_room_for_three_copies(site, autojump_clock):
     await site.update()
     write(site.top / "other.bin", 20)
@@ -155,7 +154,6 @@ async def test_a_folder_without_points_needs_the_room_for_three_copies(site, aut
     assert "`edgek project snapshot default`" in refusal.value.hint
 
 
-@pytest.mark.slow
 async def test_the_claims_of_a_disk_are_counted_together(site, autojump_clock):
     write(site.top / "logs/file.bin", 6)
     site.rig.claim("logs", hostPath={"path": str(site.top / "logs")})
@@ -165,7 +163,6 @@ async def test_the_claims_of_a_disk_are_counted_together(site, autojump_clock):
         await site.update("logs")
 
 
-@pytest.mark.slow
 async def test_earlier_snapshots_block_neither_an_update_nor_its_rollback(site, autojump_clock):
     for name in "abcde":
         await site.update()
@@ -175,7 +172,6 @@ async def test_earlier_snapshots_block_neither_an_update_nor_its_rollback(site, 
     assert await site.kept() == {"e"}
 
 
-@pytest.mark.slow
 async def test_nothing_gives_way_in_vain(site, history, autojump_clock):
     await site.add_point("old", 50)
     await site.add_point("new")
@@ -185,7 +181,6 @@ async def test_nothing_gives_way_in_vain(site, history, autojump_clock):
     assert await site.kept() == {"old", "new"}
 
 
-@pytest.mark.slow
 async def test_a_refusal_names_the_point_of_a_confirmed_restore(site, history, autojump_clock):
     def claim():
         return site.snapshot.get(PersistentVolumeClaim, "default", "data")
@@ -201,7 +196,6 @@ async def test_a_refusal_names_the_point_of_a_confirmed_restore(site, history, a
     assert "rewound" not in await site.kept()
 
 
-@pytest.mark.slow
 async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed(
     site, history, autojump_clock
 ):
@@ -224,7 +218,6 @@ async def test_a_disk_that_fills_loses_its_oldest_points_but_none_that_is_needed
         assert {point.key.name for point in site.snapshot.list(kinds.RestorePoint)} == every - gone
 
 
-@pytest.mark.slow
 async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(
     site, history, autojump_clock
 ):
@@ -237,7 +230,6 @@ async def test_only_a_tombstone_removes_a_snapshot_also_after_its_disk_was_away(
     assert await site.kept() == {"without-a-point"}
 
 
-@pytest.mark.slow
 async def test_an_attempt_that_ends_without_a_point_leaves_no_snapshot(
     site, history, autojump_clock
 ):
@@ -250,7 +242,6 @@ async def test_an_attempt_that_ends_without_a_point_leaves_no_snapshot(
     assert await site.kept() == {"whole"}
 
 
-@pytest.mark.slow
 async def test_a_grant_finds_an_earlier_installations_snapshots(site, monkeypatch, autojump_clock):
     await site.add_snapshot("inherited", 0)
     site.volumes.state.snapshots.clear()
@@ -259,7 +250,6 @@ async def test_a_grant_finds_an_earlier_installations_snapshots(site, monkeypatc
     assert site.volumes.snapshots.names(site.rig.volume().claim_uid()) == ["inherited"]
 
 
-@pytest.mark.slow
 async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(
     site, history, autojump_clock
 ):
@@ -280,7 +270,6 @@ async def test_a_busy_day_does_not_displace_last_week_unless_a_policy_says_so(
 
 
 @pytest.mark.parametrize(("disk", "grant_helps"), [("/mnt/ssd", True), ("/", False)])
-@pytest.mark.slow
 async def test_a_grant_is_not_advised_for_snapshots_on_the_system_disk(site, disk, grant_helps):
     volume = site.rig.volume()
 

@@ -37,7 +37,7 @@ from tests.support.storage.replica_tasks import (  # noqa: F401
     status,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
+pytestmark = pytest.mark.usefixtures("copies")
 
 
 @pytest.fixture

@@ -42,7 +42,7 @@ from tests.support.storage.replica_tasks import (  # noqa: F401
     supersede,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("copies")]
+pytestmark = pytest.mark.usefixtures("copies")
 
 
 async def listed(rig, **more):

@@ -20,7 +20,6 @@ from tests.support.storage.replica_tasks import CLAIM, KEY, copies, holding, rep
 __all__ = ["copies"]
 
 
-@pytest.mark.slow
 async def test_passes_follow_the_interval_and_only_the_first_is_synced(
     node, autojump_clock, copies, monkeypatch
 ):
@@ -37,7 +36,6 @@ async def test_passes_follow_the_interval_and_only_the_first_is_synced(
         assert copies.listings == listings
 
 
-@pytest.mark.slow
 async def test_the_status_has_the_bytes_a_day_and_the_longest_freeze(node, autojump_clock, copies):
     async with node() as rig:
         await replicated(rig)
@@ -59,7 +57,6 @@ def test_costs_are_forgotten_after_a_day():
     assert costs.status(29 * 3600) == {"written_bytes_per_day": 2400, "longest_freeze": None}
 
 
-@pytest.mark.slow
 async def test_a_failed_pass_keeps_the_copy_and_is_repeated(node, autojump_clock, copies):
     async with node() as rig:
         await replicated(rig)
@@ -73,7 +70,6 @@ async def test_a_failed_pass_keeps_the_copy_and_is_repeated(node, autojump_clock
         assert copies.sent[2] - copies.sent[1] < 60
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("word", ["peer", "person", "deletion"])
 async def test_after_a_boot_the_pod_waits_for_word(node, autojump_clock, copies, word):
     async with node() as rig:
@@ -93,7 +89,6 @@ async def test_after_a_boot_the_pod_waits_for_word(node, autojump_clock, copies,
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 async def test_the_holder_reports_the_age_from_its_own_disk(node, autojump_clock, copies):
     async with node() as rig:
         await holding(rig, copies)
@@ -104,7 +99,6 @@ async def test_the_holder_reports_the_age_from_its_own_disk(node, autojump_clock
         assert copies.listings == listings
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("lost", [False, True])
 async def test_a_deletion_moves_the_copy_to_the_trash(node, autojump_clock, copies, lost):
     async with node() as rig:
@@ -116,7 +110,6 @@ async def test_a_deletion_moves_the_copy_to_the_trash(node, autojump_clock, copi
         assert copies.trashed == [CLAIM]
 
 
-@pytest.mark.slow
 async def test_a_copy_on_a_missing_disk_stays_in_the_status(node, autojump_clock, copies):
     async with node() as rig:
         await holding(rig, copies)

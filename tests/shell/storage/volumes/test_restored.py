@@ -17,7 +17,6 @@ def annotate(rig, key, change):
     rig.store.commit_now([Replace(key, {**doc, "metadata": meta}, base=doc)])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_accepted", [False, True])
 async def test_a_host_folder(node, autojump_clock, tmp_path, is_accepted):
     (data := tmp_path / "data/empty").mkdir(parents=True)
@@ -37,7 +36,6 @@ async def test_a_host_folder(node, autojump_clock, tmp_path, is_accepted):
         await rig.until_phase("web", "Running")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_accepted", [False, True])
 async def test_a_static_volume(node, autojump_clock, tmp_path, is_accepted):
     data = tmp_path / "data"

@@ -1,6 +1,5 @@
 """Which paths of a folder a rewind to a restore point replaces."""
 
-import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
@@ -26,7 +25,6 @@ def point(name, written):
     return Create(ObjectKey("RestorePoint", "default", name), doc)
 
 
-@pytest.mark.slow
 async def test_it_replaces_what_the_versions_of_both_points_wrote(node, tmp_path, autojump_clock):
     folder = tmp_path / "data"
     folder.mkdir()

@@ -8,8 +8,6 @@ from edgek.host.facts.grants import Grants
 from edgek.storage.context import Context
 from tests.support.pods.podman_rig import pod_document
 
-pytestmark = pytest.mark.slow
-
 FILMS = {"nfs": {"server": "nas", "path": "/export/films", "readOnly": True}}
 
 

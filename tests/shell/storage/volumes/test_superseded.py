@@ -14,7 +14,6 @@ from edgek.storage.volumes import mover  # noqa: F401  (An import would let virt
 from tests.support.storage.replica_tasks import filled, listed, supersede
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("later_s", [-100, 100])
 async def test_writes_that_a_promotion_did_not_know_are_reported(node, autojump_clock, later_s):
     async with node() as rig:
@@ -29,7 +28,6 @@ async def test_writes_that_a_promotion_did_not_know_are_reported(node, autojump_
         assert [(loss.since, loss.until, loss.copy) for loss in found] == expected
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("was_used", "files", "reported"),
     [
@@ -56,7 +54,6 @@ async def test_a_new_empty_folder_is_no_late_write(
         assert [loss.copy for loss in found] == reported
 
 
-@pytest.mark.slow
 async def test_the_source_of_a_confirmed_move_goes_to_the_trash(node, autojump_clock):
     async with node() as rig:
         await filled(rig, policy="Retain")
@@ -65,7 +62,6 @@ async def test_the_source_of_a_confirmed_move_goes_to_the_trash(node, autojump_c
         assert (entry.path / "rows").read_text() == "data"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["Delete", "Retain"])
 async def test_a_volume_that_was_deleted_meanwhile_is_reported_once(node, autojump_clock, policy):
     def claim():

@@ -31,7 +31,6 @@ def renamed(volume, path):
     return evolve(volume, metadata=evolve(volume.metadata, name=path.name), spec=spec)
 
 
-@pytest.mark.slow
 async def test_the_trash_empties_after_a_day_of_uptime_across_restarts(
     node, autojump_clock, monkeypatch
 ):
@@ -63,7 +62,6 @@ async def test_the_trash_empties_after_a_day_of_uptime_across_restarts(
         assert len(rig.root.asked) == calls, "nothing is checked once nothing is left"
 
 
-@pytest.mark.slow
 async def test_a_tombstone_that_came_while_the_agent_was_down_counts(node, autojump_clock):
     async with node() as rig:
         path = await filled(rig)
@@ -75,7 +73,6 @@ async def test_a_tombstone_that_came_while_the_agent_was_down_counts(node, autoj
         assert len(await listed(rig, "trash")) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("how", ["another store", "retained", "retained at the last moment"])
 async def test_an_orphan_is_never_removed(node, autojump_clock, how):
     async with node() as rig:
@@ -94,7 +91,6 @@ async def test_an_orphan_is_never_removed(node, autojump_clock, how):
         assert (path / "rows").exists()
 
 
-@pytest.mark.slow
 async def test_a_volume_that_is_retained_and_deleted_while_the_agent_is_down_stays(
     node, autojump_clock
 ):
@@ -114,7 +110,6 @@ async def test_a_volume_that_is_retained_and_deleted_while_the_agent_is_down_sta
         assert (path / "rows").exists()
 
 
-@pytest.mark.slow
 async def test_a_directory_that_a_static_volume_names_stays(node, autojump_clock):
     async with node() as rig:
         path = await filled(rig)
@@ -125,7 +120,6 @@ async def test_a_directory_that_a_static_volume_names_stays(node, autojump_clock
         assert await listed(rig, "orphans") == []
 
 
-@pytest.mark.slow
 async def test_the_move_waits_until_nothing_has_the_volume_mounted(
     node, autojump_clock, monkeypatch
 ):
@@ -139,7 +133,6 @@ async def test_the_move_waits_until_nothing_has_the_volume_mounted(
         await rig.until(lambda: not path.exists())
 
 
-@pytest.mark.slow
 def test_a_bind_mount_in_another_namespace_is_seen(tmp_path):
     (tmp_path / "pvc-held" / "part").mkdir(parents=True)
     (tmp_path / "target").mkdir()
@@ -153,7 +146,6 @@ def test_a_bind_mount_in_another_namespace_is_seen(tmp_path):
     assert not on_disk._is_mounted("pvc-held")
 
 
-@pytest.mark.slow
 async def test_a_short_disk_loses_the_oldest_entry_first(node, autojump_clock, monkeypatch):
     async with node() as rig:
         for name in ("z-older", "a-newer"):
@@ -170,7 +162,6 @@ async def test_a_short_disk_loses_the_oldest_entry_first(node, autojump_clock, m
         assert "default/z-older" in message
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["Delete", "Retain"])
 async def test_restored_data_is_safe_even_if_its_volume_is_never_created(
     node, autojump_clock, policy
@@ -194,7 +185,6 @@ async def test_restored_data_is_safe_even_if_its_volume_is_never_created(
         await rig.until(lambda: not path.exists())
 
 
-@pytest.mark.slow
 async def test_a_restore_replaces_no_data(node, autojump_clock):
     async with node() as rig:
         await filled(rig)
@@ -207,7 +197,6 @@ async def test_a_restore_replaces_no_data(node, autojump_clock):
         assert len(await listed(rig, "trash")) == 1
 
 
-@pytest.mark.slow
 async def test_an_entry_stays_an_hour_on_a_full_disk(node, autojump_clock):
     async with node() as rig:
         await filled(rig)
@@ -221,7 +210,6 @@ async def test_an_entry_stays_an_hour_on_a_full_disk(node, autojump_clock):
         assert await listed(rig, "trash") == []
 
 
-@pytest.mark.slow
 async def test_the_last_copy_of_a_claim_stays_until_an_hour_after_its_deletion(
     node, autojump_clock
 ):
@@ -239,7 +227,6 @@ async def test_the_last_copy_of_a_claim_stays_until_an_hour_after_its_deletion(
         assert not entry.path.exists()
 
 
-@pytest.mark.slow
 async def test_a_damaged_record_makes_an_orphan(node, autojump_clock):
     async with node() as rig:
         path = await filled(rig)

@@ -37,7 +37,6 @@ def course(p, current, asks, partial=""):
     return seen
 
 
-@pytest.mark.slow
 def test_behavior_limits_the_rate_and_a_partial_reading_only_scales_up():
     hpa = ("apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler", "scaleTargetRef")
     plain = policy("minReplicas: 1", *hpa)
@@ -85,7 +84,6 @@ def reversals(trace):
     return sum(a != b for a, b in pairwise(steps))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize(("service_s", "start", "rate"), [(0.02, 2, 50), (0.04, 4, 55)])
 def test_latency_recovers_when_load_triples(seed, service_s, start, rate):
@@ -96,7 +94,6 @@ def test_latency_recovers_when_load_triples(seed, service_s, start, rate):
     assert trace[-1][1] <= 4 * start
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_latency_does_not_saw_under_steady_load(seed):
     trace = simulate(seed, 0.04, 12, lambda t: 60, 1800)

@@ -1,7 +1,5 @@
 from datetime import datetime
 
-import pytest
-
 from edgek.agent.autoscaling.sensors import schedule
 from edgek.api.sensors import ScheduleSensor
 from tests.support.services.sensorkit import Surroundings
@@ -16,7 +14,6 @@ async def readings(times, **fields):
     return values
 
 
-@pytest.mark.slow
 async def test_working_hours_follow_the_time_zone_and_a_clock_that_is_set_back():
     expected = {
         "2026-03-27T06:59:59Z": 0,

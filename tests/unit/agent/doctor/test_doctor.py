@@ -173,7 +173,6 @@ def test_subordinate_ids_count_by_name_or_uid_and_need_both_files(tmp_path):
     assert lay_out(tmp_path, {"etc/nsswitch.conf": "subid: sss\n"}).ids is None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("link", [os.path.realpath(sys.executable), "/usr/bin/python3.0"])
 def test_an_upgraded_python_is_found_although_no_compiled_dependency_loads(link, tmp_path):
     (tmp_path / "bin").mkdir()
@@ -208,7 +207,6 @@ def run_doctor(tmp_path, settings=""):
     return {finding["check"]: finding["message"] for finding in document["findings"]}
 
 
-@pytest.mark.slow
 def test_it_tries_the_ports_of_the_members_and_changes_no_file(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as open_, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
@@ -224,7 +222,6 @@ def test_it_tries_the_ports_of_the_members_and_changes_no_file(tmp_path):
     assert {path.name for path in tmp_path.rglob("*")} == {"agent.toml", "cluster", "peers.json"}
 
 
-@pytest.mark.slow
 def test_mixed_cgroups_stop_no_supervised_agent(tmp_path, monkeypatch):
     monkeypatch.setattr(facts, "_unit", dict)
     monkeypatch.setattr(
@@ -273,7 +270,6 @@ def test_an_agent_that_hangs_is_given_up(tmp_path, monkeypatch):
         assert "Not checked: cluster." in CliRunner().invoke(doctor).output
 
 
-@pytest.mark.slow
 def test_a_mistake_in_the_settings_is_a_finding(tmp_path, monkeypatch):
     monkeypatch.setattr(facts, "_peers", lambda *_: [])  # The defaults name this machine's state.
     assert "gossip_prot" in run_doctor(tmp_path, "gossip_prot = 1\n")["settings"]
@@ -366,7 +362,6 @@ def test_it_asks_for_rsync_only_beside_a_member_that_copies_with_it(
     assert ("No problems found." in done.output) != asked
 
 
-@pytest.mark.slow
 def test_a_host_without_a_cluster_is_not_asked_for_rsync(tmp_path, monkeypatch):
     monkeypatch.setattr(packages, "locate", lambda _: None)
     message = run_doctor(tmp_path)["packages"]

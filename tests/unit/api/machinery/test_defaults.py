@@ -144,7 +144,6 @@ def test_empty_text_and_zero_are_silence():
     assert admit(obj("Secret", type=""), create=True)["type"] == "Opaque"
 
 
-@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 @given(objects())
 def test_defaults_are_filled_once_and_rules_never_fail(obj_):

@@ -10,7 +10,6 @@ from edgek.config import Config
 PREFIX = Config(node_name="n1").ipv6_prefix
 
 
-@pytest.mark.slow
 @given(st.ip_addresses(v=4))
 def test_each_address_has_one_beside_it_that_leads_back(address: IPv4Address) -> None:
     other = ipv6_of(PREFIX, str(address))

@@ -27,7 +27,6 @@ def values(doc):
     return 1 + sum(map(values, inner))
 
 
-@pytest.mark.slow
 @given(DOCUMENTS, st.integers(1, 40))
 def test_values_are_counted_alike_in_a_text_and_in_what_it_says(doc, most):
     over = values(doc) > most
@@ -40,7 +39,6 @@ def test_a_text_of_many_strings_or_many_commas_in_one():
     assert not is_over(orjson.dumps({"data": {"a.csv": '1,"2",3\n' * 1000}}), 100)
 
 
-@pytest.mark.slow
 def test_depth_is_bounded_before_anything_recurses():
     doc = 0
     for _ in range(DEPTH_MAX):
@@ -65,7 +63,6 @@ def test_an_object_has_so_many_marks_and_no_more(field):
     one_refusal(doc, f"metadata.{field}", f"at most {MARKS_MAX}")
 
 
-@pytest.mark.slow
 def test_an_object_of_too_many_values_is_refused_whole():
     doc = obj("ConfigMap", data={f"k{n}": "v" for n in range(VALUES_MAX - 10)})
     assert len(admit(doc, create=True)["data"]) == VALUES_MAX - 10

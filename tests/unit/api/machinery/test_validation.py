@@ -282,7 +282,6 @@ def test_services_that_are_good():
     one_refusal(service() | {"spec": {}}, "spec.ports", "at least one")
 
 
-@pytest.mark.slow
 def test_data():
     doc = obj(
         "ConfigMap", data={"a/b": "", "..x": "", "ok": "x"}, binaryData={"ok": "eA==", "b": "%"}

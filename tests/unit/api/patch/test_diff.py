@@ -1,6 +1,5 @@
 """The patch of an edit: exact, and no more than was edited."""
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -34,7 +33,6 @@ PODS = st.fixed_dictionaries(
 )  # fmt: skip
 
 
-@pytest.mark.slow
 @given(PODS, PODS)
 def test_the_patch_makes_the_one_of_the_other(old, new):
     patch = difference(old, new, "Pod")
@@ -42,7 +40,6 @@ def test_the_patch_makes_the_one_of_the_other(old, new):
     assert bool(patch) is (old != new)
 
 
-@pytest.mark.slow
 @given(*[st.dictionaries(WORD, st.dictionaries(WORD, WORD, max_size=3), max_size=2)] * 2)
 def test_a_field_that_is_replaced_whole_is_in_the_patch_whole(old, new):
     old, new = ({"spec": {"selector": selector}} for selector in (old, new))

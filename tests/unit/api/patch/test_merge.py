@@ -55,7 +55,6 @@ def test_json_merge(doc, patch, result):
     assert json_merge(doc, patch) == result
 
 
-@pytest.mark.slow
 @given(DOCS, DOCS)
 def test_laws_of_json_merge(doc, patch):
     before = copy.deepcopy(doc)
@@ -143,7 +142,6 @@ def test_what_is_no_json_patch(operations):
         json_patch({"a": 1}, operations)
 
 
-@pytest.mark.slow
 def test_json_patches_are_bounded(monkeypatch):
     test = {"op": "test", "path": "/a", "value": 1}
     assert json_patch({"a": 1}, [test] * jsonpatch.OPERATIONS_MAX) == {"a": 1}
@@ -157,7 +155,6 @@ def test_json_patches_are_bounded(monkeypatch):
                         {"op": "test", "path": "/a", "value": nested(900)}])  # fmt: skip
 
 
-@pytest.mark.slow
 def test_a_test_looks_at_no_more_than_it_says():
     """Each of these once wrote out the whole document: a minute for one request."""
     large = {"data": {f"k{n}": "x" * 100 for n in range(10_000)}}
@@ -167,7 +164,6 @@ def test_a_test_looks_at_no_more_than_it_says():
     assert json_patch({"a": 1.0}, [{"op": "test", "path": "/a", "value": 1}]) == {"a": 1.0}
 
 
-@pytest.mark.slow
 @given(DOCS, DOCS)
 def test_a_json_patch_can_turn_any_document_into_any_other(doc, other):
     def pointer(key: str) -> str:
@@ -209,7 +205,6 @@ def test_lists_merge_by_their_key():
     assert spec["containers"] == []  # a replace among entries replaces the whole list
 
 
-@pytest.mark.slow
 def test_many_entries_merge_in_linear_time():
     """Looked for one by one they would take minutes, and with them everybody else."""
     many = [{"name": f"c{n}", "image": "x"} for n in range(20_000)]
@@ -322,7 +317,6 @@ def test_patches_that_make_no_sense(patch):
         strategic_merge(pod(A), patch, "Pod")
 
 
-@pytest.mark.slow
 @given(PLAIN | DOCS, st.sampled_from(["Pod", "Service", "Deployment", "Nothing"]))
 def test_any_patch_is_merged_or_refused(patch, kind):
     doc = pod(A, finalizers=["x"])
@@ -335,7 +329,6 @@ def test_any_patch_is_merged_or_refused(patch, kind):
         assert strategic_merge(once, whole, kind) == once
 
 
-@pytest.mark.slow
 def test_openapi_tells_the_merge_keys():
     from edgek.api.registry import KINDS
     from edgek.api.schema.openapi import openapi

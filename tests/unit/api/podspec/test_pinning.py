@@ -36,14 +36,12 @@ def pods_of(kind, name):
     return bench.pods()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", OWN)
 def test_pods_run_only_on_the_named_node(kind):
     count = 2 if kind == "Deployment" else 1
     assert [pod.spec.node_name for pod in pods_of(kind, "n2")] == ["n2"] * count
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "count"), list(zip(OWN, (2, 1, 0, 1), strict=True)))
 def test_pods_wait_for_a_missing_node(kind, count):
     pods = pods_of(kind, "gone")
@@ -57,7 +55,6 @@ def test_older_members_must_not_get_such_a_template():
     assert levels.needed("Pod", {"spec": {"nodeName": "n1"}}) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", OWN)
 def test_pods_stay_off_other_nodes_while_the_named_node_is_dead(kind):
     bench = Bench()

@@ -297,7 +297,6 @@ def test_pod_specs(spec, path, part):
     one_refusal(pod(**spec), path, part)
 
 
-@pytest.mark.slow
 def test_the_number_of_containers_is_bounded():
     doc = pod(*(container(name=f"c{n}") for n in range(65)))
     one_refusal(doc, "spec.containers", "at most 64")

@@ -28,7 +28,6 @@ def fact(path):
     return of_type(KINDS.find(kind).cls, steps, cls).get(last)
 
 
-@pytest.mark.slow
 def test_choices_and_defaults_are_what_the_rules_and_defaults_do():
     assert fact("svc.spec.type").choices[:2] == ("ClusterIP", "NodePort")
     assert fact("svc.spec.type").default == "ClusterIP"
@@ -70,7 +69,6 @@ def test_what_is_not_there_is_told_with_what_was_meant(path, words):
     assert words in str(caught.value)
 
 
-@pytest.mark.slow
 def test_every_field_has_words():
     classes = {cls for kind in KINDS.kinds for _, cls in types_in(kind.cls)}
     silent = [f"{c.__name__}.{f.wire}" for c in classes for f in fields.table(c) if not says(c, f)]
@@ -92,7 +90,6 @@ def documents(file):
     return [doc for doc, _ in read(file.read_text(), [])]
 
 
-@pytest.mark.slow
 def test_the_schema_is_one():
     Draft7Validator.check_schema(manifest_schema())
     one = Draft7Validator(manifest_schema(KINDS.find("svc")))

@@ -23,7 +23,6 @@ def refused_fields():
     )
 
 
-@pytest.mark.slow
 def test_every_official_field_is_typed_or_refused_with_a_reason():
     rows = (*fieldtable._kinds(), *fieldtable._refused())
     assert [(of, name) for of, name, why in rows if not why] == [], (
@@ -36,7 +35,6 @@ def test_the_table_is_up_to_date():
     assert same, "run scripts/fields, and commit edgek/docs/fields.md"
 
 
-@pytest.mark.slow
 def test_the_page_has_the_ignored_values_and_explain_has_the_reason():
     assert "volumeDevices (`[]`)" in refused_fields()["Container"]
     with pytest.raises(NotFound) as refusal:
@@ -44,7 +42,6 @@ def test_the_page_has_the_ignored_values_and_explain_has_the_reason():
     assert unsupported.reasons(Container)["volumeDevices"] in refusal.value.message
 
 
-@pytest.mark.slow
 def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
     rows = [(of, re.sub(r" \(.*?\)", "", names)) for of, names in refused_fields().items()]
     listed = {(of, name) for of, names in rows for name in names.split(", ")}
@@ -55,7 +52,6 @@ def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
     assert ("Container", "image") not in listed
 
 
-@pytest.mark.slow
 def test_each_official_kind_is_named_once_and_in_its_section():
     _, supported, refused, _ = fieldtable.render().split("\n## ")
     served = supported.split("\n\n")[1].replace("\n", " ").rstrip(".").split(", ")

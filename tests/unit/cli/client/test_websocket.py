@@ -20,7 +20,6 @@ def pair():
         yield WebSocket(client), server
 
 
-@pytest.mark.slow
 @settings(max_examples=examples(60))
 @given(st.lists(st.binary(max_size=300), max_size=5), st.lists(st.integers(1, 40), min_size=1))
 def test_messages_come_whole_however_the_bytes_are_cut(messages, cuts):
@@ -34,7 +33,6 @@ def test_messages_come_whole_however_the_bytes_are_cut(messages, cuts):
     assert out == messages
 
 
-@pytest.mark.slow
 def test_what_is_posted_never_waits_and_leaves_in_order(pair):
     client, raw = pair
     server, got = Connection(ConnectionType.SERVER), b""

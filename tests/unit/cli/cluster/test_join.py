@@ -3,8 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
 from edgek.cli.cluster.join import watching_folder_of
 
 
@@ -22,7 +20,6 @@ def test_without_the_folder_the_wait_is_a_sleep(tmp_path):
         assert wait(0.01) is None
 
 
-@pytest.mark.slow
 def test_inotify_does_not_import_trio_or_attrs():
     code = "import sys, edgek.cli.cluster.join; sys.exit(bool({'trio', 'attr'} & set(sys.modules)))"
     subprocess.run([sys.executable, "-c", code], check=True)

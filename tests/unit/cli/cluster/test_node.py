@@ -42,7 +42,6 @@ def remove(monkeypatch, capfd):
     return run
 
 
-@pytest.mark.slow
 def test_it_names_what_is_stranded_and_what_is_left(remove):
     assert "no copy on another node is known" in remove("n2")
     copied(remove.bench, "n3")
@@ -56,7 +55,6 @@ def test_it_names_what_is_stranded_and_what_is_left(remove):
     assert "claim default/data loses the copy of its replica spare" in remove("n3")
 
 
-@pytest.mark.slow
 def test_a_terminal_is_asked(remove, capfd):
     with pytest.raises(Failure, match="Nothing was removed"):
         remove("n2", answer=False)

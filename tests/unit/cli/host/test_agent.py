@@ -24,7 +24,6 @@ def configured(monkeypatch, tmp_path):
     return run
 
 
-@pytest.mark.slow
 def test_a_switch_needs_no_value(configured):
     assert configured("--witness").witness
     assert configured("--witness=true").witness

@@ -10,7 +10,6 @@ from click.testing import CliRunner
 from edgek.cli.host import install
 
 
-@pytest.mark.slow
 def test_a_lost_connection_does_not_stop_an_upgrade(monkeypatch):
     done = []
 
@@ -33,7 +32,6 @@ def test_a_lost_connection_does_not_stop_an_upgrade(monkeypatch):
     assert done
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("levels", "asked"), [([3], False), ([3, 3], False), ([3, 2], True)])
 def test_it_asks_for_rsync_only_beside_a_member_that_copies_with_it(levels, asked, monkeypatch):
     rows = [{"name": f"n{n}", "witness": False, "featureLevel": v} for n, v in enumerate(levels)]

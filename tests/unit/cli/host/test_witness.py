@@ -44,7 +44,6 @@ def test_without_host_networking_it_needs_the_hosts_address(tmp_path):
     check(tmp_path, BRIDGED, node_ip="192.0.2.13")
 
 
-@pytest.mark.slow
 async def test_it_is_a_member_at_its_first_start_and_a_refusal_leaves_it_new(tmp_path, capsys):
     first = make_host(tmp_path / "1", "n1")
     nas, late = (Config(node_name=n, state_dir=tmp_path / n, witness=True) for n in ("nas", "late"))

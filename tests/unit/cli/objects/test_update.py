@@ -64,7 +64,6 @@ def test_listing_takes_nothing(agent, words, capsys, monkeypatch):
     assert "shop" not in said
 
 
-@pytest.mark.slow
 def test_projects_update_in_turn_and_a_rollback_fails_the_command(agent, capsys):
     assert (run(["update", "--all", "-o", "json"]), agent.taken) == (1, ["blog", "shop"])
     out, err = capsys.readouterr()
@@ -72,7 +71,6 @@ def test_projects_update_in_turn_and_a_rollback_fails_the_command(agent, capsys)
     assert "deployment/web -n blog was rolled back" in err
 
 
-@pytest.mark.slow
 def test_a_namespace_is_updated_alone(agent):
     assert (run(["update", "-n", "shop"]), agent.taken) == (0, ["shop"])
 

@@ -1,6 +1,5 @@
 """The indexed snapshot against a dumb twin that scans everything."""
 
-import pytest
 from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
@@ -138,7 +137,6 @@ PODS = st.builds(
 CHANGES = st.lists(st.one_of(PODS, st.tuples(st.sampled_from("xy"), st.sampled_from("abc"))))
 
 
-@pytest.mark.slow
 @given(CHANGES, st.dictionaries(st.sampled_from("kl"), st.sampled_from("12"), min_size=1))
 def test_every_answer_equals_a_scan(changes, labels):
     index, twin = Index(), {}

@@ -160,7 +160,6 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(STEPS)
 def test_whatever_happens_nobody_is_both_away_and_back_and_the_dead_are_away(steps):

@@ -69,7 +69,6 @@ def test_whatever_comes_the_answer_is_shorter_or_none(data):
     wire.read_answer(data, NONCE)
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=40), st.integers(0, 30))
 def test_a_damaged_answer_is_read_or_passed_over(noise, at):
     whole = wire.answer(NONCE, NODE1)
@@ -77,7 +76,6 @@ def test_a_damaged_answer_is_read_or_passed_over(noise, at):
     assert found is None or 0 < len(found.name) <= wire.NAME_CHARS_MAX
 
 
-@pytest.mark.slow
 def test_a_flood_is_answered_in_a_trickle():
     ours = answering()
     told = sum(ours.answer(ASKED, LAN, n / 1000) is not None for n in range(10_000))

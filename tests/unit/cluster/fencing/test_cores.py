@@ -51,7 +51,6 @@ def verdict(v: Voter, request: m.Ask, now: float) -> m.Reply:
 # --- times -----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @given(st.floats(2, 300), st.floats(1 - DRIFT, 1 + DRIFT), st.floats(1 - DRIFT, 1 + DRIFT))
 def test_no_clock_within_the_bound_lets_a_voter_forget_first(lease_s, holder_rate, voter_rate):
     """True seconds that each waits, whatever its clock's rate."""
@@ -122,7 +121,6 @@ def test_tokens_do_not_fall_with_a_restart_and_cost_few_writes():
     assert verdict(again, ask(C), 0.0).high >= TOKENS_RESERVED + 1
 
 
-@pytest.mark.slow
 def test_grants_are_bounded_and_those_that_go_leave_their_tokens():
     v = voter()
     for n in range(GRANTS_MAX):
@@ -316,7 +314,6 @@ def test_a_claimant_waits_as_told_and_gives_back_what_it_got_in_vain():
     assert 11.1 <= held[0] < 11.1 + EPOCH.lengths.renew_s + 3
 
 
-@pytest.mark.slow
 def test_many_go_in_bounded_messages_and_rounds():
     table = Table()
     for n in range(WANTED_MAX):

@@ -96,14 +96,12 @@ def opened(frame: bytes) -> m.Message:
     return wire.decode(CLUSTER, frame[wire.LENGTH.size :])
 
 
-@pytest.mark.slow
 @given(some)
 @example(m.Refused(1, BALLOT, BALLOT, 32.185))  # as milliseconds a hair more than a whole number
 def test_what_is_said_is_heard(message: m.Message):
     assert opened(wire.encode(CLUSTER, message)) == message
 
 
-@pytest.mark.slow
 @given(st.floats(0, 1e6))
 def test_whoever_is_told_to_wait_never_waits_too_little(wait_s: float):
     heard = opened(wire.encode(CLUSTER, m.Refused(1, BALLOT, BALLOT, wait_s)))
@@ -111,14 +109,12 @@ def test_whoever_is_told_to_wait_never_waits_too_little(wait_s: float):
     assert wait_s - 1e-6 <= heard.wait_s <= wait_s + 0.0011
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_random_bytes_are_refused_with_a_message(raw: bytes):
     with pytest.raises(BadRequest):
         wire.decode(CLUSTER, raw)
 
 
-@pytest.mark.slow
 @given(some, st.data())
 def test_a_damaged_frame_is_refused_or_is_another_message(message: m.Message, data):
     """Never another exception, never more than a message's limits."""

@@ -84,7 +84,6 @@ EVERYTHING = m.Packet(
 )
 
 
-@pytest.mark.slow
 @given(packets)
 def test_what_is_written_is_read(packet):
     assert m.decode_packet(encode_packet(packet)) == packet
@@ -96,14 +95,12 @@ def test_version_1_reads_and_writes_as_ever():
     assert encode_packet(EVERYTHING) == raw
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=400))
 def test_random_bytes_are_refused_or_a_packet(data):
     with contextlib.suppress(BadRequest):
         m.decode_packet(data)
 
 
-@pytest.mark.slow
 @given(packets, st.data())
 def test_damaged_packets_are_refused_or_a_packet(packet, data):
     raw = bytearray(encode_packet(packet))
@@ -115,7 +112,6 @@ def test_damaged_packets_are_refused_or_a_packet(packet, data):
             m.decode_packet(broken)
 
 
-@pytest.mark.slow
 @given(packets)
 def test_a_cut_packet_never_passes_for_whole(packet):
     raw = encode_packet(packet)

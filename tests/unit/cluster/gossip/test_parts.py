@@ -56,7 +56,6 @@ def alive(node_id=A, incarnation=1) -> Alive:
 # --- timers ----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 9), st.floats(0, 100) | st.none()), max_size=200))
 def test_timers_are_a_map_with_an_earliest(steps):
     timers, model = Timers(), {}
@@ -129,7 +128,6 @@ def test_the_queue_is_bounded_and_the_most_told_goes(monkeypatch):
 # --- doubt -----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @given(st.integers(1, 10), st.integers(0, 12))
 def test_doubt_falls_from_longest_to_shortest(needed, confirmations):
     now = timeout_s(1.0, 6.0, confirmations, needed)
@@ -406,7 +404,6 @@ def test_garbage_is_counted():
     assert m.swim.statistics()["malformed"] == 2
 
 
-@pytest.mark.slow
 @given(st.lists(st.binary(max_size=120), max_size=10), st.integers(0, 1 << 32))
 def test_no_message_body_breaks_the_machine(bodies, seed):
     """Sealed by a member, but nonsense inside: as a bug or a liar with the key would send."""

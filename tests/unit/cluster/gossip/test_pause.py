@@ -73,7 +73,6 @@ older = st.one_of(
 )
 
 
-@pytest.mark.slow
 @given(st.lists(older, max_size=10), st.data())
 def test_no_claim_about_it_counts_whenever_it_comes(claims, data):
     """Those of members that do not understand it."""

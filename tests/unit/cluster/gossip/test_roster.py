@@ -31,7 +31,6 @@ words = st.one_of(
 )
 
 
-@pytest.mark.slow
 @given(st.lists(words, max_size=8), st.data())
 def test_order_and_repetition_do_not_matter(claims, data):
     """Once a member is known, what is believed is the greatest claim heard."""
@@ -45,7 +44,6 @@ def test_order_and_repetition_do_not_matter(claims, data):
     assert (mine.state, mine.incarnation) == (theirs.state, theirs.incarnation)
 
 
-@pytest.mark.slow
 @given(st.lists(words, max_size=12))
 def test_counts_and_timers_follow_the_table(claims):
     r = roster(alive(B))
@@ -382,7 +380,6 @@ def test_members_beyond_the_limit_are_turned_away(monkeypatch):
     assert r.turned_away == 1
 
 
-@pytest.mark.slow
 def test_events_nobody_takes_are_bounded():
     r = roster(alive())
     for incarnation in range(2, EVENTS_MAX + 10):

@@ -88,7 +88,6 @@ def test_a_rotation_loses_nothing_and_a_retired_key_is_dead():
         b.open(late)  # the window outlives the key
 
 
-@pytest.mark.slow
 @given(st.permutations(range(40)), st.data())
 def test_any_order_passes_each_once(order, data):
     a, b = sealer(OLD, session=1), sealer(OLD, session=2)

@@ -144,7 +144,6 @@ def converse(nodes):
             node.exchange.handle_timer(node.now)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("rewritten", [0, 1, 2])  # More entries would end the stream.
 def test_a_node_that_returns_with_an_old_disk_is_known_to_have_caught_up(rewritten):
     nodes = {name: Node(name) for name in "abc"}

@@ -70,7 +70,6 @@ def commits(world):
     return [h.store.statistics().commits_today for h in world.hosts.values()]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("odd", "abc")
 def test_differences_are_named_without_a_write_and_a_repair_keeps_both_sides(world, odd):
     host = world.hosts[odd]
@@ -87,7 +86,6 @@ def test_differences_are_named_without_a_write_and_a_repair_keeps_both_sides(wor
         assert each.store.get(key("d4"))["metadata"]["labels"] == {"mine": "mine"}
 
 
-@pytest.mark.slow
 def test_a_repair_restores_an_object_that_is_older_than_all_tombstones(world):
     a, b, _ = world.hosts.values()
     a.commit(Forget(1), Create(key("x"), {"spec": {}}), Replace(key("x"), {"spec": {"n": 1}}))
@@ -99,7 +97,6 @@ def test_a_repair_restores_an_object_that_is_older_than_all_tombstones(world):
     assert b.store.get(key("x"))["spec"]["n"] == 1
 
 
-@pytest.mark.slow
 def test_a_repair_spreads_a_deletion_that_only_one_store_has(world):
     b = world.hosts["b"]
     plant(b, "d3", Tombstone(b.store.replica.uid(key("d3")), 0, STRAY, 0))
@@ -109,7 +106,6 @@ def test_a_repair_spreads_a_deletion_that_only_one_store_has(world):
     assert not any(h.store.get(key("d3")) for h in world.hosts.values())
 
 
-@pytest.mark.slow
 def test_a_repair_turns_a_damaged_value_into_a_conflict(world):
     rewrite(world.hosts["b"], "d3", lambda row: row.replace(b'{"n":3}', b'{"n":33}'))
     world.run(REPORTED_S)
@@ -120,7 +116,6 @@ def test_a_repair_turns_a_damaged_value_into_a_conflict(world):
         assert {value["spec"]["n"] for value, _ in versions} == {3, 33}
 
 
-@pytest.mark.slow
 def test_a_difference_that_ends_by_itself_is_not_reported(world):
     label(world.hosts["a"], "d4", "late")
     world.run(FIRST_S + RECHECK_S / 2)
@@ -131,7 +126,6 @@ def test_a_difference_that_ends_by_itself_is_not_reported(world):
     assert not reported(world)
 
 
-@pytest.mark.slow
 def test_among_writes_statuses_and_events_only_the_real_difference_is_reported(world):
     a, b, c = world.hosts.values()
     label(b, "d8", "mine")

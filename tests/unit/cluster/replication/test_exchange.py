@@ -123,7 +123,6 @@ def test_a_commit_is_pushed_at_once_from_the_peers_position(node):
     assert node.said() == []
 
 
-@pytest.mark.slow
 def test_unacknowledged_entries_stay_within_the_limit(node):
     node.connect()
     node.said()
@@ -691,7 +690,6 @@ def test_who_has_written_what_is_not_here_yet_acknowledges_nothing(node, other):
     assert node.exchange.acknowledged([PEER]) == {mine: 1, theirs: 1}
 
 
-@pytest.mark.slow
 def test_a_tombstone_is_kept_until_everybody_has_it_up_to_a_limit(node, monkeypatch):
     from edgek.cluster.store import history
 
@@ -715,7 +713,6 @@ def test_a_tombstone_is_kept_until_everybody_has_it_up_to_a_limit(node, monkeypa
 # --- garbage ----------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_any_order_of_any_messages_leaves_it_standing(node, other):
     """A peer that lies: nothing but PeerError, Diverged and BadRequest comes of it."""
     from edgek.errors import EdgekError

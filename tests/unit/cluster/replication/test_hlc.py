@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -90,7 +89,6 @@ moments = st.lists(
 )
 
 
-@pytest.mark.slow
 @given(moments)
 def test_stamps_rise_and_their_advance_is_bounded_over_any_span(steps):
     clock = Hlc(ZERO, NOW, 0)

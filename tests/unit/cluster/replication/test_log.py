@@ -19,7 +19,6 @@ def build(rows: list[tuple[bytes, bytes]]) -> list[tuple[int, Entry]]:
     return out
 
 
-@pytest.mark.slow
 @given(contents)
 def test_a_chain_verifies_whole_and_from_any_base(rows):
     entries = build(rows)
@@ -29,7 +28,6 @@ def test_a_chain_verifies_whole_and_from_any_base(rows):
     assert [(e.key, e.delta) for _, e in entries] == rows
 
 
-@pytest.mark.slow
 @given(contents.filter(len), st.data())
 def test_a_changed_or_missing_entry_breaks_it(rows, data):
     entries = build(rows)

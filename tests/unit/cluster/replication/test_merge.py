@@ -100,7 +100,6 @@ def executions(draw) -> list[State]:
     return states
 
 
-@pytest.mark.slow
 @given(executions(), st.data())
 def test_merge_is_commutative_associative_and_idempotent(states, data):
     pick = st.sampled_from(states)
@@ -111,7 +110,6 @@ def test_merge_is_commutative_associative_and_idempotent(states, data):
     assert merge(a, a) == a
 
 
-@pytest.mark.slow
 @given(executions())
 def test_bytes_carry_everything(states):
     for state in states:
@@ -136,7 +134,6 @@ def test_two_writes_under_one_dot_both_stay_until_a_later_one():
     assert merge(merged, one.state).registers == one.state.registers
 
 
-@pytest.mark.slow
 @given(executions(), st.randoms(use_true_random=False))
 def test_any_order_of_any_duplicates_gives_one_state(states, rng):
     def fold(order: list[State]) -> State:
@@ -150,7 +147,6 @@ def test_any_order_of_any_duplicates_gives_one_state(states, rng):
     assert fold(states) == fold(other)
 
 
-@pytest.mark.slow
 @given(executions())
 def test_the_highest_incarnation_wins_whole_and_death_is_final(states):
     out = states[0]

@@ -102,7 +102,6 @@ messages: st.SearchStrategy[Message] = st.one_of(
 )
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(messages, max_size=4), st.data())
 def test_messages_survive_any_cutting(said, data):
@@ -115,14 +114,12 @@ def test_messages_survive_any_cutting(said, data):
     assert heard == said
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_garbage_is_refused_or_waited_for(data):
     with suppress(PeerError):
         assert list(Decoder().receive(data)) == [] or data[0] == wire.VERSION
 
 
-@pytest.mark.slow
 @given(st.integers(0, 20), st.binary(max_size=120))
 def test_a_frame_of_garbage_raises_one_error_or_is_skipped(code, payload):
     frame = wire._FRAME.pack(wire.VERSION, code, len(payload)) + payload
@@ -135,7 +132,6 @@ def test_a_frame_of_garbage_raises_one_error_or_is_skipped(code, payload):
         assert heard == []
 
 
-@pytest.mark.slow
 @given(messages, st.integers(0, 1 << 20), st.integers(0, 255))
 def test_a_flipped_byte_never_gets_past_the_decoder_as_another_error(message, at, byte):
     frame = bytearray(encode(message))
@@ -164,7 +160,6 @@ def test_what_is_refused(frame, message):
         list(Decoder().receive(frame))
 
 
-@pytest.mark.slow
 def test_a_list_beyond_its_limit_is_refused():
     with pytest.raises(PeerError, match=r"the limit is"):
         list(Decoder().receive(encode(Have({f"{n:016x}.1": At(1) for n in range(5000)}))))

@@ -76,7 +76,6 @@ def test_a_ca_certificate_made_anew_from_the_key_has_the_same_fingerprint(ca, tm
         authority.ensure(tmp_path, CLUSTER)
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_random_bytes_are_no_certificate(data):
     with pytest.raises(PeerRefused):
@@ -88,7 +87,6 @@ def leaf(ca, key):
     return issued(ca, key)
 
 
-@pytest.mark.slow
 @settings(max_examples=examples(300))
 @given(st.integers(0, 10_000), st.integers(0, 7))
 def test_no_flipped_bit_makes_a_signed_certificate_say_something_else(ca, leaf, at, bit):

@@ -98,7 +98,6 @@ JSON = st.recursive(
 )  # fmt: skip
 
 
-@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(["ask", "hello", "welcome", "refusal"]), JSON))
 def test_any_document_is_a_message_or_an_error_of_ours(found):
     for read in (joining.read_hello, joining.read_ask, joining.read_welcome):
@@ -106,7 +105,6 @@ def test_any_document_is_a_message_or_an_error_of_ours(found):
             read(found)
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_any_bytes_are_json_or_an_error_of_ours(data):
     with suppress(BadRequest):

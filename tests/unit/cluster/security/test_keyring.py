@@ -41,7 +41,6 @@ def test_a_rotation_that_was_cut_short_is_taken_up_by_the_next_and_bounded():
     assert keyring.dropped(keyring.used(ring, C), C).keys == (C,)
 
 
-@pytest.mark.slow
 @given(RINGS, RINGS)
 def test_two_that_meet_end_with_one_ring_that_is_no_older(a, b):
     both = keyring.merged(a, b)
@@ -53,7 +52,6 @@ def test_two_that_meet_end_with_one_ring_that_is_no_older(a, b):
     assert 1 <= len(both.keys) <= KEYS_MAX
 
 
-@pytest.mark.slow
 @given(RINGS)
 def test_a_ring_comes_back(ring):
     assert keyring.read(ring.document()) == ring
@@ -69,7 +67,6 @@ JSON = st.recursive(
 )  # fmt: skip
 
 
-@pytest.mark.slow
 @given(JSON)
 def test_anything_else_is_refused(found):
     try:

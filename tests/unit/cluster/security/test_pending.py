@@ -65,7 +65,6 @@ def check(place, before, key):
     assert not (place / pending.KEY_FILE).exists()
 
 
-@pytest.mark.slow
 def test_the_next_start_is_the_new_member(host):
     place, before = host
     check(place, before, pending.next_key(place))
@@ -76,7 +75,6 @@ class Crash(BaseException):
     pass
 
 
-@pytest.mark.slow
 def test_a_crash_before_or_after_any_step_ends_the_same(host, tmp_path_factory, monkeypatch):
     """Power goes at the nth thing that is done to the disk: written, renamed, removed, synced."""
     source, before = host
@@ -134,7 +132,6 @@ def test_a_store_that_the_new_member_made_is_never_moved_away(host):
     assert (place / pending.STORE_BEFORE / "data.mdb").read_text() == "old"
 
 
-@pytest.mark.slow
 def test_a_second_join_keeps_the_newest_old_store(host, welcome):
     place, _ = host
     identity.ensure(place, "n2")
@@ -200,7 +197,6 @@ def test_clusters_that_were_left_are_remembered_up_to_a_limit(tmp_path):
     assert pending.former_clusters(tmp_path) == ()
 
 
-@pytest.mark.slow
 def test_a_start_whose_files_are_there_does_not_load_cryptography(tmp_path):
     """10 MB and a tenth of a second that a lone node does not pay before it is ready."""
     code = (

@@ -47,7 +47,6 @@ ADDRESSES = st.lists(
 )
 
 
-@pytest.mark.slow
 @given(st.binary(min_size=6, max_size=6), st.binary(min_size=16, max_size=16), ADDRESSES)
 def test_every_token_comes_back(id_, secret, issuers):
     made = Token(id_.hex(), secret, FINGERPRINT, tuple(issuers))
@@ -56,7 +55,6 @@ def test_every_token_comes_back(id_, secret, issuers):
     assert tokens.decode(f"  {text}\n") == made
 
 
-@pytest.mark.slow
 @given(st.integers(0, 400), st.sampled_from("Aa0-_~"))
 def test_a_damaged_or_truncated_token_is_detected(at, char):
     text = tokens.encode(TOKEN)
@@ -68,7 +66,6 @@ def test_a_damaged_or_truncated_token_is_detected(at, char):
             assert tokens.decode(wrong) == TOKEN  # unused bits of the last base64 digit
 
 
-@pytest.mark.slow
 @given(st.text(max_size=200))
 def test_any_text_is_a_token_or_is_refused(text):
     with pytest.raises(BadRequest):

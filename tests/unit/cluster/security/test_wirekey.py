@@ -98,7 +98,6 @@ def test_an_offer_does_not_outlive_the_identity_it_was_signed_with():
     assert wirekey.verified_offer(evolve(member(offer), spec=nobody)) is None
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(st.text(max_size=50), st.integers(-1, 70000), st.text(max_size=90))
 def test_an_arbitrary_offer_is_read_and_never_accepted(key: str, port: int, signature: str):

@@ -660,7 +660,6 @@ def delete_and_forget(node: Node, key: ObjectKey) -> None:
     assert node.store.replica.collected()
 
 
-@pytest.mark.slow
 def test_what_was_deleted_long_ago_does_not_return_with_a_snapshot(a, b, forgetful):
     a.write(Create(WEB, SPEC))
     b.pull(a)
@@ -686,7 +685,6 @@ def test_a_deletion_of_long_ago_is_said_again_once_however_much_comes(a, b):
     assert b.doc() is None
 
 
-@pytest.mark.slow
 def test_what_was_written_to_it_meanwhile_is_parked(a, b, forgetful):
     a.write(Create(WEB, SPEC))
     b.pull(a)
@@ -697,7 +695,6 @@ def test_what_was_written_to_it_meanwhile_is_parked(a, b, forgetful):
     assert a.store.replica.parked() == [WEB]
 
 
-@pytest.mark.slow
 def test_seqs_of_a_forked_log_delete_nothing(a, b, forgetful):
     a.write(*(Create(ObjectKey("ConfigMap", "default", f"m{n}"), {}) for n in range(3)))
     delete_and_forget(a, ObjectKey("ConfigMap", "default", "m0"))
@@ -742,7 +739,6 @@ def test_what_is_repeated_is_shown_by_who_never_saw_it_made(a, b, c):
     assert c.doc()["spec"] == a.doc()["spec"]
 
 
-@pytest.mark.slow
 def test_what_was_deleted_long_ago_does_not_return_by_being_repeated(a, b, forgetful):
     a.write(Create(WEB, SPEC))
     b.pull(a)
@@ -909,7 +905,6 @@ def test_revisions_of_the_old_epoch_are_refused(a):
         a.store.watch(since=Revision(since))
 
 
-@pytest.mark.slow
 def test_the_limits_of_foreign_logs_hold(a, b, monkeypatch):
     monkeypatch.setattr(history, "FOREIGN_LOGS_KEPT", 10)
     monkeypatch.setattr(history, "FOREIGN_LOG_KEPT_MIN", 5)
@@ -1001,7 +996,6 @@ def test_it_becomes_one_with_what_the_others_made_of_that_name_since(a, b, met):
     assert lost["spec"] == {"spec": {"template": MINE["spec"]["template"]}}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("again", [False, True], ids=["deleted", "made again"])
 def test_a_flag_of_what_has_gone_on_is_kept_in_whatever_order_logs_come(a, b, c, again):
     ahead = Node("w")

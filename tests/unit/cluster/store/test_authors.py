@@ -44,7 +44,6 @@ def test_another_writer_of_the_same_value_writes_nothing(store):
     assert (written.changed, authors) == (False, [])
 
 
-@pytest.mark.slow
 def test_the_names_of_one_object_are_bounded(store):
     for number in range(2, 200):
         _, (author,) = write(store, f"client/{number}", Scale(KEY, number))

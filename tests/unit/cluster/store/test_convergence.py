@@ -131,7 +131,6 @@ def objects(store):
     return [item for item in dump(store) if not item[2].startswith("Tombstone(")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(10))
 def test_any_order_of_delivery_gives_one_result(seed, monkeypatch):
     monkeypatch.setattr(history, "TOMBSTONES_KEPT", 0)

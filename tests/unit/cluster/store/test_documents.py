@@ -43,7 +43,6 @@ def documents(draw) -> dict:
     return {"kind": kind.name, "metadata": meta, "spec": spec, "extra": draw(json)}
 
 
-@pytest.mark.slow
 @given(documents())
 def test_what_goes_in_comes_out(doc):
     before = copy.deepcopy(doc)
@@ -70,7 +69,6 @@ def test_what_goes_in_comes_out(doc):
 steps = st.lists(st.sampled_from(["a", "b", "*"]), max_size=2)
 
 
-@pytest.mark.slow
 @given(json, st.builds(lambda head, last: [*head, last], steps, st.sampled_from(["a", "b"])))
 def test_lift_takes_out_what_lay_puts_back(root, path):
     before = copy.deepcopy(root)
@@ -113,7 +111,6 @@ def test_impossible_keys_are_refused(key):
         layout.encode_key(key)
 
 
-@pytest.mark.slow
 @given(st.lists(st.tuples(st.text("ab-.", max_size=3), st.text("ab-.", min_size=1, max_size=3))))
 def test_keys_sort_as_namespaces_and_names_do(pairs):
     keys = [ObjectKey("Pod", ns, name) for ns, name in pairs]

@@ -36,14 +36,12 @@ def drain(watching: watch.Watch) -> list[Event]:
     return out
 
 
-@pytest.mark.slow
 def test_the_event_log_keeps_its_window_and_a_few_more():
     store = make(log_revisions_kept=50)
     put(store, 500)
     assert 50 <= store.disk.count(layout.LOG) <= 50 + COMPACT_EVERY
 
 
-@pytest.mark.slow
 def test_what_was_removed_from_the_event_log_is_not_looked_through_again(monkeypatch):
     store = make(log_revisions_kept=50)
     starts = []
@@ -62,7 +60,6 @@ def test_what_was_removed_from_the_event_log_is_not_looked_through_again(monkeyp
     assert starts[-1] <= kept[0]
 
 
-@pytest.mark.slow
 def test_events_that_wait_for_a_commit_are_cut_from_the_log_too():
     store = make(log_revisions_kept=50, events_kept_max=5)
     for i in range(300):
@@ -73,7 +70,6 @@ def test_events_that_wait_for_a_commit_are_cut_from_the_log_too():
     assert 50 <= store.disk.count(layout.LOG) <= 50 + COMPACT_EVERY
 
 
-@pytest.mark.slow
 def test_a_commit_larger_than_the_window_reaches_watchers_and_is_cut_in_the_log():
     store = make(log_revisions_kept=50)
     with store.watch() as watching:
@@ -82,7 +78,6 @@ def test_a_commit_larger_than_the_window_reaches_watchers_and_is_cut_in_the_log(
     assert store.disk.count(layout.LOG) == 50
 
 
-@pytest.mark.slow
 def test_the_replication_log_is_compacted_and_still_verifies(monkeypatch):
     monkeypatch.setattr(history, "REPLICATION_LOG_KEPT", 10)
     store = make()
@@ -94,7 +89,6 @@ def test_the_replication_log_is_compacted_and_still_verifies(monkeypatch):
     assert verify(entries, meta.base_seq, meta.base_hash) == meta.head
 
 
-@pytest.mark.slow
 def test_the_oldest_tombstones_go_and_no_uid_is_made_twice(monkeypatch):
     monkeypatch.setattr(history, "TOMBSTONES_KEPT", 10)
     store = make()
@@ -168,7 +162,6 @@ def test_a_past_of_other_kinds_does_not_look_like_silence(monkeypatch):
     assert [e.key for e in trio.run(wait_for_it)] == [WEB]
 
 
-@pytest.mark.slow
 def test_a_replay_that_compaction_overtakes_is_compacted(monkeypatch):
     monkeypatch.setattr(watch, "REPLAY_CHUNK", 10)
     store = make(log_revisions_kept=50)
@@ -195,7 +188,6 @@ def test_a_status_that_was_overtaken_is_shown_once():
     assert [e.doc["spec"]["replicas"] for e in seen] == [5]
 
 
-@pytest.mark.slow
 def test_volatile_changes_in_memory_are_bounded(monkeypatch):
     monkeypatch.setattr(core, "PENDING_MAX", 20)
     store = make(events_kept_max=5)

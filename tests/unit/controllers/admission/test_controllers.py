@@ -33,7 +33,6 @@ def bench():
     return made
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["ReplicaSet", "Pod", "EndpointSlice"])
 def test_a_refused_object_is_created_only_once_it_is_allowed(bench, kind, monkeypatch):
     def deny(request):
@@ -54,7 +53,6 @@ def test_a_refused_object_is_created_only_once_it_is_allowed(bench, kind, monkey
     assert bench.store.list(kind, "shop").docs
 
 
-@pytest.mark.slow
 def test_only_creations_pass_the_chain(bench, monkeypatch):
     seen = set()
 

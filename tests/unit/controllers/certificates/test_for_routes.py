@@ -18,7 +18,6 @@ def verdict(it):
     return settled(it.snapshot.get(Ingress, "default", "web"), it.snapshot, it.now)
 
 
-@pytest.mark.slow
 def test_annotations_write_nothing_until_their_issuer_exists():
     it = bench(ingress(cluster_issuer="ca", renew_before="240h"))
     assert made(it) == {}
@@ -29,7 +28,6 @@ def test_annotations_write_nothing_until_their_issuer_exists():
     assert it.snapshot.list(Certificate)[0].spec.renew_before.seconds == 240 * 3600
 
 
-@pytest.mark.slow
 def test_routes_share_a_secret_and_it_outlives_them():
     other = ingress("other", ["b.test"], cluster_issuer="ca")
     it = bench(
@@ -52,7 +50,6 @@ def test_routes_share_a_secret_and_it_outlives_them():
     assert it.snapshot.get(Secret, "default", "web") is not None
 
 
-@pytest.mark.slow
 def test_with_a_default_issuer_a_host_name_is_enough():
     it = bench(acme(default=True), ingress(secret=None), ingress("b", ["b.test"], "b"))
     assert made(it) == {"web-tls": ("web.test",), "b": ("b.test",)}
@@ -61,7 +58,6 @@ def test_with_a_default_issuer_a_host_name_is_enough():
     assert not any("no certificate" in line for line in lines)
 
 
-@pytest.mark.slow
 def test_the_default_issuer_leaves_wildcards_and_what_people_made_alone():
     it = bench(
         secret("own"), certificate("by-hand", secretName="web", dnsNames=["x.test"]),
@@ -71,7 +67,6 @@ def test_the_default_issuer_leaves_wildcards_and_what_people_made_alone():
     assert made(it) == {"by-hand": ("x.test",)}
 
 
-@pytest.mark.slow
 def test_a_gateways_listeners_get_certificates():
     def listener(name, **ref):
         tls = {"certificateRefs": [{"name": name, **ref}]}
@@ -91,7 +86,6 @@ def test_a_gateways_listeners_get_certificates():
     assert it.snapshot.get(Secret, "default", "a") is not None
 
 
-@pytest.mark.slow
 def test_a_route_settles_while_it_waits_and_then_has_the_cas_words():
     it = bench(acme(default=True))
     it.ca.hold, it.ca.failure = True, Failure("the CA says: no")
@@ -105,14 +99,12 @@ def test_a_route_settles_while_it_waits_and_then_has_the_cas_words():
     assert "the CA says: no" in cause.reason
 
 
-@pytest.mark.slow
 def test_a_bad_annotation_is_named():
     it = bench(acme(), ingress(cluster_issuer="ca", duration="90d"))
     assert made(it) == {}
     assert "got '90d'" in verdict(it).reason
 
 
-@pytest.mark.slow
 def test_a_named_issuer_goes_before_the_default_of_an_older_route():
     it = bench(acme(default=True), manifest("Issuer", "own", {"selfSigned": {}}), ingress())
     it.apply(ingress("younger", ["b.test"], issuer="own"))
@@ -130,7 +122,6 @@ def _gateway_and_route():
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "after"),
     [
@@ -157,7 +148,6 @@ def test_another_fault_does_not_bring_advice_to_store_the_secret_by_hand():
     assert verdict(it).reason == "there is no Service web"
 
 
-@pytest.mark.slow
 def test_a_certificate_that_forgot_the_issuers_kind_is_told_so():
     it = bench(acme(), certificate(issuerRef={"name": "ca"}))
     (made,) = it.snapshot.list(Certificate)

@@ -32,8 +32,6 @@ from tests.support.objects.certificatekit import (
     secret,
 )
 
-pytestmark = pytest.mark.slow
-
 HOUR, DAY = 3600, 86_400
 
 

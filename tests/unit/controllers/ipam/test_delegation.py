@@ -36,8 +36,6 @@ from edgek.network import blocks
 from edgek.network.blocks import common, contains, is_empty, returned, whole
 from tests.support.benches.controllerkit import NODE, Bench, config, service_yaml
 
-pytestmark = pytest.mark.slow
-
 ME = MemberSelf(name=NODE, node_id="0123456789abcdef", public_key="key", first=True)
 
 

@@ -31,7 +31,6 @@ def unsettled(bench):
     return {key.kind for key, _ in behaviours.summary(bench.snapshot, bench.now).objects}
 
 
-@pytest.mark.slow
 def test_each_time_runs_once_and_nothing_is_written_in_between():
     bench = scheduled()
     run_for(bench, 5)
@@ -44,7 +43,6 @@ def test_each_time_runs_once_and_nothing_is_written_in_between():
     assert bench.store.revision() == revision
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "spec", [{"job": {"ttlSecondsAfterFinished": 0}}, {"successfulJobsHistoryLimit": 0}]
 )
@@ -58,7 +56,6 @@ def test_a_removed_job_does_not_return_after_a_power_cut(spec):
     assert cron(bench).status.last_successful_time is not None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "started", "running"),
     [("Allow", [1, 2, 3], 3), ("Forbid", [1], 1), ("Replace", [1, 2, 3], 1)],
@@ -72,7 +69,6 @@ def test_concurrency_policy(policy, started, running):
     assert runs(bench)[-1] == 3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("deadline_s", "started"), [(None, [50]), (600, [50]), (599, [])])
 def test_after_a_host_was_off_only_the_latest_time_runs_and_only_before_its_deadline(
     deadline_s, started
@@ -85,7 +81,6 @@ def test_after_a_host_was_off_only_the_latest_time_runs_and_only_before_its_dead
     assert ("MissSchedule" in dict(bench.events())) == (not started)
 
 
-@pytest.mark.slow
 def test_a_suspended_schedule_catches_up_once():
     bench = scheduled(suspend=True)
     bench.advance(3.5 * HOUR)
@@ -95,7 +90,6 @@ def test_a_suspended_schedule_catches_up_once():
     assert runs(bench) == [3]
 
 
-@pytest.mark.slow
 def test_a_clock_that_jumps_a_year_forward_and_is_corrected():
     bench = scheduled()
     run_for(bench, 1)
@@ -112,7 +106,6 @@ def test_a_clock_that_jumps_a_year_forward_and_is_corrected():
     assert cron(bench).status.last_successful_time.timestamp() == bench.now
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("wrong", [60.0, START - YEAR])
 def test_a_clock_in_the_past_neither_silences_the_schedule_nor_repeats_the_last_run(wrong):
     bench = scheduled(job={"ttlSecondsAfterFinished": 0})
@@ -126,7 +119,6 @@ def test_a_clock_in_the_past_neither_silences_the_schedule_nor_repeats_the_last_
     assert runs(bench)[3:] == [2]
 
 
-@pytest.mark.slow
 def test_a_small_step_back_repeats_nothing():
     bench = scheduled(successfulJobsHistoryLimit=0)
     run_for(bench, 3)
@@ -135,7 +127,6 @@ def test_a_small_step_back_repeats_nothing():
     assert runs(bench) == [1, 2, 3, 4]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("ttl_s", "kinds"), [(None, {"CronJob", "Job"}), (0, {"CronJob"})])
 def test_a_failed_run_is_unsettled_until_a_later_one_succeeds(ttl_s, kinds):
     bench = scheduled(job={"backoffLimit": 0, "ttlSecondsAfterFinished": ttl_s})

@@ -30,7 +30,6 @@ def on_exit(action, *values, operator="In"):
     return {"action": action, "onExitCodes": {"operator": operator, "values": values}}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "count", "ends"), [(1, 1, {}), (2, None, {}), (3, 1, failed("PodFailurePolicy"))]
 )
@@ -64,7 +63,6 @@ def delete(bench):
     bench.delete(Pod, active(bench)[0].metadata.name, grace_s=30)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cause", "count"), [(taint, 0), (preempt, 0), (shut_down, 0), (delete, 1)]
 )
@@ -77,7 +75,6 @@ def test_what_counts_as_a_disruption(cause, count):
     assert (status.active, status.succeeded, status.failed or 0) == (None, None, count)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("policy", "early"), [("TerminatingOrFailed", 1), ("Failed", 0)])
 def test_the_replacement_policy_says_whether_a_terminating_pod_is_replaced(policy, early):
     bench = running(podReplacementPolicy=policy)
@@ -89,7 +86,6 @@ def test_the_replacement_policy_says_whether_a_terminating_pod_is_replaced(polic
     assert (len(bench.pods()), job_of(bench).status.failed) == (1, 1)
 
 
-@pytest.mark.slow
 def test_an_index_fails_alone():
     policy = {"rules": [on_exit("FailIndex", 9)]}
     bench = running(**INDEXED, backoffLimitPerIndex=1, podFailurePolicy=policy)
@@ -104,14 +100,12 @@ def test_an_index_fails_alone():
     assert conditions(job) == failed("FailedIndexes")
 
 
-@pytest.mark.slow
 def test_too_many_failed_indexes_stop_the_others():
     bench = running(**INDEXED, backoffLimitPerIndex=0, maxFailedIndexes=0)
     end(bench, bench.pods()[0], 1)
     assert (conditions(job_of(bench)), active(bench)) == (failed("MaxFailedIndexesExceeded"), [])
 
 
-@pytest.mark.slow
 def test_a_success_policy_stops_the_other_pods():
     bench = running(**INDEXED, successPolicy={"rules": [{"succeededIndexes": "0"}]})
     end(bench, bench.pods()[1])
@@ -122,7 +116,6 @@ def test_a_success_policy_stops_the_other_pods():
     assert (job.status.failed, active(bench)) == (None, [])
 
 
-@pytest.mark.slow
 def test_scaling_down_is_no_failure():
     bench = running(**INDEXED)
     bench.edit(Job, "work", lambda doc: doc["spec"].update(parallelism=2, completions=2))

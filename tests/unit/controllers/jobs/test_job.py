@@ -23,7 +23,6 @@ def state(bench):
     return behaviours.summary(bench.snapshot, bench.now).state
 
 
-@pytest.mark.slow
 def test_pods_run_in_parallel_until_enough_have_succeeded():
     bench = running(completions=3, parallelism=2)
     assert (job_of(bench).status.active, job_of(bench).status.ready) == (2, 2)
@@ -38,7 +37,6 @@ def test_pods_run_in_parallel_until_enough_have_succeeded():
     assert state(bench) == "Settled"
 
 
-@pytest.mark.slow
 def test_a_work_queue_starts_nothing_after_its_first_success():
     bench = running(parallelism=2)
     end(bench, active(bench)[0])
@@ -47,7 +45,6 @@ def test_a_work_queue_starts_nothing_after_its_first_success():
     assert (len(bench.pods()), conditions(job_of(bench))) == (2, COMPLETE)
 
 
-@pytest.mark.slow
 def test_an_indexed_job_tells_each_pod_its_index():
     bench = running(completions=5, parallelism=5, completionMode="Indexed")
     for index, pod in enumerate(bench.pods()):
@@ -62,7 +59,6 @@ def test_an_indexed_job_tells_each_pod_its_index():
     assert [pod.spec.hostname for pod in active(bench)] == ["work-1"]
 
 
-@pytest.mark.slow
 def test_retries_back_off_until_the_limit():
     bench = running(backoffLimit=3)
     for delay_s in (10, 20, 40):
@@ -80,7 +76,6 @@ def test_retries_back_off_until_the_limit():
     assert any("exit code 1" in line for line in behaviours.explain(job, bench.snapshot, bench.now))
 
 
-@pytest.mark.slow
 def test_restarts_count_under_on_failure_and_the_job_fails_once_its_pod_has_stopped():
     bench = running(restart="OnFailure", backoffLimit=2)
     for restarts, expected in ((1, {}), (2, {"FailureTarget": "BackoffLimitExceeded"})):
@@ -94,7 +89,6 @@ def test_restarts_count_under_on_failure_and_the_job_fails_once_its_pod_has_stop
     assert (job_of(bench).status.failed, bench.pods()) == (1, ())
 
 
-@pytest.mark.slow
 def test_a_result_outlives_its_pod_and_a_lost_status():
     bench = running(completions=2)
     first = active(bench)[0]
@@ -111,7 +105,6 @@ def test_a_result_outlives_its_pod_and_a_lost_status():
     assert (job_of(bench).status, bench.pods()) == (before, ())
 
 
-@pytest.mark.slow
 def test_the_deadline_stops_the_pods_and_starts_again_after_a_suspension():
     bench = running(activeDeadlineSeconds=100)
     bench.advance(90)
@@ -128,7 +121,6 @@ def test_the_deadline_stops_the_pods_and_starts_again_after_a_suspension():
     assert (conditions(job_of(bench)), bench.pods()) == (failed("DeadlineExceeded"), ())
 
 
-@pytest.mark.slow
 def test_the_ttl_removes_a_finished_job_but_not_because_the_clock_is_in_1970():
     bench = running(ttlSecondsAfterFinished=100)
     end(bench, active(bench)[0])
@@ -140,7 +132,6 @@ def test_the_ttl_removes_a_finished_job_but_not_because_the_clock_is_in_1970():
     assert (job_of(bench), bench.pods()) == (None, ())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("finalizers", [(), ("foregroundDeletion",), ("orphan",)])
 def test_deleting_a_job_releases_its_pods(finalizers):
     bench = running()
@@ -156,7 +147,6 @@ def change_pod(bench, **meta):
     bench.run_all()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("also", [{}, {"finalizers": []}])
 def test_an_orphan_is_adopted_again_and_its_result_counts(also):
     bench = running()
@@ -167,7 +157,6 @@ def test_an_orphan_is_adopted_again_and_its_result_counts(also):
     assert (conditions(job_of(bench)), len(bench.pods())) == (COMPLETE, 1)
 
 
-@pytest.mark.slow
 def test_a_pod_that_lost_its_labels_is_released_and_replaced():
     bench = running()
     change_pod(bench, labels={})
@@ -175,7 +164,6 @@ def test_a_pod_that_lost_its_labels_is_released_and_replaced():
     assert (released.owner_references, released.finalizers, len(active(bench))) == ((), (), 2)
 
 
-@pytest.mark.slow
 def test_a_manual_selector_adopts_only_pods_that_a_job_has_made():
     spec = {"manualSelector": True, "selector": {"matchLabels": {"job-name": "work"}}}
     heir = job_doc("heir", **spec)

@@ -54,7 +54,6 @@ def names(pods):
     return [pod.metadata.name for pod in pods]
 
 
-@pytest.mark.slow
 def test_a_pod_is_replaced_after_a_minute():
     cluster, old = lost_on_n2(for_s=50)
     assert names(cluster.pods()) == names([old])
@@ -63,7 +62,6 @@ def test_a_pod_is_replaced_after_a_minute():
     assert len(cluster.on("n1", "n3")) == 1
 
 
-@pytest.mark.slow
 def test_lost_after_replaces_the_minute():
     cluster, _ = lost_on_n2(
         "{apiVersion: edgek.dev/v1, kind: WorkloadPolicy, metadata: {name: p},"
@@ -73,7 +71,6 @@ def test_lost_after_replaces_the_minute():
     assert len(cluster.on("n1", "n3")) == 1
 
 
-@pytest.mark.slow
 def test_a_lost_pod_is_replaced_and_goes_on_if_its_node_returns():
     cluster, old = lost_on_n2()
     assert (len(cluster.on("n1", "n3")), job_of(cluster).status.active) == (1, 1)
@@ -82,7 +79,6 @@ def test_a_lost_pod_is_replaced_and_goes_on_if_its_node_returns():
     assert (names(cluster.pods()), job_of(cluster).status.failed) == (names([old]), None)
 
 
-@pytest.mark.slow
 def test_a_completion_on_both_sides_counts_once():
     cluster, old = lost_on_n2(completions=2)
     end(cluster, cluster.on("n1", "n3")[0], settle=False)
@@ -92,7 +88,6 @@ def test_a_completion_on_both_sides_counts_once():
     assert (job_of(cluster).status.succeeded, len(active(cluster))) == (1, 1)
 
 
-@pytest.mark.slow
 def test_a_finished_pod_on_an_unreachable_node_is_still_shown_as_finished():
     cluster, old = lost_on_n2()
     end(cluster, old, reason="Completed")
@@ -101,7 +96,6 @@ def test_a_finished_pod_on_an_unreachable_node_is_still_shown_as_finished():
     assert settled(cluster.pods()[0], cluster.snapshot, cluster.now).state == "Settled"
 
 
-@pytest.mark.slow
 def test_a_job_finishes_without_its_lost_pod():
     cluster, _ = lost_on_n2()
     end(cluster, cluster.on("n1", "n3")[0], settle=False)
@@ -109,7 +103,6 @@ def test_a_job_finishes_without_its_lost_pod():
     assert conditions(job_of(cluster)) == COMPLETE
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("spec", [{"backoffLimit": 0}, {"podReplacementPolicy": "Failed"}])
 def test_a_job_that_must_not_overlap_waits_until_the_node_is_removed(spec):
     cluster, old = lost_on_n2(**spec)
@@ -125,7 +118,6 @@ def test_a_job_that_must_not_overlap_waits_until_the_node_is_removed(spec):
         assert len(cluster.on("n1", "n3")) == len(cluster.pods()) == 1
 
 
-@pytest.mark.slow
 def test_a_fenced_replacement_needs_the_lease_of_the_lost_pod():
     cluster, old = lost_on_n2(
         "{apiVersion: edgek.dev/v1, kind: WorkloadPolicy, metadata: {name: p},"
@@ -136,7 +128,6 @@ def test_a_fenced_replacement_needs_the_lease_of_the_lost_pod():
     assert FENCED in new.metadata.annotations
 
 
-@pytest.mark.slow
 def test_another_nodes_record_neither_doubles_nor_undoes_a_result():
     cluster = Cluster()
     start(cluster, job_doc(completions=4, parallelism=2))
@@ -148,7 +139,6 @@ def test_another_nodes_record_neither_doubles_nor_undoes_a_result():
     assert (job_of(cluster).status.succeeded, len(active(cluster))) == (3, 1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("finished", [False, True])
 def test_a_pod_that_a_former_home_node_created_is_never_bound(finished):
     cluster = Cluster()
@@ -168,7 +158,6 @@ def test_a_pod_that_a_former_home_node_created_is_never_bound(finished):
     assert len(cluster.pods()) == 2
 
 
-@pytest.mark.slow
 def test_a_minority_starts_no_run_and_catches_up_once():
     cluster = Cluster()
     start(cluster, cron_doc())
@@ -181,7 +170,6 @@ def test_a_minority_starts_no_run_and_catches_up_once():
     assert runs(cluster) == [3]
 
 
-@pytest.mark.slow
 def test_a_majority_takes_over_and_does_not_repeat_the_last_run():
     cluster = Cluster()
     start(cluster, cron_doc())

@@ -10,8 +10,6 @@ from edgek.cluster.store.api import Bind, Create, Delete
 from edgek.controllers.lifecycle.namespace import CONTENT_STAYS_S
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def bench():

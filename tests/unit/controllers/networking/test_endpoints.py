@@ -28,7 +28,6 @@ def conditions(bench, pod):
     return (found.ready, found.serving, found.terminating)
 
 
-@pytest.mark.slow
 def test_one_slice_with_every_pod_behind_its_named_port(bench):
     (slice_,) = bench.slices()
     assert slice_.address_type == "IPv4"
@@ -40,14 +39,12 @@ def test_one_slice_with_every_pod_behind_its_named_port(bench):
     assert {e.node_name for e in slice_.endpoints} == {"n1"}
 
 
-@pytest.mark.slow
 def test_what_the_ports_speak_is_told(bench):
     bench.edit(Service, "web", lambda d: d["spec"]["ports"][0].update(appProtocol="http"))
     bench.run_all()
     assert [p.app_protocol for s in bench.slices() for p in s.ports] == ["http"]
 
 
-@pytest.mark.slow
 def test_ready_serving_terminating(bench):
     first, second, _ = bench.pods()
     assert conditions(bench, first) == (True, True, False)
@@ -59,7 +56,6 @@ def test_ready_serving_terminating(bench):
     assert conditions(bench, second) == (False, True, True)
 
 
-@pytest.mark.slow
 def test_what_is_not_ready_is_published_when_asked_for(bench):
     bench.edit(Service, "web", lambda d: d["spec"].update(publishNotReadyAddresses=True))
     pod = bench.pods()[0]
@@ -68,7 +64,6 @@ def test_what_is_not_ready_is_published_when_asked_for(bench):
     assert conditions(bench, pod) == (True, False, False)
 
 
-@pytest.mark.slow
 def test_ended_pods_and_pods_without_address_are_left_out(bench):
     bench.fail_pod(bench.pods()[0])
     bench.settle(["endpoints"])
@@ -78,7 +73,6 @@ def test_ended_pods_and_pods_without_address_are_left_out(bench):
     assert len(endpoints(bench)) == 2
 
 
-@pytest.mark.slow
 def test_a_service_that_selects_nothing_has_one_empty_slice_which_is_filled_later():
     b = Bench()
     b.apply(service_yaml())
@@ -103,7 +97,6 @@ def test_no_selector_is_left_to_people():
     assert b.slices() == []
 
 
-@pytest.mark.slow
 def test_slices_of_people_are_not_touched(bench):
     bench.apply(
         "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\n"
@@ -117,7 +110,6 @@ def test_slices_of_people_are_not_touched(bench):
     assert bench.snapshot.get(EndpointSlice, "default", "mine").endpoints[0].addresses
 
 
-@pytest.mark.slow
 def test_headless_slices_are_labelled_and_hostnames_told():
     b = Bench()
     b.apply(service_yaml(extra="  clusterIP: None\n"))
@@ -131,7 +123,6 @@ def test_headless_slices_are_labelled_and_hostnames_told():
     assert {e.hostname for e in slice_.endpoints} == {"db"}
 
 
-@pytest.mark.slow
 def test_pods_that_resolve_a_name_differently_are_in_different_slices(bench):
     other = deployment_yaml("web2", replicas=1).replace(
         "containerPort: 8080", "containerPort: 9090"
@@ -142,7 +133,6 @@ def test_pods_that_resolve_a_name_differently_are_in_different_slices(bench):
     assert ports == {8080: 3, 9090: 1}
 
 
-@pytest.mark.slow
 def test_a_name_that_a_pod_lacks_leaves_the_port_out(bench):
     bench.edit(Service, "web", lambda d: d["spec"]["ports"][0].update(targetPort="nope"))
     bench.settle()
@@ -150,7 +140,6 @@ def test_a_name_that_a_pod_lacks_leaves_the_port_out(bench):
     assert slice_.ports == ()
 
 
-@pytest.mark.slow
 def test_slices_hold_a_hundred_and_one_pod_changes_one_slice():
     b = Bench()
     b.apply(service_yaml(), deployment_yaml(replicas=2 * ENDPOINTS_MAX + 30))
@@ -168,14 +157,12 @@ def test_slices_hold_a_hundred_and_one_pod_changes_one_slice():
     assert sorted(len(s.endpoints) for s in b.slices()) == [30, ENDPOINTS_MAX, ENDPOINTS_MAX]
 
 
-@pytest.mark.slow
 def test_slices_go_with_their_service(bench):
     bench.delete(Service, "web")
     bench.run_all()
     assert bench.slices() == []
 
 
-@pytest.mark.slow
 def test_what_a_selector_made_goes_with_it_and_what_a_person_made_stays(bench):
     by_hand = {
         "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",

@@ -29,14 +29,12 @@ def families(spec):
     return spec.cluster_ip, spec.cluster_ips, spec.ip_families
 
 
-@pytest.mark.slow
 def test_a_service_has_ipv4_and_costs_no_more_than_ever_unless_it_asks():
     spec = apply(bench())
     assert families(spec) == (spec.cluster_ip, (spec.cluster_ip,), ())
     assert "." in spec.cluster_ip
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["PreferDualStack", "RequireDualStack"])
 def test_both_families_go_together_in_the_order_that_is_asked_for(policy):
     b = bench()
@@ -48,7 +46,6 @@ def test_both_families_go_together_in_the_order_that_is_asked_for(policy):
     assert families(spec) == (six, (ipv6_of(PREFIX, four), four), ("IPv6", "IPv4"))
 
 
-@pytest.mark.slow
 def test_ipv6_alone_takes_an_ipv4_address_behind_it_that_nobody_else_gets():
     b = bench(service_cidr="10.43.0.0/29")  # six addresses
     spec = apply(b, extra=SIX)
@@ -61,7 +58,6 @@ def test_ipv6_alone_takes_an_ipv4_address_behind_it_that_nobody_else_gets():
     assert shown.count(None) == 1
 
 
-@pytest.mark.slow
 def test_a_policy_may_be_changed_there_and_back():
     b = bench()
     four = apply(b).cluster_ip
@@ -78,7 +74,6 @@ def test_headless_services_have_families_and_no_address():
     assert families(spec) == ("None", ("None",), ("IPv4", "IPv6"))
 
 
-@pytest.mark.slow
 def test_a_name_that_stands_for_another_has_neither():
     b = bench()
     apply(b, extra=PREFER)
@@ -94,7 +89,6 @@ def test_a_cluster_without_a_prefix_has_ipv4_only():
     assert families(spec) == (spec.cluster_ip, (spec.cluster_ip,), ())
 
 
-@pytest.mark.slow
 def test_a_stated_ipv6_address_is_honoured():
     b, wanted = bench(), ipv6_of(PREFIX, "10.43.0.99")
     spec = apply(b, extra=f"  clusterIP: {wanted}\n")
@@ -148,7 +142,6 @@ def test_two_stated_addresses_must_go_together():
     assert said.startswith(f"spec.clusterIPs[1]: expected {ipv6_of(PREFIX, '10.43.0.97')}")
 
 
-@pytest.mark.slow
 def test_two_families_need_a_policy_that_says_so_unless_they_are_on_their_way_out():
     b = bench()
     (said,) = stated(b, ipFamilies=["IPv4", "IPv6"])

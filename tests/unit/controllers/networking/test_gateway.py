@@ -67,7 +67,6 @@ def served(cluster):
     return merge.routes(cluster.snapshot)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("scheme", "is_taken"), [("https", False), ("http", True)])
 def test_a_copy_of_a_redirect_loses_nothing(cluster, scheme, is_taken):
     cluster.apply(gateway(HTTP), filtered("RequestRedirect", "scheme: https", ""))
@@ -77,7 +76,6 @@ def test_a_copy_of_a_redirect_loses_nothing(cluster, scheme, is_taken):
     assert any(gateway_rules.taken(copy, cluster.snapshot)) == is_taken
 
 
-@pytest.mark.slow
 def test_a_gateway_reports_each_listener(cluster):
     other = "name: other, port: 8080, protocol: HTTP"
     kinds = "name: tcp, port: 80, protocol: HTTP, hostname: a.test"
@@ -104,7 +102,6 @@ def test_a_gateway_reports_each_listener(cluster):
     assert {c.observed_generation for c in found.conditions} == {2}
 
 
-@pytest.mark.slow
 def test_the_status_of_another_controller_stays_and_ours_goes(cluster):
     cluster.apply(gateway_class("theirs", "x.test/y"), gateway_class("ours"))
     cluster.apply(gateway(class_="ours"), route())
@@ -120,7 +117,6 @@ def test_the_status_of_another_controller_stays_and_ours_goes(cluster):
     assert not served(cluster).routes
 
 
-@pytest.mark.slow
 def test_a_class_that_nothing_serves_is_one_cause(cluster):
     site = (gateway(class_="envoy"), gateway(class_="envoy", name="far/web"), route())
     cluster.apply(deployment_yaml(replicas=1), *site)
@@ -146,7 +142,6 @@ def test_a_class_that_nothing_serves_is_one_cause(cluster):
     assert not served(cluster).routes
 
 
-@pytest.mark.slow
 def test_what_other_controllers_need_is_accepted_and_named(cluster):
     ref = "parametersRef: {group: x.test, kind: Proxy, name: a}"
     https = HTTPS.replace("tls: {", "tls: {options: {x.test/alpn: h2}, ")
@@ -167,7 +162,6 @@ def test_what_other_controllers_need_is_accepted_and_named(cluster):
             assert re.search(".*".join(paths), " ".join(texts))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("broken", [HTTPS, "name: https, port: 8443, protocol: HTTP"])
 def test_a_broken_listener_unsettles_only_the_routes_that_have_no_other(cluster, broken):
     http, https = (f"name: web, sectionName: {name}" for name in ("http", "https"))
@@ -181,7 +175,6 @@ def test_a_broken_listener_unsettles_only_the_routes_that_have_no_other(cluster,
     assert cause.reason in settled(both, cluster.snapshot, cluster.now).reason
 
 
-@pytest.mark.slow
 def test_a_route_follows_the_labels_of_its_namespace_and_the_grants(cluster):
     rule = "allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {team: b}}}}"
     backend = TO_WEB.replace("80", "80, namespace: default")
@@ -209,7 +202,6 @@ def test_a_route_follows_the_labels_of_its_namespace_and_the_grants(cluster):
     assert now() == ("True", "BackendNotFound", [False])
 
 
-@pytest.mark.slow
 def test_a_certificate_of_another_namespace_is_served_only_with_a_grant(cluster):
     https = HTTPS.replace("name: web", "name: web, namespace: default")
     cluster.apply(certificate("web.test"), gateway(https, name="far/web"))
@@ -221,7 +213,6 @@ def test_a_certificate_of_another_namespace_is_served_only_with_a_grant(cluster)
     assert said(listener)["ResolvedRefs"] == "RefNotPermitted"
 
 
-@pytest.mark.slow
 def test_each_host_name_gets_the_certificate_that_is_for_it(cluster):
     cluster.apply(certificate("a.test"), certificate("b.test", name="b"))
     cluster.apply(gateway(HTTPS.replace("web}", "web}, {name: b}")), route(hosts="b.test c.test"))
@@ -232,7 +223,6 @@ def test_each_host_name_gets_the_certificate_that_is_for_it(cluster):
     assert [each.pem for each in served(cluster).certificates] == [first]
 
 
-@pytest.mark.slow
 def test_a_more_specific_listener_keeps_its_names(cluster):
     private = "name: private, port: 80, protocol: HTTP, hostname: '*.in.test'"
     parents = ["name: web, namespace: default"]
@@ -242,7 +232,6 @@ def test_a_more_specific_listener_keeps_its_names(cluster):
     assert found == [("*.test", ()), ("*.in.test", (Refuse(404),))]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "broken",
     [
@@ -259,7 +248,6 @@ def test_a_restriction_that_is_not_enforced_keeps_its_place_closed(cluster, brok
     assert [(r.host, r.filters) for r in served(cluster).routes] == [("web.test", (CLOSED,))]
 
 
-@pytest.mark.slow
 def test_a_backend_gets_tls_or_nothing(cluster):
     ports = "[{name: a, port: 80}, {name: b, port: 81, appProtocol: kubernetes.io/h2c}]"
     both = route("backendRefs: [{name: web, port: 80}, {name: web, port: 81}]")
@@ -275,7 +263,6 @@ def test_a_backend_gets_tls_or_nothing(cluster):
     assert [*said(ancestor).values()] == ["NoValidCACertificate", "InvalidCACertificateRef"]
 
 
-@pytest.mark.slow
 def test_what_get_describe_and_why_show(cluster):
     cluster.apply(gateway_class("web"), gateway(HTTP, HTTPS), route(), tls_policy())
     cluster.apply(grant("web", "Gateway", "far", "kind: Secret"))
@@ -327,7 +314,6 @@ REFUSED = {
 }
 
 
-@pytest.mark.slow
 def test_bad_manifests_are_refused_with_the_reason(cluster):
     for words, text in REFUSED.items():
         with pytest.raises(Invalid, match=re.escape(words)):

@@ -42,7 +42,6 @@ def shown(found: Routes) -> dict[str, str]:
     return {place: route.backends[0].service for place, route in by_place(found).items()}
 
 
-@pytest.mark.slow
 def test_keys_of_hosts_paths_and_types(bench: Bench):
     bench.apply(
         ingress_yaml(
@@ -61,7 +60,6 @@ def test_keys_of_hosts_paths_and_types(bench: Bench):
     }
 
 
-@pytest.mark.slow
 def test_targets_are_service_addresses_by_name_or_number(bench: Bench):
     web = bench.service()
     name = web.spec.ports[0].name
@@ -71,7 +69,6 @@ def test_targets_are_service_addresses_by_name_or_number(bench: Bench):
         assert (target.address, target.port) == (web.spec.cluster_ip, 80)
 
 
-@pytest.mark.slow
 def test_the_proxy_reaches_a_service_with_ipv6_alone_by_the_ipv4_address_behind_it(bench: Bench):
     bench.apply(service_yaml("six", extra="  ipFamilies: [IPv6]\n"))
     bench.apply(ingress_yaml("site", "six.test/ Prefix six:80"))
@@ -81,7 +78,6 @@ def test_the_proxy_reaches_a_service_with_ipv6_alone_by_the_ipv4_address_behind_
     assert ipv6_of(bench.config.ipv6_prefix, target.address) == address
 
 
-@pytest.mark.slow
 def test_a_default_backend_yields_to_every_path(bench: Bench):
     backend = "defaultBackend: {service: {name: api, port: {number: 80}}}"
     bench.apply(ingress_yaml("site", "web.test/x Prefix web:80", more=backend))
@@ -91,7 +87,6 @@ def test_a_default_backend_yields_to_every_path(bench: Bench):
     assert shown(routes(bench.snapshot))["web.test/"] == "web"
 
 
-@pytest.mark.slow
 def test_the_older_of_two_has_the_path_until_it_goes(bench: Bench):
     bench.apply(ingress_yaml("older", "web.test/ Prefix web:80"))
     bench.advance(5)
@@ -106,7 +101,6 @@ def test_the_older_of_two_has_the_path_until_it_goes(bench: Bench):
     assert state(bench, "a-younger") == [(80, None)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "reason"),
     [
@@ -134,7 +128,6 @@ def _events(bench: Bench) -> list[tuple[str, str]]:
     return [(d["type"], d["reason"]) for d in docs]
 
 
-@pytest.mark.slow
 def test_a_service_that_comes_heals_its_ingress(bench: Bench):
     bench.apply(ingress_yaml("site", "web.test/ Prefix late:80"))
     bench.settle()
@@ -144,7 +137,6 @@ def test_a_service_that_comes_heals_its_ingress(bench: Bench):
     assert state(bench) == [(80, None)]
 
 
-@pytest.mark.slow
 def test_certificates_by_host_and_the_one_for_all_others(bench: Bench):
     one, other = key_pair(), key_pair()
     bench.apply(secret_yaml("one", one), secret_yaml("other", other))
@@ -158,7 +150,6 @@ def test_certificates_by_host_and_the_one_for_all_others(bench: Bench):
     assert "PRIVATE" not in repr(named)
 
 
-@pytest.mark.slow
 def test_a_secret_in_error_is_said_of_https_alone(bench: Bench):
     tls = "tls: [{hosts: [web.test], secretName: cert}]"
     bench.apply(ingress_yaml("site", "web.test/ Prefix web:80", more=tls))
@@ -174,7 +165,6 @@ def test_a_secret_in_error_is_said_of_https_alone(bench: Bench):
     assert state(bench) == [(80, None), (443, None)]
 
 
-@pytest.mark.slow
 def test_pairs_that_the_proxy_would_refuse():
     good, other = key_pair(), key_pair()
     assert pair(good["tls.crt"], good["tls.key"])[1] == ""
@@ -185,7 +175,6 @@ def test_pairs_that_the_proxy_would_refuse():
     assert "too weak" in pair(weak["tls.crt"], weak["tls.key"])[1]
 
 
-@pytest.mark.slow
 def test_classes(bench: Bench):
     names = {"none": "", "edgek": "ingressClassName: edgek", "nginx": "ingressClassName: nginx"}
     for name, more in names.items():
@@ -204,7 +193,6 @@ def test_classes(bench: Bench):
     assert served() == {"none", "edgek"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("first", "error"), [("nginx", "ClassMissing"), ("edgek", None)])
 def test_an_ingress_that_goes_to_another_controller_loses_our_status(bench: Bench, first, error):
     def listed():
@@ -223,7 +211,6 @@ def test_an_ingress_that_goes_to_another_controller_loses_our_status(bench: Benc
         assert [entry.ip for entry in listed()] == [theirs["ip"]]
 
 
-@pytest.mark.slow
 def test_an_address_that_is_not_allocated_yet_is_no_problem(bench: Bench):
     bench.apply(ingress_yaml("site", "web.test/ Prefix soon:80"), service_yaml("soon"))
     bench.settle(["ingress"])
@@ -245,7 +232,6 @@ def test_a_kind_of_key_that_nobody_knows_is_an_error_of_its_secret():
     assert (found, bool(why)) == ("", True)
 
 
-@pytest.mark.slow
 def test_a_taken_path_does_not_name_another_namespaces_ingress(bench: Bench):
     rule = "web.test/ Prefix web:80"
     bench.apply(ingress_yaml("ledger", rule).replace("default", "kube-system"))
@@ -256,7 +242,6 @@ def test_a_taken_path_does_not_name_another_namespaces_ingress(bench: Bench):
     assert problem.message == "web.test/ belongs to another namespace's Ingress, which is older"
 
 
-@pytest.mark.slow
 def test_a_flipped_bit_in_any_private_number_of_an_rsa_key_is_found():
     key = rsa.generate_private_key(65537, 2048)
     good = key_pair(key=key)

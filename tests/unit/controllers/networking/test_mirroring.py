@@ -1,7 +1,5 @@
 """Stored Endpoints become EndpointSlices while their Service has no selector."""
 
-import pytest
-
 from edgek.api.kinds.endpoints import Endpoints
 from tests.support.benches.controllerkit import Bench, service_yaml
 
@@ -32,7 +30,6 @@ def published(bench):
     )
 
 
-@pytest.mark.slow
 def test_slices_follow_the_endpoints_until_they_are_deleted():
     bench, first = Bench(), [("192.0.2.1", 8080, True), ("192.0.2.2", 8080, False)]
     bench.apply(ENDPOINTS + SECOND)
@@ -45,7 +42,6 @@ def test_slices_follow_the_endpoints_until_they_are_deleted():
     assert published(bench) == []
 
 
-@pytest.mark.slow
 def test_a_selector_takes_precedence_and_an_event_says_so():
     bench = Bench()
     bench.apply(SERVICE, ENDPOINTS)

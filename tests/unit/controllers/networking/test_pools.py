@@ -56,7 +56,6 @@ def test_unusable_addresses_are_refused(text, words):
         pool(bench(), "lan", LAN, text)
 
 
-@pytest.mark.slow
 def test_a_waiting_service_is_served_as_soon_as_there_is_a_pool():
     b = bench()
     key = put(b, "web", ipFamilyPolicy="PreferDualStack")
@@ -67,7 +66,6 @@ def test_a_waiting_service_is_served_as_soon_as_there_is_a_pool():
     assert "192.0.3.1 belongs to Service default/web" in lines
 
 
-@pytest.mark.slow
 def test_a_nodes_own_address_is_never_given():
     b = bench()
     b.settle()
@@ -77,7 +75,6 @@ def test_a_nodes_own_address_is_never_given():
     assert held(b, put(b, "web")) == [LAN]
 
 
-@pytest.mark.slow
 def test_pools_are_tried_by_priority_then_by_name_then_the_setting():
     b = bench(**POOL)
     pool(b, "a", "192.0.2.14")
@@ -106,7 +103,6 @@ def test_a_request_is_granted_or_waits(request_, granted):
     assert (settled(b.service(), b.snapshot, b.now).state == "Unsettled") == (not granted)
 
 
-@pytest.mark.slow
 def test_neither_a_full_pool_nor_a_partner_gives_an_address_of_another_pool():
     b = bench(**POOL)
     pool(b, "dmz", DMZ, autoAssign=False)
@@ -133,7 +129,6 @@ def test_a_reserved_pool_serves_nobody_else_however_they_ask(only, granted, requ
     assert held(b, put(b, "web", **request_)) == granted
 
 
-@pytest.mark.slow
 def test_a_name_that_was_ignored_moves_nothing_until_a_person_changes_it():
     b = bench(**POOL)
     key = put(b, "web", notes={NAMED: "lan"})
@@ -145,7 +140,6 @@ def test_a_name_that_was_ignored_moves_nothing_until_a_person_changes_it():
     assert held(b, put(b, "web", notes={NAMED: "dmz"})) == [DMZ]
 
 
-@pytest.mark.slow
 def test_an_address_outlives_its_pool_until_the_service_may_move():
     b = bench(**POOL)
     pool(b, "lan", LAN)

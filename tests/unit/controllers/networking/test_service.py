@@ -37,7 +37,6 @@ def apply(b, name, **how):
     return b.service(name).spec
 
 
-@pytest.mark.slow
 def test_an_address_is_given_and_kept():
     b = bench()
     spec = apply(b, "web")
@@ -54,7 +53,6 @@ def test_headless_gets_none():
     assert (spec.cluster_ip, spec.cluster_ips) == ("None", ("None",))
 
 
-@pytest.mark.slow
 def test_every_address_is_given_once_and_never_the_dns_address():
     b = bench(**SMALL)
     for n in range(29):
@@ -66,7 +64,6 @@ def test_every_address_is_given_once_and_never_the_dns_address():
     assert not {"10.43.0.0", "10.43.0.31"} & set(got)
 
 
-@pytest.mark.slow
 def test_a_full_range_is_said_and_heals_when_one_is_given_back():
     b = bench(**SMALL)
     for n in range(30):
@@ -119,7 +116,6 @@ def test_a_doubled_address_out_of_a_merge_is_parted_even_if_nobody_touches_the_s
 PORTS = "[{name: d, port: 53, protocol: UDP}, {name: t, port: 53}, {name: w, port: 80}]"
 
 
-@pytest.mark.slow
 def test_node_ports_are_given_and_one_number_serves_tcp_and_udp():
     spec = apply(bench(), "dns", extra="  type: NodePort\n", ports=PORTS)
     udp, tcp, web = (p.node_port for p in spec.ports)
@@ -156,7 +152,6 @@ def test_node_ports_are_given_back_when_the_type_changes():
     assert b.service("web").spec.ports[0].node_port is None
 
 
-@pytest.mark.slow
 def test_an_address_is_not_given_to_the_next_service_at_once():
     b = bench()
     seen = set()
@@ -223,7 +218,6 @@ def balancer(b, name, extra=""):
     return outside(b, name)
 
 
-@pytest.mark.slow
 def test_a_balancer_gets_an_address_of_the_pool_and_node_ports_and_keeps_them():
     b = bench(**POOL)
     assert balancer(b, "web") == ["192.0.2.200"]
@@ -236,7 +230,6 @@ def test_a_balancer_gets_an_address_of_the_pool_and_node_ports_and_keeps_them():
     assert balancer(b, "two") == ["192.0.2.201"]
 
 
-@pytest.mark.slow
 def test_a_full_pool_is_said_and_heals():
     b = bench(**POOL)
     for name in ("one", "two", "three"):
@@ -255,7 +248,6 @@ def test_without_a_pool_it_waits_and_says_so():
     assert b.service("web").spec.cluster_ip
 
 
-@pytest.mark.slow
 def test_a_stated_external_address_is_honoured_or_refused_and_said():
     b = bench(**POOL)
     assert balancer(b, "web", "  loadBalancerIP: 192.0.2.201\n") == ["192.0.2.201"]
@@ -263,7 +255,6 @@ def test_a_stated_external_address_is_honoured_or_refused_and_said():
     assert any("192.0.2.99 is not an address of lb_pool" in m for _, m in b.events())
 
 
-@pytest.mark.slow
 def test_a_requested_address_is_granted_when_its_holder_goes():
     b = bench(**POOL)
     balancer(b, "holder")
@@ -274,7 +265,6 @@ def test_a_requested_address_is_granted_when_its_holder_goes():
     assert [i.ip for i in b.service().status.load_balancer.ingress] == ["192.0.2.200"]
 
 
-@pytest.mark.slow
 def test_an_address_that_another_service_asks_for_is_not_handed_out():
     b = bench(**POOL)
     kind = "  type: LoadBalancer\n"
@@ -305,7 +295,6 @@ def test_what_is_no_balancer_any_more_gives_its_address_back():
     assert balancer(b, "two") == ["192.0.2.200"]
 
 
-@pytest.mark.slow
 def test_an_address_outlives_a_pool_that_was_changed():
     b = bench(**POOL)
     balancer(b, "web")
@@ -323,7 +312,6 @@ BOTH = {"lb_pool": ("2001:db8::200/127", "192.0.2.200-192.0.2.209")}
 PREFERS, SIX = "  ipFamilyPolicy: PreferDualStack\n", "  ipFamilies: [IPv6]\n"
 
 
-@pytest.mark.slow
 def test_a_balancer_has_an_external_address_of_each_of_its_families():
     b = bench(**BOTH)
     assert balancer(b, "old") == ["192.0.2.200"]
@@ -337,7 +325,6 @@ def test_a_balancer_has_an_external_address_of_each_of_its_families():
     assert outside(b, "six-first") == ["2001:db8::200", "192.0.2.202"]
 
 
-@pytest.mark.slow
 def test_where_the_pool_has_no_address_of_its_family_a_balancer_has_another():
     """As before there were external addresses of IPv6; and it is no cause for alarm."""
     b = bench(**POOL)
@@ -353,7 +340,6 @@ def test_where_the_pool_has_no_address_of_its_family_a_balancer_has_another():
     assert outside(b, "six") == ["2001:db8::201"]
 
 
-@pytest.mark.slow
 def test_a_stated_external_address_counts_for_its_family():
     b = bench(**BOTH)
     asked = "  loadBalancerIP: 2001:DB8:0::0201\n"
@@ -362,7 +348,6 @@ def test_a_stated_external_address_counts_for_its_family():
     assert any("lacks the IP family" in m for _, m in b.events())
 
 
-@pytest.mark.slow
 def test_an_address_that_is_held_stays_while_the_stated_one_cannot_be_had():
     b = bench(**POOL)
     balancer(b, "first")
@@ -374,7 +359,6 @@ def test_an_address_that_is_held_stays_while_the_stated_one_cannot_be_had():
     assert outside(b, "web") == ["192.0.2.201"]
 
 
-@pytest.mark.slow
 def test_stating_an_external_address_takes_it_from_nobody():
     b = bench(**POOL)
     balancer(b, "elder")
@@ -390,7 +374,6 @@ def test_stating_an_external_address_takes_it_from_nobody():
 LOCAL = {"externalTrafficPolicy": "Local"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second", "refusal"),
     [
@@ -417,7 +400,6 @@ def test_who_may_share_an_address(first, second, refusal):
     assert (verdict.state == "Unsettled") == bool(refusal)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "granted"),
     [
@@ -433,7 +415,6 @@ def test_an_annotation_asks_for_addresses(text, granted):
     assert held(b, put(b, "web", notes=notes, ipFamilyPolicy="PreferDualStack")) == granted
 
 
-@pytest.mark.slow
 def test_a_key_alone_shares_until_the_ports_collide():
     b = bench(**POOL)
     keys = [put(b, f"s{port}", port=port, notes={KEY: "a"}) for port in (1, 2, 3)]
@@ -444,7 +425,6 @@ def test_a_key_alone_shares_until_the_ports_collide():
     assert (held(b, late), held(b, keys[0])) == ([SECOND], [FIRST])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("consent", [{MOVE_ADDRESS: "true"}, {KEY: "a"}])
 def test_an_upgrade_moves_no_address_but_a_person_does(consent):
     b = bench(**POOL)
@@ -454,7 +434,6 @@ def test_an_upgrade_moves_no_address_but_a_person_does(consent):
     assert held(b, put(b, "web", notes={ASKS: SECOND, **consent})) == [SECOND]
 
 
-@pytest.mark.slow
 def test_sharing_waits_for_the_last_older_member():
     b = bench(**POOL)
     b.commit(Create(ObjectKey("Member", "", "old"), {"metadata": {"name": "old"}, "spec": {}}))

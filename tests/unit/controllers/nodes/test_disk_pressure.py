@@ -58,7 +58,6 @@ def crowded(*others: str, replicas: int = 3, text: str = "") -> Cluster:
     return bench
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("part", [DISK, STORE])
 def test_all_pods_of_a_set_move_one_by_one(part):
     bench = crowded("n2", "n3")
@@ -77,7 +76,6 @@ def test_all_pods_of_a_set_move_one_by_one(part):
     assert "Evicted" in {reason for reason, _ in bench.events()}
 
 
-@pytest.mark.slow
 def test_what_is_said_of_an_evicted_pod():
     bench = crowded("n2")
     bench.fill()
@@ -89,7 +87,6 @@ def test_what_is_said_of_an_evicted_pod():
     assert get_condition(pod.status.conditions, "DisruptionTarget").status == "True"
 
 
-@pytest.mark.slow
 def test_a_replacement_is_made_at_once_but_not_again_and_again():
     bench = crowded("n2", replicas=1)
     bench.fill()
@@ -105,7 +102,6 @@ def test_a_replacement_is_made_at_once_but_not_again_and_again():
     assert len(bench.on("n1")) == 1, "the second in a row waits"
 
 
-@pytest.mark.slow
 def test_on_a_lone_node_nobody_goes_and_it_is_said():
     bench = crowded()
     bench.fill()
@@ -119,7 +115,6 @@ def test_on_a_lone_node_nobody_goes_and_it_is_said():
     )
 
 
-@pytest.mark.slow
 def test_only_those_go_that_another_node_can_take():
     text = deployment_yaml("pinned", replicas=1).replace(
         "    spec:\n", "    spec:\n      nodeSelector: {kubernetes.io/hostname: n1}\n"
@@ -133,7 +128,6 @@ def test_only_those_go_that_another_node_can_take():
     )
 
 
-@pytest.mark.slow
 def test_a_node_that_is_short_as_well_takes_nobody():
     bench = crowded()
     bench.commit(member("n2"), node("n2", short=True))
@@ -142,7 +136,6 @@ def test_a_node_that_is_short_as_well_takes_nobody():
     assert len(bench.on("n1")) == 3
 
 
-@pytest.mark.slow
 def test_a_pod_without_a_set_stays_with_its_identity():
     bench = Cluster()
     bench.apply(BARE)
@@ -154,7 +147,6 @@ def test_a_pod_without_a_set_stays_with_its_identity():
     assert "has none to evict" in disk_pressure.pressure_message(bench.node(), bench.snapshot)
 
 
-@pytest.mark.slow
 def test_what_tolerates_the_pressure_stays():
     key = "node.kubernetes.io/disk-pressure"
     text = deployment_yaml(replicas=1).replace(
@@ -166,7 +158,6 @@ def test_what_tolerates_the_pressure_stays():
     assert len(bench.on("n1")) == 1
 
 
-@pytest.mark.slow
 def test_room_in_time_moves_nobody_and_nobody_moves_back():
     bench = crowded("n2")
     bench.fill()
@@ -185,7 +176,6 @@ def test_room_in_time_moves_nobody_and_nobody_moves_back():
     assert len(bench.on("n1")) + len(bench.on("n2")) == 4
 
 
-@pytest.mark.slow
 def test_who_was_sent_away_has_room_spoken_for_where_the_store_hears_nothing():
     """The owner is elsewhere, and a full store does not hear of the replacements."""
     bench = crowded()
@@ -197,7 +187,6 @@ def test_who_was_sent_away_has_room_spoken_for_where_the_store_hears_nothing():
     assert len(bench.evicted()) == 1
 
 
-@pytest.mark.slow
 def test_the_lowest_priority_goes_first_and_then_the_youngest():
     bench = crowded(replicas=1)
     bench.advance(100)
@@ -218,7 +207,6 @@ def test_a_clock_that_was_set_back_makes_nobody_wait_longer():
     assert pace.wait_s(since=0.0, now=1001.0) == PAUSE_S - 1
 
 
-@pytest.mark.slow
 def test_whose_store_takes_nothing_cannot_decide():
     bench = crowded("n2")
     assert unable(bench.snapshot) == frozenset()
@@ -229,7 +217,6 @@ def test_whose_store_takes_nothing_cannot_decide():
     assert unable(bench.snapshot) == frozenset(), "short, but it still writes"
 
 
-@pytest.mark.slow
 def test_the_node_is_named_in_the_table():
     bench = crowded("n2")
     assert node_state(bench.doc(Node, "n1", "")) == "Ready"
@@ -237,7 +224,6 @@ def test_the_node_is_named_in_the_table():
     assert node_state(bench.doc(Node, "n1", "")) == "Ready,DiskPressure"
 
 
-@pytest.mark.slow
 def test_since_when():
     bench = crowded("n2")
     assert disk_pressure.pressure_since(bench.node()) is None

@@ -48,7 +48,6 @@ def test_the_node_has_facts_labels_block_and_addresses(bench):
     assert said(bench, "Ready") == ("True", "AgentReady")
 
 
-@pytest.mark.slow
 def test_a_node_from_before_there_was_ipv6_keeps_its_block_and_gets_the_one_beside_it():
     bench = Bench(conf=config(ipv6_prefix=""))
     assert bench.node().spec.pod_cidrs == ("10.42.0.0/24",)
@@ -58,7 +57,6 @@ def test_a_node_from_before_there_was_ipv6_keeps_its_block_and_gets_the_one_besi
     assert bench.node().spec.pod_cidrs == ("10.42.0.0/24", "fd65:6467:6b::a2a:0/120")
 
 
-@pytest.mark.slow
 def test_blocks_of_other_nodes_are_left_to_them():
     bench = Bench()
     key = ObjectKey("Node", "", "n0")
@@ -81,7 +79,6 @@ def test_nothing_is_written_while_nothing_changes(bench):
     assert bench.store.revision() == revision
 
 
-@pytest.mark.slow
 def test_podman_away_is_said_and_heals(bench):
     bench.board.report(RUNTIME, ok=False, reason="PodmanHangs", message="no answer for 30s")
     bench.settle()
@@ -94,7 +91,6 @@ def test_podman_away_is_said_and_heals(bench):
     assert said(bench, "Ready") == ("True", "AgentReady")
 
 
-@pytest.mark.slow
 def test_the_runtimes_version_is_kept_while_it_is_silent(bench):
     def version():
         return bench.node().status.node_info.container_runtime_version
@@ -162,7 +158,6 @@ def test_conditions_from_parts(parts, type_, expected):
     assert (found.status, found.reason) == expected
 
 
-@pytest.mark.slow
 def test_an_address_that_moves_reaches_the_node_when_health_is_nudged():
     now_at = ["192.0.2.1", ""]
     bench = Bench()
@@ -181,7 +176,6 @@ def test_an_address_that_moves_reaches_the_node_when_health_is_nudged():
         assert [a.address for a in shown if a.type == "InternalIP"] == [a for a in now_at if a]
 
 
-@pytest.mark.slow
 def test_the_images_that_are_here_are_said_once_they_are_known(bench):
     bench.boot()
     bench.settle()

@@ -39,7 +39,6 @@ def names(bench):
     return {pod.key.name for pod in staying(bench)}
 
 
-@pytest.mark.slow
 def test_what_does_not_tolerate_leaves_at_once_with_its_grace():
     bench = bench_with()
     taint(bench, GONE)
@@ -50,7 +49,6 @@ def test_what_does_not_tolerate_leaves_at_once_with_its_grace():
     assert "TaintManagerEviction" in {r for r, _ in bench.events()}
 
 
-@pytest.mark.slow
 def test_what_tolerates_for_ever_stays():
     bench = bench_with("{key: gone, operator: Exists}")
     taint(bench, GONE)
@@ -58,7 +56,6 @@ def test_what_tolerates_for_ever_stays():
     assert len(staying(bench)) == 2
 
 
-@pytest.mark.slow
 def test_what_tolerates_for_a_while_leaves_when_it_has_passed():
     bench = bench_with("{key: gone, operator: Exists, effect: NoExecute, tolerationSeconds: 60}")
     taint(bench, GONE)
@@ -70,7 +67,6 @@ def test_what_tolerates_for_a_while_leaves_when_it_has_passed():
         assert len(names(bench) - before) == len(names(bench)) == 2
 
 
-@pytest.mark.slow
 def test_time_counts_from_when_the_taint_was_added_if_that_is_said():
     bench = bench_with("{key: gone, operator: Exists, effect: NoExecute, tolerationSeconds: 60}")
     before = names(bench)
@@ -82,7 +78,6 @@ def test_time_counts_from_when_the_taint_was_added_if_that_is_said():
     assert not names(bench) & before
 
 
-@pytest.mark.slow
 def test_a_taint_taken_away_in_time_evicts_nobody():
     bench = bench_with("{key: gone, operator: Exists, effect: NoExecute, tolerationSeconds: 60}")
     before = names(bench)
@@ -97,7 +92,6 @@ def test_a_taint_taken_away_in_time_evicts_nobody():
     assert not names(bench) & before
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("effect", ["NoSchedule", "PreferNoSchedule"])
 def test_other_effects_evict_nobody(effect):
     bench = bench_with()
@@ -105,7 +99,6 @@ def test_other_effects_evict_nobody(effect):
     assert len(staying(bench)) == 2
 
 
-@pytest.mark.slow
 def test_a_sick_node_keeps_its_pods():
     bench = bench_with()
     bench.board.report(RUNTIME, ok=False, reason="Hangs", message="hangs")
@@ -114,7 +107,6 @@ def test_a_sick_node_keeps_its_pods():
     assert len(staying(bench)) == 2
 
 
-@pytest.mark.slow
 def test_many_leave_in_several_transactions():
     bench = bench_with(replicas=EVICTIONS_MAX + 5)
     bench.edit(Node, "n1", lambda d: d["spec"].update(taints=[GONE]), namespace="")
@@ -125,7 +117,6 @@ def test_many_leave_in_several_transactions():
     assert staying(bench) == []
 
 
-@pytest.mark.slow
 def test_remembered_taints_are_bounded():
     bench = bench_with("{operator: Exists}")
     seen = {("x", str(n), ""): 0.0 for n in range(SEEN_MAX)}

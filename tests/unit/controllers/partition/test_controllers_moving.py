@@ -24,7 +24,6 @@ def cluster():
     return made
 
 
-@pytest.mark.slow
 def test_it_is_made_again_when_its_lease_must_be_over(cluster):
     before = cluster.db
     cluster.away("n2")
@@ -41,7 +40,6 @@ def test_it_is_made_again_when_its_lease_must_be_over(cluster):
     assert "Moved" in {reason for reason, _ in cluster.events()}
 
 
-@pytest.mark.slow
 def test_a_stricter_namespace_does_not_refuse_a_failover(cluster):
     labels = f"{{{ENFORCE}: restricted}}"
     cluster.apply(
@@ -53,7 +51,6 @@ def test_a_stricter_namespace_does_not_refuse_a_failover(cluster):
     assert cluster.db.spec.node_name in ("n1", "n3")
 
 
-@pytest.mark.slow
 def test_a_failover_that_a_step_refuses_keeps_the_old_pod(cluster, monkeypatch):
     def deny(request):
         raise Forbidden("no")
@@ -65,7 +62,6 @@ def test_a_failover_that_a_step_refuses_keeps_the_old_pod(cluster, monkeypatch):
     assert cluster.db == before
 
 
-@pytest.mark.slow
 def test_who_never_heard_of_the_policy_runs_it_on_without_a_lease():
     made = Cluster()
     made.apply(DB)
@@ -81,7 +77,6 @@ def test_who_never_heard_of_the_policy_runs_it_on_without_a_lease():
     assert "stays bound to that node" in away_message(before, made.snapshot, made.now)
 
 
-@pytest.mark.slow
 def test_what_has_begun_without_a_lease_is_not_made_again_though_it_is_pending():
     made = Cluster()
     made.apply(DB)
@@ -98,7 +93,6 @@ def test_what_has_begun_without_a_lease_is_not_made_again_though_it_is_pending()
     assert made.db.metadata.uid == pod.metadata.uid
 
 
-@pytest.mark.slow
 def test_once_made_it_stays(cluster):
     cluster.away("n2")
     cluster.advance(OVER_S + 1)
@@ -110,7 +104,6 @@ def test_once_made_it_stays(cluster):
     assert cluster.db.metadata.uid == uid
 
 
-@pytest.mark.slow
 def test_a_node_that_is_back_within_the_lease_keeps_it(cluster):
     before = cluster.db
     cluster.away("n2")
@@ -120,7 +113,6 @@ def test_a_node_that_is_back_within_the_lease_keeps_it(cluster):
     assert cluster.db.metadata.uid == before.metadata.uid
 
 
-@pytest.mark.slow
 def test_where_no_majority_of_voters_is_reached_it_stays_until_one_is(cluster):
     before = cluster.db
     cluster.votes.say(None)
@@ -132,7 +124,6 @@ def test_where_no_majority_of_voters_is_reached_it_stays_until_one_is(cluster):
     assert cluster.db.metadata.uid != before.metadata.uid
 
 
-@pytest.mark.slow
 def test_a_node_that_is_cut_off_moves_nothing(cluster):
     before = cluster.db
     cluster.away("n2", "n3", cut_off=True)
@@ -143,7 +134,6 @@ def test_a_node_that_is_cut_off_moves_nothing(cluster):
     assert cluster.db.metadata.uid != before.metadata.uid
 
 
-@pytest.mark.slow
 def test_a_longer_belief_of_the_policy_counts(cluster):
     key = ObjectKey("WorkloadPolicy", "default", "once")
     cluster.commit(Delete(key))
@@ -156,7 +146,6 @@ def test_a_longer_belief_of_the_policy_counts(cluster):
     assert cluster.db.metadata.uid != before.metadata.uid
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("what", ["deleting", "finalizer", "ended", "no policy"])
 def test_what_is_left_as_it_is(cluster, what):
     pod = cluster.db
@@ -175,7 +164,6 @@ def test_what_is_left_as_it_is(cluster, what):
     assert cluster.db.metadata.uid == pod.metadata.uid
 
 
-@pytest.mark.slow
 def test_those_that_wait_for_voters_are_bounded(cluster, monkeypatch):
     monkeypatch.setattr(failover, "WAITING_MAX", 0)
     before = cluster.db

@@ -23,8 +23,6 @@ from edgek.status.behaviours import registry as behaviours
 from tests.support.benches.clusterkit import Cluster
 from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def cluster():

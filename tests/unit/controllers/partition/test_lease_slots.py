@@ -47,13 +47,11 @@ def update(cluster, image="img:2"):
     cluster.edit(Deployment, "web", change)
 
 
-@pytest.mark.slow
 def test_each_has_a_slot_of_its_own(cluster):
     assert all(partition.needs_lease(p, cluster.snapshot) for p in cluster.live())
     assert {identity(p) for p in cluster.live()} == {f"Deployment/default/web/{n}" for n in "012"}
 
 
-@pytest.mark.slow
 def test_after_a_scale_down_the_first_slots_are_taken(cluster):
     (first,) = (p for p in cluster.live() if identity(p).endswith("/0"))
     cluster.delete(Pod, first.metadata.name, grace_s=30)
@@ -62,7 +60,6 @@ def test_after_a_scale_down_the_first_slots_are_taken(cluster):
     assert places(cluster) == ["0", "1"]
 
 
-@pytest.mark.slow
 def test_a_replacement_gets_the_slot_of_the_lost_pod(cluster):
     (lost,) = cluster.on("n2")
     cluster.away("n2")
@@ -73,7 +70,6 @@ def test_a_replacement_gets_the_slot_of_the_lost_pod(cluster):
     assert "replaced on another node when its lease expires" in message
 
 
-@pytest.mark.slow
 def test_a_replacement_gets_the_slot_of_a_terminating_pod(cluster):
     (victim,) = cluster.on("n2")
     cluster.delete(Pod, victim.metadata.name, grace_s=30)
@@ -81,7 +77,6 @@ def test_a_replacement_gets_the_slot_of_a_terminating_pod(cluster):
     assert identity(victim) in {identity(p) for p in cluster.live()}
 
 
-@pytest.mark.slow
 def test_a_node_that_is_cut_off_leaves_it_to_the_others(cluster):
     before = {p.metadata.uid for p in cluster.live()}
     gone = {n: Away(cluster.now) for n in ("n2", "n3")}
@@ -92,7 +87,6 @@ def test_a_node_that_is_cut_off_leaves_it_to_the_others(cluster):
     assert "(onPartition: witness)" in partition.away_message(theirs, cluster.snapshot, cluster.now)
 
 
-@pytest.mark.slow
 def test_of_a_new_version_and_a_lost_old_one_not_both_run(cluster):
     (lost,) = cluster.on("n2")
     cluster.away("n2")
@@ -104,7 +98,6 @@ def test_of_a_new_version_and_a_lost_old_one_not_both_run(cluster):
     assert identity(lost) in {identity(p) for p in new}
 
 
-@pytest.mark.slow
 def test_a_rolling_update_may_overlap_as_its_strategy_says():
     cluster = Cluster()
     cluster.apply(POLICY, deployment_yaml(replicas=2))
@@ -118,7 +111,6 @@ def test_a_rolling_update_may_overlap_as_its_strategy_says():
     assert not before & {identity(p) for p in cluster.live()}
 
 
-@pytest.mark.slow
 def test_of_two_with_one_slot_the_one_that_runs_keeps_it(cluster):
     """Both sides of a partition have scaled up, and each gave the next slot away."""
     first, second, third = sorted(cluster.live(), key=lambda p: p.metadata.name)
@@ -133,7 +125,6 @@ def test_of_two_with_one_slot_the_one_that_runs_keeps_it(cluster):
     assert places(cluster) == ["0", "1", "2"]
 
 
-@pytest.mark.slow
 def test_a_policy_that_comes_later_gives_slots_to_those_that_run():
     cluster = Cluster()
     cluster.apply(deployment_yaml(replicas=2))
@@ -144,19 +135,16 @@ def test_a_policy_that_comes_later_gives_slots_to_those_that_run():
     assert places(cluster) == ["0", "1"]
 
 
-@pytest.mark.slow
 def test_a_node_that_has_not_heard_of_the_policy_fences_the_pod_all_the_same(cluster):
     assert all(lease_slots.is_fenced(pod, Index()) for pod in cluster.live())
 
 
-@pytest.mark.slow
 def test_without_their_policy_they_need_no_lease_any_more(cluster):
     cluster.delete(WorkloadPolicy, "once")
     cluster.settle()
     assert not any(lease_slots.is_fenced(pod, cluster.snapshot) for pod in cluster.live())
 
 
-@pytest.mark.slow
 def test_on_return_whoever_has_the_lease_stays(cluster):
     (lost,) = cluster.on("n2")
     cluster.away("n2")
@@ -172,7 +160,6 @@ def test_on_return_whoever_has_the_lease_stays(cluster):
     assert all(map(podstate.is_ready, cluster.live()))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("written", ["x" * 10_000, "Pod/default/db", ""])
 def test_what_people_write_there_harms_nobody(cluster, written):
     victim = cluster.live()[0]

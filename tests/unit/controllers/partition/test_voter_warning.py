@@ -83,7 +83,6 @@ def said(bench):
     return [message for reason, message in bench.events() if reason == "OneVoter"]
 
 
-@pytest.mark.slow
 def test_a_fenced_pod_is_told_once_however_often_it_changes(bench):
     bench.apply(POLICY, DB)
     bench.run_all()
@@ -96,7 +95,6 @@ def test_a_fenced_pod_is_told_once_however_often_it_changes(bench):
     assert event.get("count", 1) == 1
 
 
-@pytest.mark.slow
 def test_nothing_is_said_of_other_pods_or_with_voters_set(bench):
     bench.apply(DB)
     bench.run_all()
@@ -107,7 +105,6 @@ def test_nothing_is_said_of_other_pods_or_with_voters_set(bench):
     assert said(bench) == []
 
 
-@pytest.mark.slow
 def test_a_list_that_is_not_known_yet_is_asked_for(bench):
     bench.votes.names = ()
     bench.apply(POLICY, DB)
@@ -116,7 +113,6 @@ def test_a_list_that_is_not_known_yet_is_asked_for(bench):
     assert bench.votes.asked
 
 
-@pytest.mark.slow
 def test_the_first_list_is_widened_once_there_are_three_who_stay(bench):
     bench.votes.first = True
     bench.apply(POLICY, DB)
@@ -131,7 +127,6 @@ def test_the_first_list_is_widened_once_there_are_three_who_stay(bench):
     assert len(bench.votes.widened) == 1
 
 
-@pytest.mark.slow
 def test_whoever_is_away_is_not_chosen_and_who_comes_later_is(bench):
     bench.votes.first = True
     bench.cache.present(NodeLiveness(away={"n3": Away(bench.now)}))

@@ -1,7 +1,6 @@
 """Named limits that only large or odd clusters reach, reached."""
 
 import attrs
-import pytest
 
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import ConfigMap, Namespace, Node
@@ -35,7 +34,6 @@ def count(bench):
     return len(bench.snapshot.list(ConfigMap, "default"))
 
 
-@pytest.mark.slow
 def test_a_large_namespace_is_emptied_in_several_transactions(monkeypatch):
     monkeypatch.setattr(namespace, "DELETES_MAX", 4)
     bench = Bench()
@@ -53,7 +51,6 @@ def test_a_large_namespace_is_emptied_in_several_transactions(monkeypatch):
     assert bench.snapshot.get(Namespace, "", "team") is None
 
 
-@pytest.mark.slow
 def test_many_orphans_are_released_in_several_transactions(monkeypatch):
     monkeypatch.setattr(gc, "DEPENDENTS_MAX", 4)
     bench = Bench()
@@ -68,7 +65,6 @@ def test_many_orphans_are_released_in_several_transactions(monkeypatch):
     assert bench.snapshot.get(ConfigMap, "default", "parent") is None
 
 
-@pytest.mark.slow
 def test_many_dependents_go_first_in_several_transactions(monkeypatch):
     monkeypatch.setattr(gc, "DEPENDENTS_MAX", 4)
     bench = Bench()
@@ -82,7 +78,6 @@ def test_many_dependents_go_first_in_several_transactions(monkeypatch):
     assert count(bench) == 0
 
 
-@pytest.mark.slow
 def test_the_pods_of_a_removed_node_go_in_several_transactions(monkeypatch):
     monkeypatch.setattr(podgc, "DELETES_MAX", 2)
     bench = Bench()
@@ -104,7 +99,6 @@ def test_the_pods_of_a_removed_node_go_in_several_transactions(monkeypatch):
     assert bench.node("n2") is None
 
 
-@pytest.mark.slow
 def test_when_every_name_of_a_template_is_taken_it_waits_and_heals(monkeypatch):
     monkeypatch.setattr(deployment, "COLLISIONS_MAX", 2)
     bench = Bench()

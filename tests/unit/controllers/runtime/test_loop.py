@@ -180,7 +180,6 @@ def test_a_key_that_passes_to_another_node_is_no_longer_failing_here(error):
     assert (lp.statistics().queue.failing, lp.statistics().poison) == (0, ())
 
 
-@pytest.mark.slow
 def test_names_of_poison_are_bounded(caplog):
     caplog.set_level(logging.CRITICAL)
 
@@ -205,7 +204,6 @@ def test_a_bug_in_a_mapping_is_counted_and_kills_nothing(caplog):
     assert "controller.map_bug" in caplog.text
 
 
-@pytest.mark.slow
 def test_a_key_that_writes_again_and_again_is_held_and_named():
     lp = loop()
     now, taken = 0.0, 0
@@ -264,7 +262,6 @@ def test_events_of_one_object_come_in_a_burst_then_in_a_trickle():
     assert record(recorder, at=2 * EVENT_REFILL_S) is not None
 
 
-@pytest.mark.slow
 def test_objects_followed_are_bounded_and_long_messages_are_cut():
     recorder = Recorder("n1")
     for n in range(EVENT_OBJECTS_MAX + 10):

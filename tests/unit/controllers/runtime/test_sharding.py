@@ -27,7 +27,6 @@ def test_a_lone_node_owns_everything_at_once():
     assert all(map(made.owns, UIDS))
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(st.sets(st.sampled_from(["a", "b", "c", "d", "e"]), min_size=1))
 def test_exactly_one_member_owns_each(members):
@@ -141,7 +140,6 @@ def test_whose_store_takes_nothing_decides_nothing_unless_that_is_so_of_all():
     assert not any(map(full.owns, UIDS)), "the only one who decides is somebody else"
 
 
-@pytest.mark.slow
 def test_a_set_and_its_pods_have_one_owner_and_a_missing_name_its_own():
     bench = Bench()
     bench.apply(deployment_yaml())

@@ -2,7 +2,6 @@
 
 import weakref
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -143,7 +142,6 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.slow
 @given(STEPS)
 def test_no_added_key_is_ever_lost_and_none_runs_twice_at_a_time(steps):
     queue = WorkQueue()

@@ -27,7 +27,6 @@ def bench():
     return Bench(host=facts(cpu="4"))
 
 
-@pytest.mark.slow
 def test_a_pod_is_bound_and_told(bench):
     bench.apply(deployment_yaml(replicas=1))
     bench.settle()
@@ -38,7 +37,6 @@ def test_a_pod_is_bound_and_told(bench):
     assert ("Scheduled", message) in bench.events()
 
 
-@pytest.mark.slow
 def test_a_pod_that_fits_nowhere_waits_with_the_reason_and_one_event(bench):
     bench.apply(hungry("5"))
     bench.settle()
@@ -50,14 +48,12 @@ def test_a_pod_that_fits_nowhere_waits_with_the_reason_and_one_event(bench):
     assert bench.events().count(("FailedScheduling", message)) == 1
 
 
-@pytest.mark.slow
 def test_pods_see_those_placed_before_them(bench):
     bench.apply(hungry("1500m", replicas=4))
     bench.settle()
     assert sum(p.spec.node_name == "n1" for p in bench.pods()) == 2
 
 
-@pytest.mark.slow
 def test_room_given_back_is_used_without_polling(bench):
     bench.apply(hungry("3", replicas=2))
     bench.settle()
@@ -74,7 +70,6 @@ def test_room_given_back_is_used_without_polling(bench):
     assert bound_now != [bound.metadata.name]
 
 
-@pytest.mark.slow
 def test_a_pod_that_ends_makes_room(bench):
     bench.apply(hungry("3"))
     bench.settle()
@@ -87,7 +82,6 @@ def test_a_pod_that_ends_makes_room(bench):
     assert bench.snapshot.get(Pod, "default", waiting.metadata.name).spec.node_name == "n1"
 
 
-@pytest.mark.slow
 def test_room_that_was_kept_for_one_that_went_is_used(bench):
     """Another member has just made the more important pod, and is left to bind it."""
     kind = "apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: high}\n"
@@ -109,7 +103,6 @@ def test_room_that_was_kept_for_one_that_went_is_used(bench):
     assert bench.snapshot.get(Pod, *less).spec.node_name == "n1"
 
 
-@pytest.mark.slow
 def test_a_cordoned_node_takes_nothing_until_it_is_uncordoned(bench):
     bench.edit(Node, "n1", lambda d: d["spec"].update(unschedulable=True), namespace="")
     bench.apply(deployment_yaml(replicas=1))
@@ -120,7 +113,6 @@ def test_a_cordoned_node_takes_nothing_until_it_is_uncordoned(bench):
     assert bench.pods()[0].spec.node_name == "n1"
 
 
-@pytest.mark.slow
 def test_pods_wait_while_podman_is_away(bench):
     bench.board.report(RUNTIME, ok=False, reason="PodmanGone", message="gone")
     bench.settle()
@@ -132,7 +124,6 @@ def test_pods_wait_while_podman_is_away(bench):
     assert bench.pods()[0].spec.node_name == "n1"
 
 
-@pytest.mark.slow
 def test_a_pod_that_is_being_deleted_is_not_bound(bench):
     bench.apply(hungry("5"))
     bench.settle()
@@ -144,7 +135,6 @@ def test_a_pod_that_is_being_deleted_is_not_bound(bench):
     assert not bench.pods()[0].spec.node_name
 
 
-@pytest.mark.slow
 def test_pods_that_arrive_together_are_bound_in_one_transaction(bench):
     bench.apply(deployment_yaml(replicas=BINDS_MAX + 5))
     bench.settle(["deployment", "replicaset"])
@@ -154,7 +144,6 @@ def test_pods_that_arrive_together_are_bound_in_one_transaction(bench):
     assert all(p.spec.node_name == "n1" for p in bench.pods())
 
 
-@pytest.mark.slow
 def test_pods_of_one_transaction_see_each_other(bench):
     bench.apply(hungry("1500m", replicas=4))
     bench.settle(["deployment", "replicaset"])

@@ -94,7 +94,6 @@ def test_the_command_is_for_a_node_that_the_pod_selects(bench):
     assert verdict(bench).remedy == "on node n2, run `sudo edgek host privileged`"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("level", "placed"), [("2", "n2"), ("3", None)])
 def test_an_older_member_still_gets_privileged_pods(bench, level, placed):
     meta = ObjectMeta(name="n2", annotations={levels.ANNOTATION: level})
@@ -126,7 +125,6 @@ def offer_gpu(bench, name):
     bench.settle()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("container", [{}, {"resources": {"limits": {"nvidia.com/gpu": 1}}}])
 def test_a_pod_of_the_class_nvidia_waits_for_a_cdi_spec(bench, container):
     apply(bench, container, runtimeClassName="nvidia")
@@ -135,14 +133,12 @@ def test_a_pod_of_the_class_nvidia_waits_for_a_cdi_spec(bench, container):
     assert bench.pods()[0].spec.node_name == "n3"
 
 
-@pytest.mark.slow
 def test_a_class_object_for_nvidia_is_placed_in_a_cluster_without_specs(bench):
     bench.apply(NVIDIA)
     apply(bench, {}, runtimeClassName="gpu")
     assert bench.pods()[0].spec.node_name
 
 
-@pytest.mark.slow
 def test_a_class_object_for_nvidia_waits_for_the_node_with_a_spec(bench):
     offer_gpu(bench, "n3")
     bench.edit(Node, "n3", lambda doc: doc.update(spec={"unschedulable": True}), "")
@@ -151,7 +147,6 @@ def test_a_class_object_for_nvidia_waits_for_the_node_with_a_spec(bench):
     assert not bench.pods()[0].spec.node_name
 
 
-@pytest.mark.slow
 def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     apply(bench, {})
     (pod,) = bench.pods()
@@ -164,7 +159,6 @@ def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     assert "rejects the CDI spec" in remedies.of_exit(pod, status, bench.snapshot)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("type", "propagation", "spec"),
     [("host-pid", "None", {"hostPID": True}), ("host-mounts", "HostToContainer", {})],
@@ -181,7 +175,6 @@ def test_a_monitoring_agent_goes_to_the_host_with_its_grant(bench, type, propaga
     assert bench.pods()[0].spec.node_name == "n3"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("path", "told"), [("/var/log/pods/", True), ("/var/log", False)])
 def test_only_a_log_shipper_is_told_of_the_grant_for_logs(bench, path, told):
     apply(bench, {}, volumes=[{"name": "v", "hostPath": {"path": path}}])

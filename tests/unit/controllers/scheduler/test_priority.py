@@ -16,8 +16,6 @@ from tests.support.objects.apikit import obj, one_refusal
 from tests.support.objects.apikit import pod as document
 from tests.support.objects.memberkit import node
 
-pytestmark = pytest.mark.slow
-
 
 def hungry(name, *, cpu="1", replicas=1, of=None, extra=""):
     text = deployment_yaml(name, replicas=replicas)

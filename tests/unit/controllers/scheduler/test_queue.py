@@ -16,7 +16,6 @@ from edgek.status.behaviours.job import JOB
 from edgek.status.explain.queued import STILL_S
 from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
 
-pytestmark = pytest.mark.slow
 GPU = "nvidia.com/gpu"
 
 

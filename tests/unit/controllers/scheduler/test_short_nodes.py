@@ -59,7 +59,6 @@ def node_of_replacement(bench):
     return new.spec.node_name
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("part", [DISK, MEMORY, PIDS])
 def test_a_pod_is_replaced_on_a_lone_node(part):
     bench = short(part, web())
@@ -67,7 +66,6 @@ def test_a_pod_is_replaced_on_a_lone_node(part):
     assert node_of_replacement(bench) == "n1"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "other", "chosen"),
     [
@@ -85,7 +83,6 @@ def test_a_node_with_room_comes_first_if_it_suits_the_pod(text, other, chosen):
     assert node_of_replacement(bench) == chosen
 
 
-@pytest.mark.slow
 def test_a_pod_that_writes_to_a_folder_is_not_moved_from_it():
     container = {"name": "c", "image": "img:1", "volumeMounts": [{"name": "d", "mountPath": "/d"}]}
     bench = short(DISK, web(volumes=FOLDER["volumes"], containers=[container]))
@@ -97,7 +94,6 @@ def test_a_pod_that_writes_to_a_folder_is_not_moved_from_it():
     assert not any(map(podstate.is_evicted, bench.pods()))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("level", "is_bound"), [(4, True), (5, False)])
 def test_the_node_binds_a_pod_that_an_older_member_has_refused(level, is_bound):
     bench = short(DISK, web(), member("n2"), node("n2", unschedulable=True))
@@ -117,7 +113,6 @@ def test_the_node_binds_a_pod_that_an_older_member_has_refused(level, is_bound):
     assert (Bind(pod.key, "n1", uid=pod.metadata.uid) in writes) is is_bound
 
 
-@pytest.mark.slow
 def test_too_little_ephemeral_storage_is_no_missing_device():
     bench = Bench()
     resources = {"requests": {"ephemeral-storage": "9Ti"}}
@@ -127,7 +122,6 @@ def test_too_little_ephemeral_storage_is_no_missing_device():
     assert "lower its requests" in verdict.remedy
 
 
-@pytest.mark.slow
 def test_a_full_empty_dir_is_mended_in_the_deployment():
     bench = Bench()
     bench.apply(web())
@@ -139,7 +133,6 @@ def test_a_full_empty_dir_is_mended_in_the_deployment():
     assert verdict.remedy.endswith("raise its sizeLimit: edgek edit deployment/web")
 
 
-@pytest.mark.slow
 def test_an_evicted_pod_is_removed_although_no_pod_takes_its_slot():
     bench = Bench()
     bench.apply(web())

@@ -271,7 +271,6 @@ def test_a_node_that_has_the_image_is_preferred_by_what_it_saves():
     assert scores(short, (having("a", 900, "docker.io/library/mynginx:1"),))[0].images is None
 
 
-@pytest.mark.slow
 def test_equal_nodes_share_pods_and_everyone_agrees():
     rooms = [room(node(name), []) for name in ("a", "b", "c")]
     chosen = [best(pod(f"p{n}"), *rooms) for n in range(60)]
@@ -294,7 +293,6 @@ def test_nodes_without_capacity_do_not_divide_by_zero():
 # --- ownership -------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 @given(st.text(min_size=1), st.sets(st.text(min_size=1), min_size=2, max_size=8))
 def test_only_what_a_leaver_owned_moves(uid, members):
     owner = owner_node(uid, members)

@@ -28,7 +28,6 @@ def places(bench):
     return sorted(p.spec.node_name for p in bench.live())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["n1", "n2", "n3"])
 def test_an_even_set_stays_even_whichever_pod_is_deleted(bench, name):
     victim = next(p for p in bench.live() if p.spec.node_name == name)
@@ -39,7 +38,6 @@ def test_an_even_set_stays_even_whichever_pod_is_deleted(bench, name):
     assert "previous node 100" in "\n".join(behaviours.explain(made, bench.snapshot, bench.now))
 
 
-@pytest.mark.slow
 def test_a_lone_pod_is_updated_in_its_place():
     """Though the others have more room: the old one still takes some of its own."""
     bench = Bench()
@@ -54,7 +52,6 @@ def test_a_lone_pod_is_updated_in_its_place():
         assert places(bench) == previous_node
 
 
-@pytest.mark.slow
 def test_another_workload_is_no_kin(bench):
     bench.apply(deployment_yaml("other", replicas=1))
     bench.settle()
@@ -62,7 +59,6 @@ def test_another_workload_is_no_kin(bench):
     assert "before" not in "\n".join(behaviours.explain(made, bench.snapshot, bench.now))
 
 
-@pytest.mark.slow
 def test_a_cordoned_node_gets_nothing_back_and_says_so(bench):
     bench.edit(Node, "n2", lambda d: d.update(spec={"unschedulable": True}), namespace="")
     victim = next(p for p in bench.live() if p.spec.node_name == "n2")

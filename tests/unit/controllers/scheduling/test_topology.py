@@ -256,7 +256,6 @@ def test_a_soft_constraint_only_prefers():
     assert len(found.scores) == 3
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(st.sampled_from("abcd"), max_size=12), st.integers(1, 3), st.sampled_from((ZONE, HOST))
@@ -280,7 +279,6 @@ def test_placing_one_by_one_never_exceeds_the_skew(already, skew, key):
 # --- in the cluster --------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_a_set_spreads_over_zones_and_why_tells_the_scores():
     bench = Bench()
     bench.commit(other_node("n2", zone="east"), other_node("n3", zone="west"))
@@ -299,7 +297,6 @@ ALONE = """\
 """
 
 
-@pytest.mark.slow
 def test_a_pod_that_waits_for_a_place_says_why_and_takes_it_when_there_is_one():
     bench = Bench()
     bench.commit(other_node("n2"))
@@ -315,7 +312,6 @@ def test_a_pod_that_waits_for_a_place_says_why_and_takes_it_when_there_is_one():
     assert {p.spec.node_name for p in bench.live()} == {"n1", "n2", "n3"}
 
 
-@pytest.mark.slow
 def test_a_lost_node_does_not_keep_the_others_from_its_pods():
     bench = Bench()
     bench.commit(other_node("n2"), other_node("n3"))

@@ -50,13 +50,11 @@ def bench():
     return made
 
 
-@pytest.mark.slow
 def test_a_claim_is_protected_before_its_first_reconcile(bench):
     submit(bench, claim_yaml("new"))
     assert claim(bench, "new").metadata.finalizers == (PROTECTION,)
 
 
-@pytest.mark.slow
 def test_a_claim_in_use_stays_and_names_its_pods(bench):
     (running,) = bench.live()
     bench.delete(PersistentVolumeClaim, "data")
@@ -74,14 +72,12 @@ def test_a_claim_in_use_stays_and_names_its_pods(bench):
     assert (claim(bench), volumes(bench)) == (None, ())
 
 
-@pytest.mark.slow
 def test_a_volume_whose_claim_is_merely_unknown_is_kept(bench):
     copy_of(bench, "n3", name="unseen", uid="not-replicated-yet")
     bench.advance(60)
     assert len(volumes(bench)) == 2
 
 
-@pytest.mark.slow
 def test_expansion_needs_no_room_and_goes_only_upward(bench):
     submit(bench, claim_yaml(size="600Gi"))
     bench.settle()
@@ -94,14 +90,12 @@ def test_expansion_needs_no_room_and_goes_only_upward(bench):
         submit(bench, claim_yaml(size="700Gi"))
 
 
-@pytest.mark.slow
 def test_a_claim_of_any_size_may_hold_more_than_it_asks_for(bench):
     submit(bench, claim_yaml(meta={"annotations": {"edgek.dev/any-size": "true"}}))
     report(bench, "n2", volumes=[{"name": claim(bench).spec.volume_name, "usedBytes": 9 * GI}])
     assert state(bench, claim(bench)).startswith("Settled")
 
 
-@pytest.mark.slow
 def test_a_claim_shows_what_its_node_reports(bench):
     seen = {
         "name": claim(bench).spec.volume_name,
@@ -125,7 +119,6 @@ def test_a_claim_shows_what_its_node_reports(bench):
     assert "the disk is missing" in state(bench, claim(bench))
 
 
-@pytest.mark.slow
 def test_a_pod_waits_for_the_node_of_its_volume(bench):
     (running,) = bench.live()
     bench.away("n2")
@@ -141,7 +134,6 @@ def test_a_pod_waits_for_the_node_of_its_volume(bench):
     assert bench.live() == []
 
 
-@pytest.mark.slow
 def test_a_claim_is_unsettled_since_its_node_left(bench):
     bench.advance(3600)
     bench.away("n2")
@@ -149,7 +141,6 @@ def test_a_claim_is_unsettled_since_its_node_left(bench):
     assert registry.settled(claim(bench), bench.snapshot, bench.now).since_s == pytest.approx(60)
 
 
-@pytest.mark.slow
 def test_a_fenced_pod_moves_only_without_a_local_volume(bench):
     spec = {"targets": {"selector": {}}, "onPartition": "witness"}
     bench.apply(manifest("WorkloadPolicy", "fence", "edgek.dev/v1", spec=spec))
@@ -159,7 +150,6 @@ def test_a_fenced_pod_moves_only_without_a_local_volume(bench):
     assert [may_fail_over(pod(bench, n), bench.snapshot) for n in ("app", "free")] == [False, True]
 
 
-@pytest.mark.slow
 def test_evictions_do_not_churn_a_pod_that_cannot_leave(bench):
     assert leaving(bench.node("n2"), bench.snapshot) == []
     toleration = {"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 5}
@@ -172,7 +162,6 @@ def test_evictions_do_not_churn_a_pod_that_cannot_leave(bench):
     assert bench.on("n1", "n2", "n3") == [pod(bench)]
 
 
-@pytest.mark.slow
 def test_the_claim_of_a_removed_node_is_lost(bench):
     bench.delete(Member, "n2", "")
     bench.delete(Node, "n2", "")
@@ -183,7 +172,6 @@ def test_the_claim_of_a_removed_node_is_lost(bench):
     assert "was removed" in refusal(bench.live()[0])
 
 
-@pytest.mark.slow
 def test_an_unfinished_replacement_is_the_one_remedy_for_the_removed_node_s_claim(bench):
     bench.delete(Member, "n2", "")
     bench.delete(Node, "n2", "")
@@ -194,7 +182,6 @@ def test_an_unfinished_replacement_is_the_one_remedy_for_the_removed_node_s_clai
     assert "recover" not in verdict.reason + verdict.remedy
 
 
-@pytest.mark.slow
 def test_a_claim_whose_volume_was_forced_away_gets_no_empty_one(bench):
     name = claim(bench).spec.volume_name
     bench.delete(PersistentVolume, name, "")
@@ -205,7 +192,6 @@ def test_a_claim_whose_volume_was_forced_away_gets_no_empty_one(bench):
     assert "does not exist" in refusal(pod(bench))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("unwanted", "kept"), [("n2", "n3"), ("n3", "n2")])
 def test_a_claim_with_two_volumes_waits_until_one_is_deleted(bench, unwanted, kept):
     copy_of(bench, "n3")
@@ -234,7 +220,6 @@ def copy_of(bench, node, **claim_ref):
     bench.commit(Create(ObjectKey(PersistentVolume.KIND, "", name), doc))
 
 
-@pytest.mark.slow
 async def test_claims_keep_their_volumes_when_their_host_joins_a_cluster(tmp_path):
     alone, joined = Bench(), three_nodes()
     alone.apply(claim_yaml("a"))
@@ -253,7 +238,6 @@ async def test_claims_keep_their_volumes_when_their_host_joins_a_cluster(tmp_pat
     assert [v.node() for v in volumes(joined)] == ["n3", "n3"]
 
 
-@pytest.mark.slow
 def test_a_volume_that_became_retain_waits_for_its_node_until_that_is_removed():
     cluster = three_nodes()
     cluster.apply(claim_yaml(), pod_yaml(**on("n3")))
@@ -270,7 +254,6 @@ def test_a_volume_that_became_retain_waits_for_its_node_until_that_is_removed():
     assert not volumes(cluster)
 
 
-@pytest.mark.slow
 def test_join_import_takes_a_claim_that_a_statefulset_owns():
     alone = Bench()
     owners = {"kept": ("apps/v1", "StatefulSet"), "ephemeral": ("v1", "Pod")}

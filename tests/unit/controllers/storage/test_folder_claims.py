@@ -33,7 +33,6 @@ def bench():
     return bench
 
 
-@pytest.mark.slow
 def test_its_pods_go_to_the_folder(bench):
     bench.apply(pod_yaml("a"), pod_yaml("b"))
     bench.settle()
@@ -43,7 +42,6 @@ def test_its_pods_go_to_the_folder(bench):
     assert [pod(bench, name).spec.node_name for name in "ab"] == ["n2", "n2"]
 
 
-@pytest.mark.slow
 def test_a_claim_that_is_made_again_gets_the_folder_again(bench):
     bench.delete(PersistentVolumeClaim, "data")
     bench.settle()
@@ -66,7 +64,6 @@ def leave_newer_data(bench):
     bench.commit(Create(ObjectKey("PersistentVolume", "", "newer"), doc))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/srv/app/data", "/srv/app", "/srv/app/data/db"])
 def test_a_new_claim_does_not_start_on_a_stale_folder(bench, path):
     leave_newer_data(bench)
@@ -81,7 +78,6 @@ def test_a_new_claim_does_not_start_on_a_stale_folder(bench, path):
     assert pod(bench).spec.node_name == "n2"
 
 
-@pytest.mark.slow
 def test_the_printed_patch_gives_it_the_newer_data(bench):
     leave_newer_data(bench)
     bench.apply(on_folder(), pod_yaml())
@@ -94,7 +90,6 @@ def test_the_printed_patch_gives_it_the_newer_data(bench):
     assert (claim(bench).spec.volume_name, pod(bench).spec.node_name) == ("newer", "n3")
 
 
-@pytest.mark.slow
 def test_a_folder_on_an_unknown_node_gets_no_volume_elsewhere(bench):
     bench.apply(on_folder("far", node="gone"), pod_yaml(claims=["far"]))
     bench.settle()

@@ -56,7 +56,6 @@ def user(name, source, *mounts):
     return manifest("Pod", name, spec=spec)
 
 
-@pytest.mark.slow
 def test_a_restore_ends_with_the_same_volume_and_nothing_uses_the_folder_meanwhile():
     bench = site()
     new = switched(bench, "n1")
@@ -73,7 +72,6 @@ def test_a_restore_ends_with_the_same_volume_and_nothing_uses_the_folder_meanwhi
     assert not folders.why_unfinished(volume(bench), bench.snapshot)
 
 
-@pytest.mark.slow
 def test_on_another_node_the_data_is_an_ordinary_volume_and_the_folder_is_stale():
     bench = site()
     new = switched(bench, "n2")
@@ -86,7 +84,6 @@ def test_on_another_node_the_data_is_an_ordinary_volume_and_the_folder_is_stale(
     assert "`edgek volume move data n1`" in warning.remedy
 
 
-@pytest.mark.slow
 def test_a_failover_to_its_host_does_not_write_into_a_stale_folder():
     bench = site()
     switched(bench, "n2")
@@ -103,7 +100,6 @@ def moved_home(bench):
     return bound(bench)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("written_at", "spans"), [(100.5, []), (160, [(100, 160)])])
 def test_a_move_home_reports_what_was_changed_in_the_stale_folder(written_at, spans):
     bench = site()
@@ -113,14 +109,12 @@ def test_a_move_home_reports_what_was_changed_in_the_stale_folder(written_at, sp
     assert found == [(*span, "disk-e1-replaced") for span in spans]
 
 
-@pytest.mark.slow
 def test_a_move_home_and_a_restore_replace_a_folder_that_is_only_read():
     reader = user("app", {"persistentVolumeClaim": {"claimName": "data"}}, {"readOnly": True})
     assert folders.parts_of(moved_home(site(reader))) == [""]
     assert folders.parts_of(switched(site(reader), "n1")) == [""]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mounts", "parts"),
     [
@@ -133,7 +127,6 @@ def test_only_what_is_mounted_writable_is_replaced(mounts, parts):
     assert folders.parts_of(switched(bench, "n1")) == parts
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "read_only", "is_fixed"),
     [("/srv/disk/db", True, True), ("/srv", False, True), ("/srv", True, False),
@@ -145,7 +138,6 @@ def test_a_folder_that_others_use_stays_as_it_is(path, read_only, is_fixed):
     assert said == ("the pod default/other also uses its folder /srv/disk" if is_fixed else "")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_mounted", [True, False])
 def test_another_claim_on_the_folder_counts_only_while_it_is_mounted(is_mounted):
     inner = volume_yaml("inner", on=["n1"], hostPath={"path": "/srv/disk/inner"})
@@ -154,7 +146,6 @@ def test_another_claim_on_the_folder_counts_only_while_it_is_mounted(is_mounted)
     assert bool(folders.why_fixed(volume(bench), bench.snapshot)) == is_mounted
 
 
-@pytest.mark.slow
 def test_a_loss_names_no_copy_if_the_folder_was_gone():
     bench = site()
     new = switch.successor(bound(bench), "n1", bench.snapshot)
@@ -163,7 +154,6 @@ def test_a_loss_names_no_copy_if_the_folder_was_gone():
     assert [loss.copy for loss in losses.of(claim(bench))] == [""]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_mounted", [True, False])
 def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mounted):
     bench, marks = three_nodes(), {"edgek.dev/folder": "/srv/a", "edgek.dev/folder-node": "n1"}
@@ -195,7 +185,6 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     assert "brings it back empty" in restore_plan.named("default", "a", bench.snapshot).notes[0]
 
 
-@pytest.mark.slow
 def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
     bench, manual = three_nodes(), {"storageClassName": "manual"}
     bench.apply(volume_yaml(on=["n1"], **manual), claim_yaml(**manual), pod_yaml())
@@ -207,7 +196,6 @@ def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
     assert recovery.class_name(claim(bench), bench.snapshot) == "local"
 
 
-@pytest.mark.slow
 def test_an_older_member_keeps_a_folder_where_it_is():
     bench = site()
     older = {levels.ANNOTATION: "3"}
@@ -215,7 +203,6 @@ def test_an_older_member_keeps_a_folder_where_it_is():
     assert "n3 runs an older version" in folders.why_fixed(volume(bench), bench.snapshot)
 
 
-@pytest.mark.slow
 def test_the_writes_in_a_forgotten_folder_are_not_said_to_be_in_the_trash():
     bench, name = site(), "folder-uid"
     bench.apply(volume_yaml(name, on=["n1"]))
@@ -225,7 +212,6 @@ def test_the_writes_in_a_forgotten_folder_are_not_said_to_be_in_the_trash():
     assert said.endswith("only in the folder that it left on node n1")
 
 
-@pytest.mark.slow
 def test_no_project_is_told_to_move_back_to_a_removed_node():
     def remedy():
         (warning,) = registry.settled(claim(bench), bench.snapshot, bench.now).warnings

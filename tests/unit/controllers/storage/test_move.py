@@ -33,8 +33,6 @@ from tests.support.objects.storagekit import (
     workload_yaml,
 )
 
-pytestmark = pytest.mark.slow
-
 NAMES = ("data", "logs")
 
 

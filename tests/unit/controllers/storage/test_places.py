@@ -81,7 +81,6 @@ def test_a_schedule_saves_a_folder_within_its_paths(node, path, suspend, is_save
     assert place.schedules == ("nightly",) * is_saved
 
 
-@pytest.mark.slow
 def test_a_schedule_leaves_out_static_volumes_and_claims_that_it_does_not_select():
     cluster, marked = kit.three_nodes(), {"labels": {"save": "yes"}}
     cluster.apply(kit.volume_yaml(on=["n1"], storageClassName=""))

@@ -48,7 +48,6 @@ def shut_down(bench, copy):
     bench.away("n2", since=bench.now - 60)
 
 
-@pytest.mark.slow
 def test_a_dead_disk_is_promoted_from_once_its_node_has_stopped_the_pods():
     bench = running(**AUTOMATIC)
     copy, old = copied(bench), current(bench)
@@ -66,7 +65,6 @@ def test_a_dead_disk_is_promoted_from_once_its_node_has_stopped_the_pods():
     assert not any(pv.STOPPED in volume.metadata.annotations for volume in volumes(bench))
 
 
-@pytest.mark.slow
 def test_a_promotion_fails_if_the_stop_ends_before_its_commit():
     bench = running()
     copy = copied(bench)
@@ -77,7 +75,6 @@ def test_a_promotion_fails_if_the_stop_ends_before_its_commit():
         bench.commit(*writes)
 
 
-@pytest.mark.slow
 def test_pods_on_a_disk_that_may_come_up_are_stopped_only_for_a_promotion():
     def left_s(bench, is_gone=False):
         arguments = claim(bench), current(bench), bench.snapshot
@@ -92,7 +89,6 @@ def test_pods_on_a_disk_that_may_come_up_are_stopped_only_for_a_promotion():
     assert left_s(automatic) == 15
 
 
-@pytest.mark.slow
 def test_a_final_copy_needs_no_force_and_reports_nothing():
     bench = running()
     copy = copied(bench)
@@ -101,7 +97,6 @@ def test_a_final_copy_needs_no_force_and_reports_nothing():
     assert (current(bench).node(), losses.of(claim(bench))) == ("n3", [])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("doubt", ["an earlier pass", "the stop ended", "a minority", "copied"])
 def test_a_copy_is_not_final_if_its_source_may_have_written_since(doubt):
     bench = running()
@@ -120,7 +115,6 @@ def test_a_copy_is_not_final_if_its_source_may_have_written_since(doubt):
     assert len(losses.of(claim(bench))) == 1
 
 
-@pytest.mark.slow
 def test_an_announced_shutdown_gets_minutes_and_a_final_copy_does_not_age():
     bench = running(fenced=True, **AUTOMATIC)
     copy = copied(bench, age_s=3600)
@@ -130,7 +124,6 @@ def test_an_announced_shutdown_gets_minutes_and_a_final_copy_does_not_age():
     assert due(bench, copy) == 0
 
 
-@pytest.mark.slow
 def test_a_claim_without_a_volume_is_promoted_from_the_copys_record():
     bench = running()
     copy, old = copied(bench), current(bench)
@@ -145,7 +138,6 @@ def test_a_claim_without_a_volume_is_promoted_from_the_copys_record():
     assert [loss.copy for loss in losses.of(claim(bench))] == [""]
 
 
-@pytest.mark.slow
 def test_a_doubled_claim_is_promoted_with_force_and_keeps_both_volumes():
     bench = running(**AUTOMATIC)
     copy = copied(bench)
@@ -181,7 +173,6 @@ def test_a_promotion_is_called_safe_exactly_if_no_boot_can_miss_it(size):
         assert bool(unsafe) == boots
 
 
-@pytest.mark.slow
 def test_a_copy_from_the_future_may_lack_any_write():
     bench = running()
     bench.advance(600)

@@ -36,8 +36,6 @@ from tests.support.objects.storagekit import (
     workload_yaml,
 )
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def bench():

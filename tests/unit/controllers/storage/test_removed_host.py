@@ -1,6 +1,5 @@
 """A host that hears of its removal runs no pod on its data."""
 
-import pytest
 from attrs import evolve
 
 from edgek.cluster.cache.node_liveness import NodeLiveness
@@ -8,7 +7,6 @@ from edgek.storage.obstacles import Obstacle, find
 from tests.support.benches.switching import running
 
 
-@pytest.mark.slow
 def test_only_its_pods_with_data_stop():
     bench = running()
     (pod,) = bench.live()

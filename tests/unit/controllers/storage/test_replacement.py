@@ -1,14 +1,11 @@
 """What a new host is handed from a removed one."""
 
-import pytest
-
 from edgek.api.kinds.deployment import Deployment
 from edgek.projects.recovery import replacement
 from tests.support.benches.switching import commit, current, places, running, switch_to
 from tests.support.objects.storagekit import manifest, pod_spec
 
 
-@pytest.mark.slow
 def test_only_the_named_volumes_are_handed_over_and_their_pods_follow():
     bench = running()
     (left,) = replacement.inventory("n2", bench.snapshot)["volumes"]
@@ -19,7 +16,6 @@ def test_only_the_named_volumes_are_handed_over_and_their_pods_follow():
     assert replacement.inventory("n2", bench.snapshot)["volumes"] == []
 
 
-@pytest.mark.slow
 def test_a_volume_that_its_claim_has_left_meanwhile_stays():
     bench = running()
     name = current(bench).key.name
@@ -28,7 +24,6 @@ def test_a_volume_that_its_claim_has_left_meanwhile_stays():
     assert places(bench) == ["n1"]
 
 
-@pytest.mark.slow
 def test_only_the_volumes_that_claims_have_left_are_forgotten():
     bench = running()
     name = current(bench).key.name
@@ -37,7 +32,6 @@ def test_only_the_volumes_that_claims_have_left_are_forgotten():
     assert [w.key.name for w in replacement.forget_left_volumes("n2", bench.snapshot)] == [name]
 
 
-@pytest.mark.slow
 def test_pins_by_name_are_listed_and_renamed():
     bench = running()
     term = {"key": "kubernetes.io/hostname", "operator": "In", "values": ["n1", "n2"]}

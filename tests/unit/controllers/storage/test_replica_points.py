@@ -13,8 +13,6 @@ from edgek.controllers.storage import replica_points
 from tests.support.benches.replicated_claims import copied, replica, replica_yaml
 from tests.support.objects.storagekit import claim_yaml, three_nodes, workload_yaml
 
-pytestmark = pytest.mark.slow
-
 CLAIMS = ("data", "uploads")
 
 

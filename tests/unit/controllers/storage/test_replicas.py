@@ -45,8 +45,6 @@ from tests.support.objects.storagekit import (
     why,
 )
 
-pytestmark = pytest.mark.slow
-
 
 def target(bench, name="spare"):
     return replicas.target(replica(bench, name), current(bench), bench.snapshot, bench.now)

@@ -20,7 +20,6 @@ def test_an_entry_stays_a_day_or_on_a_short_disk_an_hour(age_s, short, due):
     assert is_due(KEEP_S - age_s, short=short) == due
 
 
-@pytest.mark.slow
 def test_an_entry_stays_while_its_claim_may_need_it():
     bench = running()
     volume = current(bench)
@@ -37,7 +36,6 @@ def test_an_entry_stays_while_its_claim_may_need_it():
     assert "unknown" in why_kept(None, bench.snapshot)
 
 
-@pytest.mark.slow
 def test_of_a_deleted_claim_only_the_replica_of_a_lost_retained_volume_stays():
     bench = running()
     volume = current(bench)

@@ -43,7 +43,6 @@ def bench():
 NFS = {"nfs": {"server": "nas", "path": "/media"}, "mode": "ReadWriteMany"}
 
 
-@pytest.mark.slow
 def test_the_smallest_fitting_volume_is_chosen(bench):
     for name, size in (("small", "1Gi"), ("fits", "3Gi"), ("large", "9Gi")):
         bench.apply(volume_yaml(name, size, on=["n2"]))
@@ -55,7 +54,6 @@ def test_the_smallest_fitting_volume_is_chosen(bench):
     assert str(claim(bench).status.capacity["storage"]) == "3Gi"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("of_volume", "of_claim", "static"),
     [
@@ -75,7 +73,6 @@ def test_a_claim_without_a_class_binds_only_a_volume_meant_for_it(
     assert (claim(bench).spec.volume_name == "disk") == static
 
 
-@pytest.mark.slow
 def test_a_host_path_stays_on_the_node_of_its_first_pod(bench):
     bench.apply(volume_yaml(), claim_yaml(volumeName="disk"))
     bench.settle()
@@ -88,7 +85,6 @@ def test_a_host_path_stays_on_the_node_of_its_first_pod(bench):
     assert "volume disk, which is on n3" in refusal(pod(bench))
 
 
-@pytest.mark.slow
 def test_local_volumes_are_taken_one_each_in_a_burst(bench):
     bench.apply(
         class_yaml("own", "kubernetes.io/no-provisioner", volumeBindingMode="WaitForFirstConsumer")
@@ -105,7 +101,6 @@ def test_local_volumes_are_taken_one_each_in_a_burst(bench):
     assert "no free volume" in refusal(pod(bench, "c"))
 
 
-@pytest.mark.slow
 def test_of_two_claims_that_chose_one_volume_the_loser_chooses_again(bench):
     bench.apply(volume_yaml(**NFS), volume_yaml("spare", "2Gi", **NFS))
     bench.settle()
@@ -120,7 +115,6 @@ def test_of_two_claims_that_chose_one_volume_the_loser_chooses_again(bench):
     assert [claim(bench, n).status.phase for n in "ab"] == ["Bound", "Bound"]
 
 
-@pytest.mark.slow
 def test_only_the_home_node_of_a_volume_gives_it_away(bench):
     bench.apply(volume_yaml(meta={"annotations": {HOME: "n2"}}, **NFS))
     bench.apply(claim_yaml(mode="ReadWriteMany", volumeName="disk"))
@@ -130,7 +124,6 @@ def test_only_the_home_node_of_a_volume_gives_it_away(bench):
     assert "waiting for its home node n2" in state(bench, claim(bench))
 
 
-@pytest.mark.slow
 def test_an_idle_volume_is_taken_over_from_a_home_node_that_is_away(bench):
     bench.apply(volume_yaml(meta={"annotations": {HOME: "n2"}}))
     bench.away("n2")
@@ -141,7 +134,6 @@ def test_an_idle_volume_is_taken_over_from_a_home_node_that_is_away(bench):
     )
 
 
-@pytest.mark.slow
 def test_pods_of_an_nfs_volume_go_only_to_nodes_that_have_it_mounted(bench):
     bench.apply(volume_yaml(**NFS), claim_yaml(mode="ReadWriteMany", volumeName="disk"))
     for node in ("n1", "n2", "n3"):
@@ -157,7 +149,6 @@ def test_pods_of_an_nfs_volume_go_only_to_nodes_that_have_it_mounted(bench):
     assert state(bench, claim(bench)).startswith("Settled")
 
 
-@pytest.mark.slow
 def test_read_write_once_keeps_the_pods_of_a_shared_volume_on_one_node(bench):
     bench.apply(volume_yaml(nfs=NFS["nfs"]), claim_yaml(volumeName="disk"))
     for node in ("n1", "n2", "n3"):
@@ -168,7 +159,6 @@ def test_read_write_once_keeps_the_pods_of_a_shared_volume_on_one_node(bench):
     assert node
 
 
-@pytest.mark.slow
 def test_a_pod_that_waits_for_an_unreachable_user_of_its_volume_names_the_remedy(bench):
     bench.apply(volume_yaml(nfs=NFS["nfs"]), claim_yaml(volumeName="disk"))
     for node in ("n1", "n2", "n3"):
@@ -181,7 +171,6 @@ def test_a_pod_that_waits_for_an_unreachable_user_of_its_volume_names_the_remedy
     assert "`edgek delete pod old -n default --force`" in refusal(pod(bench))
 
 
-@pytest.mark.slow
 def test_a_free_volume_without_a_class_says_how_to_bind_it(bench):
     bench.apply(volume_yaml(), claim_yaml(), pod_yaml())
     bench.settle()
@@ -189,7 +178,6 @@ def test_a_free_volume_without_a_class_says_how_to_bind_it(bench):
     assert "`volumeName: disk`" in why(bench, volume(bench))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", ["Retain", "Delete"])
 @pytest.mark.parametrize(
     "remove", [lambda s: s.pop("claimRef"), lambda s: s["claimRef"].pop("uid")]
@@ -212,7 +200,6 @@ def test_a_released_volume_is_kept_and_reused_only_on_request(bench, policy, rem
     assert volume(bench).claim_uid() == claim(bench).metadata.uid
 
 
-@pytest.mark.slow
 def test_applying_or_replacing_with_the_manifest_keeps_the_binding(bench):
     disk = volume_yaml(claimRef={"namespace": "default", "name": "data"})
     for text in (disk, claim_yaml(), pod_yaml()):
@@ -260,7 +247,6 @@ def test_bad_input_is_refused_with_its_place(text, error):
         admit(yaml.safe_load(text), create=True)
 
 
-@pytest.mark.slow
 def test_the_same_file_on_five_hosts_makes_no_conflict(bench):
     """Four more hosts create the objects before they hear of the binding, and apply them again."""
     texts = (volume_yaml(claimRef={"namespace": "default", "name": "data"}), claim_yaml())

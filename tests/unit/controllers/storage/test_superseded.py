@@ -28,8 +28,6 @@ from tests.support.objects.storagekit import (
     volumes,
 )
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def bench():

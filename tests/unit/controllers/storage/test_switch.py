@@ -28,8 +28,6 @@ from tests.support.objects.storagekit import (
     workload_yaml,
 )
 
-pytestmark = pytest.mark.slow
-
 every_workload = pytest.mark.parametrize("workload", WORKLOADS)
 
 

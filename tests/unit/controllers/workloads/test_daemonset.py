@@ -22,7 +22,6 @@ from tests.unit.controllers.workloads.rolling import SURGE, Cluster, manifest
 ALL_NEW = {"n1": ["2"], "n2": ["2"], "n3": ["2"]}
 
 
-@pytest.mark.slow
 def test_every_node_gets_one_pod_including_one_that_joins():
     cluster = Cluster()
     assert cluster.state() == "Settled: available on 3 of 3 nodes"
@@ -41,7 +40,6 @@ def test_every_node_gets_one_pod_including_one_that_joins():
     assert [line for line in cluster.log if line.startswith("daemonset")] == []
 
 
-@pytest.mark.slow
 def test_pods_follow_the_node_selector():
     cluster = Cluster(pod="nodeSelector: {radio: 'yes'}")
     assert cluster.state() == "Settled: no node can run it"
@@ -53,7 +51,6 @@ def test_pods_follow_the_node_selector():
     assert cluster.state().endswith("removing its pod from node n2")
 
 
-@pytest.mark.slow
 def test_a_noschedule_taint_keeps_a_pod_and_a_noexecute_taint_removes_it():
     cluster = Cluster()
     cluster.change_node("n2", taints=[{"key": "a", "effect": "NoSchedule"}])
@@ -66,7 +63,6 @@ def test_a_noschedule_taint_keeps_a_pod_and_a_noexecute_taint_removes_it():
     assert cluster.versions() == ALL_NEW
 
 
-@pytest.mark.slow
 def test_cordoned_nodes_and_nodes_under_pressure_get_pods_but_unready_ones_do_not():
     cluster = Cluster(pod="nodeSelector: {a: b}")
     cluster.change_node("n1", unschedulable=True)
@@ -82,7 +78,6 @@ def test_cordoned_nodes_and_nodes_under_pressure_get_pods_but_unready_ones_do_no
     assert sorted(p.spec.node_name for p in cluster.pods()) == ["n1", "n2"]
 
 
-@pytest.mark.slow
 def test_a_rolling_update_stops_the_old_pod_first_and_waits_for_min_ready_seconds():
     cluster = Cluster(spec="minReadySeconds: 10")
     cluster.advance(10)
@@ -95,14 +90,12 @@ def test_a_rolling_update_stops_the_old_pod_first_and_waits_for_min_ready_second
     assert cluster.versions() == {"n1": ["2"], "n3": ["1"]}
 
 
-@pytest.mark.slow
 def test_a_percentage_rounds_up():
     cluster = Cluster()
     cluster.apply(manifest(2, "updateStrategy: {rollingUpdate: {maxUnavailable: 34%}}"))
     assert cluster.versions() == {"n3": ["1"]}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("spec", ["", SURGE])
 def test_a_broken_template_reaches_one_node_and_a_corrected_one_all(spec):
     cluster = Cluster(spec=spec)
@@ -116,7 +109,6 @@ def test_a_broken_template_reaches_one_node_and_a_corrected_one_all(spec):
     assert cluster.versions() == ALL_NEW
 
 
-@pytest.mark.slow
 def test_a_surge_starts_the_new_pod_first():
     cluster = Cluster(spec=SURGE)
     cluster.apply(manifest(2, SURGE))
@@ -126,7 +118,6 @@ def test_a_surge_starts_the_new_pod_first():
     assert cluster.versions() == {"n1": ["2"], "n2": ["1", "2"], "n3": ["1"]}
 
 
-@pytest.mark.slow
 def test_on_delete_replaces_only_deleted_pods():
     cluster = Cluster()
     cluster.apply(manifest(2, "updateStrategy: {type: OnDelete}"))
@@ -136,7 +127,6 @@ def test_on_delete_replaces_only_deleted_pods():
     assert cluster.state().endswith("2 old pods left to delete (OnDelete)")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("spec", ["", SURGE])
 def test_a_pod_that_keeps_failing_backs_off_until_the_template_changes(spec):
     cluster = Cluster(spec=spec)
@@ -160,7 +150,6 @@ def test_a_pod_that_keeps_failing_backs_off_until_the_template_changes(spec):
     assert cluster.versions() == ALL_NEW
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("pod", ["", "tolerations: [{operator: Exists}]"])
 def test_an_unreachable_node_is_left_alone_and_updated_after_it_returns(pod):
     cluster = Cluster(pod=pod)
@@ -181,7 +170,6 @@ def test_an_unreachable_node_is_left_alone_and_updated_after_it_returns(pod):
     assert cluster.revisions() == {2: "2"}
 
 
-@pytest.mark.slow
 def test_a_node_that_is_cut_off_replaces_its_own_pod():
     cluster = Cluster()
     gone = Away(cluster.now)
@@ -191,7 +179,6 @@ def test_a_node_that_is_cut_off_replaces_its_own_pod():
     assert cluster.on("n1").status.phase == "Running"
 
 
-@pytest.mark.slow
 def test_a_restarting_agent_keeps_its_pod_and_is_still_counted():
     cluster = Cluster()
     cluster.presence(restarting=frozenset({"n2"}))
@@ -203,7 +190,6 @@ def test_a_restarting_agent_keeps_its_pod_and_is_still_counted():
     assert cluster.versions() == ALL_NEW
 
 
-@pytest.mark.slow
 def test_two_owners_delete_the_same_one_of_their_two_pods():
     cluster = Cluster()
     cluster.delete(Pod, cluster.on("n2").metadata.name)
@@ -221,7 +207,6 @@ def test_two_owners_delete_the_same_one_of_their_two_pods():
     assert cluster.versions() == {"n1": ["1"], "n2": ["1"], "n3": ["1"]}
 
 
-@pytest.mark.slow
 def test_after_a_partition_the_running_pod_stays_and_the_pending_one_goes():
     cluster = Cluster()
     running = cluster.on("n2")
@@ -236,7 +221,6 @@ def test_after_a_partition_the_running_pod_stays_and_the_pending_one_goes():
     assert cluster.on("n2") == running
 
 
-@pytest.mark.slow
 def test_a_pending_pod_goes_with_its_node():
     cluster = Cluster()
     cluster.commit(node("n4"))
@@ -245,7 +229,6 @@ def test_a_pending_pod_goes_with_its_node():
     assert "n4" not in cluster.versions()
 
 
-@pytest.mark.slow
 def test_a_template_that_admission_refuses_removes_no_pod():
     cluster = Cluster()
     level = {"pod-security.kubernetes.io/enforce": "restricted"}
@@ -258,7 +241,6 @@ def test_a_template_that_admission_refuses_removes_no_pod():
     assert cluster.state().startswith("Unsettled: FailedCreate")
 
 
-@pytest.mark.slow
 def test_a_new_daemonset_adopts_orphans_without_restarting_them():
     cluster = Cluster()
     names = [pod.metadata.name for pod in cluster.pods()]
@@ -273,7 +255,6 @@ def test_a_new_daemonset_adopts_orphans_without_restarting_them():
     assert (cluster.pods(), cluster.revisions()) == ((), {})
 
 
-@pytest.mark.slow
 def test_a_revision_is_a_patch_that_restores_its_template_and_keeps_its_cause():
     cluster = Cluster(meta="annotations: {kubernetes.io/change-cause: first}")
     (first,) = cluster.snapshot.list(ControllerRevision)
@@ -289,7 +270,6 @@ def test_a_revision_is_a_patch_that_restores_its_template_and_keeps_its_cause():
     assert cluster.snapshot.find(first.key).metadata.annotations == {history.CHANGE_CAUSE: "first"}
 
 
-@pytest.mark.slow
 def test_the_oldest_revisions_are_pruned():
     cluster = Cluster()
     for version in (2, 3, 4):
@@ -298,7 +278,6 @@ def test_the_oldest_revisions_are_pruned():
     assert cluster.revisions() == {3: "3", 4: "4"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "stay", "go", "placed"),
     [
@@ -331,7 +310,6 @@ def test_bad_limits_are_refused(rolling, message):
         admit(yaml.safe_load(text), create=True)
 
 
-@pytest.mark.slow
 def test_undoing_a_broken_surge_leaves_every_node_available():
     cluster = Cluster(spec=SURGE)
     cluster.apply(manifest("bad", SURGE))

@@ -18,8 +18,6 @@ from edgek.controllers.workloads.deployment import (
 from tests.support.benches.controllerkit import Bench, deployment_yaml
 from tests.unit.controllers.workloads.rolling import rolling
 
-pytestmark = pytest.mark.slow
-
 TRANSCRIPTS = Path(__file__).parents[2] / "transcripts"
 CONTROLLERS = ["deployment", "replicaset", "scheduler"]
 

@@ -42,7 +42,6 @@ def numbers(status):
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rule", "desired", "allowed"),
     [
@@ -61,7 +60,6 @@ def test_what_may_go(bench, rule, desired, allowed):
     assert numbers(budget(bench, rule)) == (4, 4, desired, allowed)
 
 
-@pytest.mark.slow
 def test_a_share_is_of_what_is_asked_for_not_of_what_is_there(bench):
     budget(bench, "maxUnavailable: 50%")
     for pod in bench.live()[:2]:
@@ -72,7 +70,6 @@ def test_a_share_is_of_what_is_asked_for_not_of_what_is_there(bench):
     assert status.conditions[0].reason == "InsufficientPods"
 
 
-@pytest.mark.slow
 def test_pods_of_a_node_that_is_away_are_not_healthy(bench):
     budget(bench)
     bench.cache.present(NodeLiveness(away={"n1": Away(bench.now)}))
@@ -81,7 +78,6 @@ def test_pods_of_a_node_that_is_away_are_not_healthy(bench):
     assert numbers(status) == (4, 0, 3, 0)
 
 
-@pytest.mark.slow
 def test_replicas_that_change_move_the_budget(bench):
     budget(bench, "maxUnavailable: 1")
     bench.scale("web", 2)
@@ -90,7 +86,6 @@ def test_replicas_that_change_move_the_budget(bench):
     assert numbers(status) == (2, 2, 1, 1)
 
 
-@pytest.mark.slow
 def test_an_eviction_is_noted_until_the_deletion_shows(bench):
     budget(bench)
     first, second = bench.live()[:2]
@@ -107,7 +102,6 @@ def test_an_eviction_is_noted_until_the_deletion_shows(bench):
     assert (dict(status.disrupted_pods), status.disruptions_allowed) == ({}, 1)
 
 
-@pytest.mark.slow
 def test_an_evicted_pod_that_is_being_deleted_is_counted_once(bench):
     budget(bench)
     first, second = bench.live()[:2]
@@ -122,7 +116,6 @@ def test_an_evicted_pod_that_is_being_deleted_is_counted_once(bench):
     assert not may_evict(second, bench.snapshot, bench.now).refusal
 
 
-@pytest.mark.slow
 def test_pods_that_no_budget_minds(bench):
     pod = bench.live()[0]
     assert may_evict(pod, bench.snapshot, bench.now).pdb is None
@@ -134,7 +127,6 @@ def test_pods_that_no_budget_minds(bench):
         assert not may_evict(free, bench.snapshot, bench.now).refusal
 
 
-@pytest.mark.slow
 def test_pods_that_are_not_ready(bench):
     budget(bench, "minAvailable: 3")
     sick = bench.live()[0]
@@ -148,7 +140,6 @@ def test_pods_that_are_not_ready(bench):
     assert not may_evict(sick, bench.snapshot, bench.now).refusal
 
 
-@pytest.mark.slow
 def test_two_budgets_for_one_pod_are_nobodys(bench):
     budget(bench)
     budget(bench, "minAvailable: 1", "other")
@@ -157,7 +148,6 @@ def test_two_budgets_for_one_pod_are_nobodys(bench):
     assert "more than one disruption budget (other, web)" in verdict.refusal
 
 
-@pytest.mark.slow
 def test_a_budget_at_rest_writes_nothing(bench):
     budget(bench)
     revision = bench.store.revision()

@@ -16,7 +16,6 @@ def serving(bench):
     return sorted(p.spec.containers[0].image for p in bench.live() if podstate.is_ready(p))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("before_s", [0, 300])
 def test_a_deployment_keeps_its_pods_through_broken_updates(before_s):
     bench = Bench()
@@ -35,7 +34,6 @@ def test_a_deployment_keeps_its_pods_through_broken_updates(before_s):
     assert serving(bench) == ["img:good", "img:good"]
 
 
-@pytest.mark.slow
 def test_a_deployment_judges_old_pods_by_their_own_min_ready_seconds():
     bench = Bench()
     bench.apply(deployment_yaml(replicas=2, extra=rolling(1, 0)))
@@ -48,7 +46,6 @@ def test_a_deployment_judges_old_pods_by_their_own_min_ready_seconds():
     assert serving(bench) == ["img:1", "img:1"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("strategy", "left"), [("", 2), (f"\n  {daemons.SURGE}", 3)])
 def test_a_daemon_set_tries_a_template_on_one_node(strategy, left):
     cluster = daemons.Cluster()
@@ -65,7 +62,6 @@ def test_a_daemon_set_tries_a_template_on_one_node(strategy, left):
     assert serving(cluster) == ["img:good"] * 3
 
 
-@pytest.mark.slow
 def test_a_daemon_set_replaces_an_unproven_pod_before_an_available_one():
     cluster = daemons.Cluster(spec=PATIENT)
     cluster.advance(300)
@@ -77,7 +73,6 @@ def test_a_daemon_set_replaces_an_unproven_pod_before_an_available_one():
     assert cluster.versions() == {"n1": ["2"], "n2": ["3"], "n3": ["1"]}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", [{}, sets.PARALLEL])
 def test_a_stateful_set_waits_until_its_pods_are_available(policy):
     bench = sets.running(**policy)

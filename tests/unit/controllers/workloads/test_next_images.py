@@ -57,7 +57,6 @@ def verdict(bench, cls):
     return settled(bench.snapshot.get(cls, "default", "web"), bench.snapshot, bench.now)
 
 
-@pytest.mark.slow
 @both
 def test_the_old_pod_stops_only_when_the_new_image_is_there(cls):
     bench = running(cls)
@@ -75,7 +74,6 @@ def test_the_old_pod_stops_only_when_the_new_image_is_there(cls):
     assert verdict(bench, cls).state == "Settled"
 
 
-@pytest.mark.slow
 @both
 def test_another_template_replaces_the_request_and_the_old_one_withdraws_it(cls):
     bench = running(cls)
@@ -92,7 +90,6 @@ def test_another_template_replaces_the_request_and_the_old_one_withdraws_it(cls)
     assert verdict(bench, cls).state == "Settled"
 
 
-@pytest.mark.slow
 @both
 @pytest.mark.parametrize(("image", "waits"), [("img:1", False), ("img:latest", True)])
 def test_the_same_name_is_fetched_again_only_with_always(cls, image, waits):
@@ -101,7 +98,6 @@ def test_the_same_name_is_fetched_again_only_with_always(cls, image, waits):
     assert bool(bench.live()) == waits
 
 
-@pytest.mark.slow
 @both
 def test_nothing_waits_for_a_node_that_the_new_pod_must_leave(cls):
     bench = running(cls)
@@ -109,7 +105,6 @@ def test_nothing_waits_for_a_node_that_the_new_pod_must_leave(cls):
     assert not bench.live()
 
 
-@pytest.mark.slow
 @both
 def test_nothing_waits_for_an_older_agent(cls):
     bench = running(cls)
@@ -119,7 +114,6 @@ def test_nothing_waits_for_an_older_agent(cls):
     assert not bench.live()
 
 
-@pytest.mark.slow
 @both
 def test_a_pod_that_does_not_serve_does_not_wait(cls):
     bench = running(cls)
@@ -134,7 +128,6 @@ def test_a_pod_that_does_not_serve_does_not_wait(cls):
     assert not bench.live()
 
 
-@pytest.mark.slow
 def test_a_change_to_a_rolling_update_withdraws_the_request():
     bench = running(Deployment)
     apply(bench, Deployment, "img:2")
@@ -145,7 +138,6 @@ def test_a_change_to_a_rolling_update_withdraws_the_request():
     assert [NEXT_IMAGES in pod.metadata.annotations for pod in bench.live()] == [False, False]
 
 
-@pytest.mark.slow
 def test_the_progress_deadline_covers_the_wait():
     bench = running(Deployment)
     apply(bench, Deployment, "img:2")

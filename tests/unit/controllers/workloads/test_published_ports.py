@@ -11,8 +11,6 @@ from tests.support.benches.spreading import reboot, running
 from tests.support.objects.compose import PORTS, service
 from tests.support.objects.storagekit import manifest
 
-pytestmark = pytest.mark.slow
-
 
 def is_awaited_with(**spec):
     """Return whether the service's returned pod would be waited for with these fields."""

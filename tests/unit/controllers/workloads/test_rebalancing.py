@@ -38,8 +38,6 @@ from tests.support.benches.spreading import (
 from tests.support.objects.memberkit import member, node
 from tests.support.objects.storagekit import manifest
 
-pytestmark = pytest.mark.slow
-
 
 def set_spec(cluster, name, **spec):
     cluster.edit(Node, name, lambda d: d.update(spec=spec), "")

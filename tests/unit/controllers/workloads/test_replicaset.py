@@ -38,7 +38,6 @@ def names(bench):
     return {p.metadata.name for p in bench.live()}
 
 
-@pytest.mark.slow
 def test_pods_carry_slot_attempt_owner_and_template(bench):
     bench.apply(set_yaml())
     bench.settle()
@@ -51,7 +50,6 @@ def test_pods_carry_slot_attempt_owner_and_template(bench):
     assert all(len(p.metadata.name) == len("web-") + 5 for p in pods)
 
 
-@pytest.mark.slow
 def test_names_are_the_same_for_the_same_set_and_differ_by_node(bench):
     one, two = Bench(), Bench()
     for b in (one, two):
@@ -60,7 +58,6 @@ def test_names_are_the_same_for_the_same_set_and_differ_by_node(bench):
     assert names(one) == names(two)
 
 
-@pytest.mark.slow
 def test_a_deleted_pod_is_replaced_at_once_under_another_name(bench):
     bench.apply(set_yaml())
     bench.run_all()
@@ -74,7 +71,6 @@ def test_a_deleted_pod_is_replaced_at_once_under_another_name(bench):
     assert int(replacement.metadata.annotations[ATTEMPT]) > 0
 
 
-@pytest.mark.slow
 def test_a_name_is_not_used_again_even_after_a_deletion_without_grace(bench):
     bench.apply(set_yaml(replicas=1))
     bench.run_all()
@@ -88,7 +84,6 @@ def test_a_name_is_not_used_again_even_after_a_deletion_without_grace(bench):
         bench.run_all()
 
 
-@pytest.mark.slow
 def test_scaling_down_removes_the_surplus_and_scaling_up_fills_the_lowest_slots(bench):
     bench.apply(set_yaml(replicas=5))
     bench.run_all()
@@ -100,7 +95,6 @@ def test_scaling_down_removes_the_surplus_and_scaling_up_fills_the_lowest_slots(
     assert sorted(slot_of(p) for p in bench.pods()) == [0, 1, 2, 3]
 
 
-@pytest.mark.slow
 def test_status_counts(bench):
     bench.apply(set_yaml(replicas=3, extra="  minReadySeconds: 10\n"))
     bench.settle()
@@ -136,7 +130,6 @@ def test_orphans_are_adopted_and_count(bench):
     assert len([p for p in bench.live() if p.metadata.labels["app"] == "web"]) == 2
 
 
-@pytest.mark.slow
 def test_a_pod_that_has_done_its_work_is_nobodys_replica(bench):
     done = orphan("migrate", {"app": "web"})
     bench.commit(done, PutStatus(done.key, {"phase": "Succeeded"}))
@@ -147,7 +140,6 @@ def test_a_pod_that_has_done_its_work_is_nobodys_replica(bench):
     assert len(bench.live()) == 3
 
 
-@pytest.mark.slow
 def test_a_pod_whose_labels_no_longer_fit_is_released_and_replaced(bench):
     bench.apply(set_yaml(replicas=2))
     bench.run_all()
@@ -158,7 +150,6 @@ def test_a_pod_whose_labels_no_longer_fit_is_released_and_replaced(bench):
     assert len(bench.pods()) == 3
 
 
-@pytest.mark.slow
 def test_two_sets_with_one_selector_keep_their_own_pods(bench):
     bench.apply(set_yaml(replicas=2), set_yaml(replicas=3).replace("{name: web}", "{name: w2}", 1))
     bench.run_all()
@@ -167,7 +158,6 @@ def test_two_sets_with_one_selector_keep_their_own_pods(bench):
     assert (owners.count("web"), owners.count("w2")) == (2, 3)
 
 
-@pytest.mark.slow
 def test_a_failing_slot_is_retried_ever_more_slowly(bench):
     bench.apply(set_yaml(replicas=1))
     bench.settle()
@@ -186,7 +176,6 @@ def test_a_failing_slot_is_retried_ever_more_slowly(bench):
     assert marks == {"7", "8"}  # the failed one, and the attempt that follows it
 
 
-@pytest.mark.slow
 def test_a_failing_slot_does_not_hold_up_the_others_and_is_tidied_when_healed(bench):
     bench.apply(set_yaml(replicas=3))
     bench.settle()
@@ -202,7 +191,6 @@ def test_a_failing_slot_does_not_hold_up_the_others_and_is_tidied_when_healed(be
     assert all(p.status.phase == "Running" for p in bench.pods())
 
 
-@pytest.mark.slow
 def test_more_than_a_burst_is_made_in_several_transactions(bench):
     want = BURST_REPLICAS + 20
     bench.apply(set_yaml(replicas=want))
@@ -218,7 +206,6 @@ def test_more_than_a_burst_is_made_in_several_transactions(bench):
     assert bench.live() == []
 
 
-@pytest.mark.slow
 def test_no_pod_is_made_in_a_namespace_that_ends(bench):
     bench.apply(set_yaml(replicas=1))
     bench.run_all()
@@ -252,7 +239,6 @@ def test_no_pod_is_made_that_its_namespace_forbids(bench):
     assert bench.pods() == ()
 
 
-@pytest.mark.slow
 def test_an_agent_that_restarts_makes_no_pod_twice(bench):
     bench.apply(set_yaml(replicas=3))
     bench.settle(["replicaset"])
@@ -321,7 +307,6 @@ def test_a_crowded_node_gives_first():
     assert ranked(*crowd)[-1] == "y"
 
 
-@pytest.mark.slow
 def test_a_set_stored_above_the_limit_stops_at_the_limit(bench, monkeypatch):
     monkeypatch.setattr("edgek.controllers.workloads.replicaset.REPLICAS_MAX", 4)
     bench.apply(set_yaml(replicas=1000))

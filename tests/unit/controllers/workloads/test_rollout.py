@@ -164,7 +164,6 @@ BOUNDS = st.builds(Bounds, st.integers(0, 5), st.integers(0, 5)).filter(
 )
 
 
-@pytest.mark.slow
 @given(st.integers(0, 15), BOUNDS, SETS)
 def test_no_step_passes_the_surge_or_the_floor(replicas, limits, sets):
     limits = Bounds(limits.surge, min(limits.unavailable, replicas))
@@ -180,7 +179,6 @@ def test_no_step_passes_the_surge_or_the_floor(replicas, limits, sets):
     assert all(0 <= cuts[s.uid] < s.size for s in old if s.uid in cuts)
 
 
-@pytest.mark.slow
 @example(1, Bounds(1, 0), sized([(0, 1)] * 4))  # every share rounds up, the largest has too little
 @given(st.integers(0, 15), BOUNDS, SETS)
 def test_sharing_never_passes_the_surge_and_never_goes_below_zero(replicas, limits, sets):
@@ -191,7 +189,6 @@ def test_sharing_never_passes_the_surge_and_never_goes_below_zero(replicas, limi
     assert sum(out.values()) == allowed or total == sum(out.values())
 
 
-@pytest.mark.slow
 @given(st.integers(1, 12), BOUNDS, st.randoms(use_true_random=False))
 def test_every_rollout_ends(replicas, limits, rng):
     """Pods become available at random moments; the sets must reach (0, replicas)."""

@@ -31,8 +31,6 @@ from tests.support.benches.spreading import (
 from tests.support.objects.memberkit import member, node
 from tests.support.objects.storagekit import claim_yaml, manifest, workload_yaml
 
-pytestmark = pytest.mark.slow
-
 SPREAD = {"topologySpreadConstraints": [{**RULE, "labelSelector": WEB}]}
 
 

@@ -33,8 +33,6 @@ from tests.support.benches.statefulsets import (
 )
 from tests.support.objects.storagekit import report, storage
 
-pytestmark = pytest.mark.slow
-
 
 def rolling(**values):
     return {"updateStrategy": {"rollingUpdate": values}}

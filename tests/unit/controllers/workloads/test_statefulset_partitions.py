@@ -43,7 +43,6 @@ def move_home(cluster, name):
     cluster.settle()
 
 
-@pytest.mark.slow
 def test_a_pod_on_an_unreachable_node_is_neither_replaced_nor_updated():
     cluster = on_n2()
     cluster.away("n2")
@@ -57,7 +56,6 @@ def test_a_pod_on_an_unreachable_node_is_neither_replaced_nor_updated():
     assert steps(cluster) == ""
 
 
-@pytest.mark.slow
 def test_it_is_replaced_once_its_node_is_removed():
     cluster = on_n2()
     cluster.away("n2")
@@ -68,7 +66,6 @@ def test_it_is_replaced_once_its_node_is_removed():
     assert pod(cluster, 0).spec.node_name in ("n1", "n3")
 
 
-@pytest.mark.slow
 def test_a_fenced_pod_moves_under_the_same_lease_even_from_its_home_node():
     cluster = on_n2(yaml.safe_dump(policy(onPartition="witness")))
     move_home(cluster, "n2")
@@ -86,7 +83,6 @@ def test_a_fenced_pod_moves_under_the_same_lease_even_from_its_home_node():
     assert FENCED not in pod(cluster, 0).metadata.annotations
 
 
-@pytest.mark.slow
 def test_a_majority_does_not_create_a_pod_that_the_home_node_may_have_created():
     cluster = on_n2()
     move_home(cluster, "n3")
@@ -99,7 +95,6 @@ def test_a_majority_does_not_create_a_pod_that_the_home_node_may_have_created():
     assert steps(cluster) == "+1"
 
 
-@pytest.mark.slow
 def test_a_home_node_in_the_minority_neither_creates_nor_deletes():
     cluster = on_n2()
     cluster.away("n2", "n3", cut_off=True)
@@ -109,7 +104,6 @@ def test_a_home_node_in_the_minority_neither_creates_nor_deletes():
         assert steps(cluster) == ""
 
 
-@pytest.mark.slow
 def test_a_pod_with_a_local_volume_restarts_while_its_home_node_is_away():
     cluster = Cluster()
     report(cluster, storage=[storage()])
@@ -125,7 +119,6 @@ def test_a_pod_with_a_local_volume_restarts_while_its_home_node_is_away():
     assert (pod(cluster, 0).spec.node_name, pod(cluster, 0).status.phase) == ("n1", "Running")
 
 
-@pytest.mark.slow
 def test_a_pod_whose_volume_was_on_a_removed_node_waits_until_its_claim_is_deleted():
     cluster = Cluster()
     report(cluster, storage=[storage(free=1 << 30)])
@@ -155,7 +148,6 @@ def edit_claim(cluster, **metadata):
     cluster.edit(PersistentVolumeClaim, "data-db-1", lambda doc: doc["metadata"].update(metadata))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("saved", [True, False])
 @pytest.mark.parametrize("owner", [(Pod, "db-1"), (StatefulSet, "db")])
 def test_a_node_that_catches_up_deletes_no_claim_that_another_may_have_saved(owner, saved):
@@ -177,7 +169,6 @@ def test_a_node_that_catches_up_deletes_no_claim_that_another_may_have_saved(own
     assert ("data-db-1" in claims(cluster)) == saved
 
 
-@pytest.mark.slow
 def test_a_pending_pod_gets_a_new_claim_if_a_node_that_did_not_know_it_deleted_the_old_one():
     cluster = with_two_claims()
     before = claims(cluster)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import sys
 
-import pytest
-
 from edgek.host.facts.usage import Sample, Use, between, read_container, read_host
 from tests.unit.host.files import group, write
 
@@ -43,7 +41,6 @@ def test_without_a_cgroup_of_its_own_its_processes_are_followed(tmp_path):
     assert read_container(7, tmp_path) == Sample(2.0, 2 * MIB, exact=False, processes=2)
 
 
-@pytest.mark.slow
 def test_a_chain_longer_than_pythons_stack_is_followed(tmp_path):
     write(tmp_path, proc__1__cgroup="0::/everybody\n")
     write(tmp_path / "sys/fs/cgroup/everybody", **{"cgroup.procs": "1\n"})

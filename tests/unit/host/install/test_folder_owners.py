@@ -110,7 +110,6 @@ def test_closing_is_not_offered_where_edgek_would_still_enter(top, give):
     assert "chmod" not in said
 
 
-@pytest.mark.slow
 def test_a_grant_replaces_those_inside_and_does_not_inherit_a_smaller_risk(top, give):
     give(make(top / "a"), TRUST)
     give(top / "b", KEEP, TRUST)
@@ -123,7 +122,6 @@ def test_a_grant_replaces_those_inside_and_does_not_inherit_a_smaller_risk(top, 
         assert [(each.path, each.keeps_owners) for each in granted()] == [(top, True)]
 
 
-@pytest.mark.slow
 def test_a_logins_grant_takes_over_the_uids_of_those_inside(top, give):
     give(make(make(top / "media") / "tv"), "--uid", 33, TRUST)
     give(top / "media", TRUST)

@@ -139,7 +139,6 @@ def test_after_an_interruption_no_half_grant_is_published_and_all_can_be_removed
     assert (contents(etc), ledger.recorded()) == ({}, [])
 
 
-@pytest.mark.slow
 def test_low_ports_only_widen_and_a_revocation_restores_the_hosts_value(etc, monkeypatch):
     sysctl = etc.with_name("sysctl")
     sysctl.write_text("900\n")
@@ -236,7 +235,6 @@ def test_system_disks_include_what_lies_beneath_but_no_data_partition(tmp_path, 
     assert refusals.system_disks() == {"254:0", "8:0", "8:1", "8:2", "8:32", "8:48", "0:40"}
 
 
-@pytest.mark.slow
 def test_the_installer_loads_no_compiled_dependency():
     code = "import sys, edgek.cli.host.install; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True).split()
@@ -277,7 +275,6 @@ def test_a_command_that_waits_too_long_changes_nothing(other_command, monkeypatc
     assert published() == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("option", "code"), [("--help", 0), ("--no-such-option", 2)])
 def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, code):
     monkeypatch.setattr(grants_lock, "WAIT_S", 0)

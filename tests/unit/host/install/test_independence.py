@@ -14,7 +14,6 @@ from edgek.host.runtime import oci_runtimes
 STANZA = "Package: {}\nStatus: install ok installed\nArchitecture: all\nVersion: 1\n\n"
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("apt-get"), reason="needs apt")
 def test_apt_does_not_autoremove_what_edgek_uses(tmp_path):
     for folder in ("etc/apt/apt.conf.d", "etc/apt/preferences.d", "var/lib/apt/lists/partial"):

@@ -20,7 +20,6 @@ def listing(root):
     return sorted(str(path.relative_to(root)) for path in root.rglob("*"))
 
 
-@pytest.mark.slow
 def test_root_writes_a_working_program_and_removal_leaves_other_files(tmp_path):
     theirs = ("opt/edgek/README.md", "opt/edgek/edgek/daemon.py", "usr/local/bin/edgek")
     for name in theirs:
@@ -51,7 +50,6 @@ def test_root_writes_a_working_program_and_removal_leaves_other_files(tmp_path):
     assert set(left) - set(data) == {*theirs, "etc/systemd/system/other.service"}
 
 
-@pytest.mark.slow
 def test_a_dns_providers_library_is_copied_if_it_is_installed(tmp_path, monkeypatch):
     (info := tmp_path / "boto3-1.40.dist-info").mkdir()
     (info / "METADATA").write_text("Name: boto3\nVersion: 1.40\n")
@@ -68,7 +66,6 @@ def test_an_environment_that_somebody_else_made_is_not_replaced(tmp_path):
     assert listing(tmp_path) == ["opt", "opt/edgek", "opt/edgek/venv"]
 
 
-@pytest.mark.slow
 def test_a_failed_build_leaves_the_installed_program(tmp_path, monkeypatch):
     venv = Record(tmp_path).at(VENV)
     venv.mkdir(parents=True)
@@ -186,7 +183,6 @@ def test_removal_does_not_follow_links(tmp_path):
     assert listing(tmp_path) == ["disk", "disk/photo"]
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 def test_removal_does_not_enter_a_mount(tmp_path):
     (tmp_path / "disk").mkdir()
@@ -211,7 +207,6 @@ def test_missing_packages_are_named_for_the_package_manager(monkeypatch, manager
     assert packages.install_command(packages.missing()) == command
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="needs dpkg")
 @pytest.mark.parametrize("is_upgrade", [False, True])
 def test_the_package_adds_no_link_in_usr_local_and_keeps_an_earlier_one(

@@ -46,7 +46,6 @@ def test_it_waits_for_the_lock_and_lets_apt_remove_nothing(folder):
     assert not list(folder.glob("*/preset"))
 
 
-@pytest.mark.slow
 def test_the_presets_outlast_a_failure_and_the_next_run_finishes_the_work(folder):
     (folder / "fail").write_text("No space left on device")
     with pytest.raises(InstallError, match="No space left"):

@@ -10,7 +10,6 @@ import pytest
 from scripts.lib import onefile
 from scripts.lib.runtime import MACHINES, NATIVE
 
-pytestmark = pytest.mark.slow
 (OTHER,) = set(MACHINES) - {NATIVE}
 
 

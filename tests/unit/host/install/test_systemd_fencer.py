@@ -3,8 +3,6 @@
 import re
 from pathlib import Path
 
-import pytest
-
 from edgek.fencer.serve import DIRECTORY
 from tests.unit.host.install.units import SYSTEMD, needs_analyze, run
 
@@ -18,7 +16,6 @@ def setting(name: str) -> list[str]:
     return re.findall(rf"^{name}=(.*)$", UNIT, re.MULTILINE)
 
 
-@pytest.mark.slow
 @needs_analyze
 def test_it_verifies_clean(tmp_path: Path):
     assert PROGRAM in UNIT
@@ -28,7 +25,6 @@ def test_it_verifies_clean(tmp_path: Path):
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
-@pytest.mark.slow
 @needs_analyze
 def test_its_exposure_stays_low():
     done = run("systemd-analyze", "security", "--offline=true", SYSTEMD / "edgek-fencer.service")

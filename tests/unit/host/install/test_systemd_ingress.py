@@ -14,7 +14,6 @@ SERVICE, PATH = SYSTEMD / "edgek-ingress.service", SYSTEMD / "edgek-ingress.path
 EXPOSURE_MAX = 1.5
 
 
-@pytest.mark.slow
 @needs_analyze
 @pytest.mark.skipif(not Path("/usr/sbin/haproxy").exists(), reason="haproxy is not installed")
 def test_they_verify_clean(tmp_path: Path):
@@ -23,7 +22,6 @@ def test_they_verify_clean(tmp_path: Path):
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
-@pytest.mark.slow
 @needs_analyze
 def test_its_exposure_stays_low():
     done = run("systemd-analyze", "security", "--offline=true", SERVICE)

@@ -30,7 +30,6 @@ def setting(name: str) -> list[str]:
     return re.findall(rf"^{name}=(.*)$", UNIT, re.MULTILINE)
 
 
-@pytest.mark.slow
 @needs_analyze
 def test_the_agents_unit_verifies_clean(tmp_path: Path):
     unit = tmp_path / "edgek.service"  # as installed, but for the program, which is not here
@@ -39,7 +38,6 @@ def test_the_agents_unit_verifies_clean(tmp_path: Path):
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 
 
-@pytest.mark.slow
 @needs_analyze
 def test_its_exposure_stays_low_and_is_what_the_manual_says():
     done = run("systemd-analyze", "security", "--offline=true", SYSTEMD / "edgek.service")
@@ -49,7 +47,6 @@ def test_its_exposure_stays_low_and_is_what_the_manual_says():
     assert f"exposure {match[1]} " in README.read_text()
 
 
-@pytest.mark.slow
 @needs_analyze
 @pytest.mark.skipif(
     not (USER_UNITS / "podman.service").exists(), reason="podman's user units are not installed"
@@ -64,7 +61,6 @@ def test_podmans_drop_in_verifies_clean(tmp_path: Path):
     assert (done.returncode, ours) == (0, [])
 
 
-@pytest.mark.slow
 @needs_analyze
 def test_the_unit_that_enters_containers_verifies_clean(tmp_path: Path):
     for name in ("edgek-exec.socket", "edgek-exec@.service"):

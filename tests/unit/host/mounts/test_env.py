@@ -292,7 +292,6 @@ names = st.text("ABCXYZ_", min_size=1, max_size=4)
 values = st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0$"), max_size=20)
 
 
-@pytest.mark.slow
 @given(
     st.lists(st.dictionaries(names, values, max_size=5), max_size=3),
     st.lists(st.tuples(names, values), max_size=6),

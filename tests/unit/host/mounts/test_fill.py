@@ -31,7 +31,6 @@ def filled(volume, path="/data", **more):
     return {str(p.relative_to(volume)): p.is_file() and p.read_text() for p in volume.rglob("*")}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("left", "after"),
     [
@@ -49,13 +48,11 @@ def test_only_an_empty_or_half_filled_volume_is_filled(volume, left, after):
     assert filled(volume) == after
 
 
-@pytest.mark.slow
 def test_a_link_in_the_image_stays_in_the_image(volume):
     (volume.parent / "image/out").symlink_to(volume.parent / "image/real")
     assert filled(volume, "/out") == {}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "owned", "after"),
     [

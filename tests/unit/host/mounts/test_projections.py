@@ -89,7 +89,6 @@ def test_a_file_below_a_file_is_refused():
         project({"a": b""}, items, None, optional=False, what="w")
 
 
-@pytest.mark.slow
 def test_sizes_are_bounded():
     at = {"a": b"x" * PROJECTION_BYTES_MAX}
     assert project(at, (), None, optional=False, what="w")
@@ -182,7 +181,6 @@ def die_at_step(step, target, content):
     return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
 
 
-@pytest.mark.slow
 def test_a_crash_at_any_step_shows_one_version_and_is_finished_later(tmp_path):
     old, new = files(a="old", b="gone"), files(a="new", c="more")
     step, through, seen_old, seen_new = 0, False, 0, 0
@@ -203,7 +201,6 @@ def test_a_crash_at_any_step_shows_one_version_and_is_finished_later(tmp_path):
     assert seen_new > 3
 
 
-@pytest.mark.slow
 @given(
     st.lists(
         st.dictionaries(st.text("abc.-_", min_size=1, max_size=3), st.binary(max_size=8)),

@@ -91,7 +91,6 @@ def test_a_huge_tree_is_walked_rarely():
     assert is_due(last, 300.0, 100 * MI)
 
 
-@pytest.mark.slow
 def test_no_growth_escapes():
     """A pod that fills its volume beside others that only write is found at the first look after
     it has passed its limit."""

@@ -291,7 +291,6 @@ def test_a_client_that_says_it_takes_little_is_believed_down_to_512():
     assert 400 < len(reply) <= 512
 
 
-@pytest.mark.slow
 def test_even_tcp_answers_have_an_end():
     index = world()
     ports = (EndpointPort(name="pg", port=5432, protocol="TCP"),)
@@ -406,7 +405,6 @@ def test_any_bytes_get_an_answer_or_silence(data):
     assert reply is None or isinstance(reply, Ask) or len(reply) <= m.UDP_BYTES_MAX
 
 
-@pytest.mark.slow
 @given(st.data())
 def test_a_damaged_query_gets_an_answer_that_dnspython_can_read(data):
     name = data.draw(st.sampled_from([*NAMES, "7.0.43.10.in-addr.arpa"]))

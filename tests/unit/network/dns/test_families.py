@@ -56,7 +56,6 @@ def ips(b):
     return {p.status.pod_ip for p in b.pods()}
 
 
-@pytest.mark.slow
 def test_a_service_has_records_of_the_families_it_has(bench):
     four, six = bench.service().spec.cluster_ips
     assert (ask(bench, WEB, "A"), ask(bench, WEB)) == ({four}, {six})
@@ -72,13 +71,11 @@ def test_a_service_has_records_of_the_families_it_has(bench):
     )
 
 
-@pytest.mark.slow
 def test_the_server_itself_has_both(bench):
     name, six = "ns.dns.cluster.local", ipv6_of(PREFIX, "10.43.0.10")
     assert (ask(bench, name, "A"), ask(bench, name)) == ({"10.43.0.10"}, {six})
 
 
-@pytest.mark.slow
 def test_a_headless_service_is_its_endpoints_in_both(bench):
     sixes = {ipv6_of(PREFIX, ip) for ip in ips(bench)}
     assert (ask(bench, DB, "A"), ask(bench, DB)) == (ips(bench), sixes)
@@ -87,7 +84,6 @@ def test_a_headless_service_is_its_endpoints_in_both(bench):
         assert ask(bench, f"{six.replace(':', '-')}.{DB}", "A") == set()
 
 
-@pytest.mark.slow
 def test_a_host_below_a_headless_service_has_both_under_its_own_name(bench):
     bench.apply("""
 apiVersion: v1
@@ -103,7 +99,6 @@ spec: {hostname: keeper, subdomain: db, containers: [{name: c, image: i}]}
     assert told >= {four, ipv6_of(PREFIX, four)}
 
 
-@pytest.mark.slow
 def test_a_named_port_leads_to_the_addresses_of_both(bench):
     assert ask(bench, f"_http._tcp.{WEB}", "SRV") == {f"0 100 80 {WEB}."}
     assert ask(bench, f"_http._tcp.{WEB}", "SRV", "additional") == {
@@ -114,7 +109,6 @@ def test_a_named_port_leads_to_the_addresses_of_both(bench):
     assert ask(bench, f"_pg._tcp.{DB}", "SRV", "additional") == every
 
 
-@pytest.mark.slow
 def test_a_pod_has_both_addresses_by_either_of_its_names(bench):
     four = min(ips(bench))
     six = ipv6_of(PREFIX, four)
@@ -124,7 +118,6 @@ def test_a_pod_has_both_addresses_by_either_of_its_names(bench):
     assert ask(bench, "2001-db8--1.default.pod.cluster.local") == "NXDOMAIN"
 
 
-@pytest.mark.slow
 def test_reverse_names_lead_back(bench):
     assert reverse(bench, bench.service().spec.cluster_ips[1]) == {f"{WEB}."}
     (name,) = reverse(bench, ipv6_of(PREFIX, min(ips(bench))))
@@ -133,7 +126,6 @@ def test_reverse_names_lead_back(bench):
     assert reverse(bench, "2001:db8::1") == "upstream"
 
 
-@pytest.mark.slow
 def test_reverse_names_around_the_prefix(bench):
     whole = dns.reversename.from_address(ipv6_of(PREFIX, "0.0.0.0")).to_text()
     prefix = whole.split(".", 8)[-1]
@@ -144,7 +136,6 @@ def test_reverse_names_around_the_prefix(bench):
     assert ask(bench, prefix.split(".", 1)[-1], "PTR") == "upstream"
 
 
-@pytest.mark.slow
 def test_each_family_has_slices_of_its_own_and_they_go_with_it(bench):
     def addresses(name):
         found = {}

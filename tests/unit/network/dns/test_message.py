@@ -14,7 +14,6 @@ labels = st.binary(min_size=1, max_size=63)
 names = st.lists(labels, max_size=6).filter(lambda ls: sum(len(x) + 1 for x in ls) < 255)
 
 
-@pytest.mark.slow
 @given(names)
 def test_names_read_as_dnspython_writes_them(parts):
     wire = dns.name.Name([*parts, b""]).to_wire()
@@ -25,7 +24,6 @@ def test_names_read_as_dnspython_writes_them(parts):
     assert m.skip_name(wire, 0) == len(wire)
 
 
-@pytest.mark.slow
 @given(
     st.from_regex(r"[a-zA-Z0-9_-]{1,63}(\.[a-zA-Z0-9_-]{1,63}){0,2}", fullmatch=True),
     st.booleans(),
@@ -64,7 +62,6 @@ def test_plausible_headers_with_any_bytes_behind_are_parsed_or_refused(rest, fla
             continue
 
 
-@pytest.mark.slow
 @given(
     st.sampled_from(["web.default.svc.cluster.local", "Example.COM", "."]),
     st.sampled_from(["A", "AAAA", "SRV", "PTR", "ANY"]),

@@ -126,7 +126,6 @@ def test_warnings_fit_a_header():
     assert list(warnings({"kind": "Service"})) == []
 
 
-@pytest.mark.slow
 def test_a_restricted_ingress_takes_its_path_from_an_older_open_one(bench: Bench):
     bench.apply(annotated("older", {}, ROOT))
     bench.advance(5)
@@ -136,7 +135,6 @@ def test_a_restricted_ingress_takes_its_path_from_an_older_open_one(bench: Bench
     assert by_place(routes(bench.snapshot))["web.test/"].restricted
 
 
-@pytest.mark.slow
 def test_a_restriction_of_the_whole_host_closes_its_other_ingresses(bench: Bench):
     bench.apply(annotated("site", {}, "web.test/a Prefix web:80", "b.test/ Prefix web:80"))
     bench.apply(annotated("certs", {f"{NGINX}auth-tls-secret": "default/ca"}, ROOT))

@@ -117,7 +117,6 @@ def test_what_would_reach_the_backend_wrongly_is_not_served(bench, given, path, 
     assert (found.filters, state(bench)) == ((Refuse(503),), [(80, reason)])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("annotations", "words"),
     [
@@ -160,7 +159,6 @@ def test_the_annotations_of_authentiks_manual(bench):
     assert verdict(bench).reason == ""
 
 
-@pytest.mark.slow
 def test_the_state_follows_objects_of_other_namespaces(bench):
     route(bench, {**using("auth-login"), APPROVED: "true"})
     for manifest, reason in (
@@ -173,7 +171,6 @@ def test_the_state_follows_objects_of_other_namespaces(bench):
         assert state(bench) == [(80, reason)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["auth-token", "default-all"])
 def test_an_unapproved_reference_is_served_only_while_it_is_granted(bench, name):
     kinds = (("networking.k8s.io", "Ingress"), ("traefik.io", "Middleware"))
@@ -231,7 +228,6 @@ def test_another_namespace_cannot_take_the_place_of_an_own_middleware(bench):
     assert route(bench, using("default-only-lan")).filters == (CLOSED,)
 
 
-@pytest.mark.slow
 def test_two_ingresses_share_a_path_by_entry_point(bench):
     entry = f"{TRAEFIK}router.entrypoints"
     bench.apply(annotated("site", {entry: "websecure"}, ROOT))

@@ -127,7 +127,6 @@ def test_one_block_is_routed_once_and_never_our_own() -> None:
     )
 
 
-@pytest.mark.slow
 def test_too_many_members_are_said() -> None:
     many = [
         Neighbour(f"n{n:05}", f"10.{n // 256}.{n % 256}.0/24", "192.0.2.2", True)
@@ -192,7 +191,6 @@ addresses = st.sampled_from(["", "192.0.2.2", "192.0.2.3", "198.51.100.2", "192.
 blocks = st.sampled_from(["10.42.1.0/24", "10.42.2.0/24", "10.42.3.0/24", "10.42.4.0/24"])
 
 
-@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(st.builds(Neighbour, names, blocks, addresses, st.booleans()), max_size=6))
 def test_every_block_has_one_route_and_every_tunnel_its_entry(known: list[Neighbour]) -> None:

@@ -283,7 +283,6 @@ TestBook = BookMachine.TestCase
 TestBook.settings = settings(max_examples=examples(60), stateful_step_count=20)
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=20).map(lambda b: b.decode("latin-1")))
 def test_packed_never_raises_and_takes_only_four_numbers(text):
     raw = packed(text)

@@ -206,7 +206,6 @@ def test_what_a_pod_sends_by_ipv6_under_anothers_address_is_dropped():
         assert not host.ask6(DB, to, forged=True, state=ESTABLISHED)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ports", "tcp", "udp"),
     [
@@ -301,7 +300,6 @@ def test_pods_come_change_and_go():
     assert not any(host.desired.elements()[m.name] for m in (ISOLATED, PEERS, ALLOWED))
 
 
-@pytest.mark.slow
 def test_elements_grow_with_what_policies_tell_apart_and_not_with_pods():
     peers = [pod(f"p{n}", f"10.42.9.{n}", node="n2", tier="front") for n in range(200)]
     mine = [pod(f"w{n}", f"10.42.0.{n}", app="web") for n in range(10, 60)]

@@ -58,7 +58,6 @@ def test_the_older_group_and_harmless_fields_are_accepted():
     assert levels.needed("IngressRoute", doc) == 4
 
 
-@pytest.mark.slow
 def test_backends_have_their_weight_and_scheme():
     ports = "[{name: https-ui, port: 8443}, {name: grpc, port: 81}]"
     services = [
@@ -71,7 +70,6 @@ def test_backends_have_their_weight_and_scheme():
     assert len(routed_ports(it.snapshot.get(Service, "default", "web"), it.snapshot)) == 2
 
 
-@pytest.mark.slow
 def test_the_default_issuer_signs_for_tls():
     issuer = with_annotations(acme(), {"edgek.dev/default-issuer": "true"})
     it = bench(issuer, ingressroute(tls={"certResolver": "le"}))
@@ -82,7 +80,6 @@ def test_the_default_issuer_signs_for_tls():
     assert made(it) == {}
 
 
-@pytest.mark.slow
 def test_an_unknown_class_is_not_served_and_keeps_only_its_restrictions():
     rules = rule(), rule(f"{HOST} && Path(`/a`)", "lan")
     text = with_annotations(ingressroute(*rules), {"kubernetes.io/ingress.class": "internal"})
@@ -90,7 +87,6 @@ def test_an_unknown_class_is_not_served_and_keeps_only_its_restrictions():
     assert [(route.match.path, route.filters) for route in secure(it)] == [("/a", (CLOSED,))]
 
 
-@pytest.mark.slow
 def test_another_namespaces_service_needs_a_grant_or_approval_while_it_is_served():
     text = ingressroute(rule(to={"namespace": "default"}), namespace="shop")
     it = bench(text)
@@ -100,21 +96,18 @@ def test_another_namespaces_service_needs_a_grant_or_approval_while_it_is_served
     assert (secure(it)[0].filters, verdict(it, "shop").state) == ((), "Settled")
 
 
-@pytest.mark.slow
 def test_priority_does_not_reach_into_another_namespace():
     mine = ingressroute(rule(f"{HOST} && Path(`/a`)"))
     it = bench(mine, ingressroute(rule("PathPrefix(`/`)", priority=999), namespace="shop"))
     assert {r.source.namespace for r in secure(it) if r.host} == {"default"}
 
 
-@pytest.mark.slow
 def test_a_restricted_rule_wins_a_tie():
     guarded = ingressroute(rule(HOST, "lan"), name="z")
     it = bench(middleware("lan", ipAllowList=LAN), ingressroute(), guarded)
     assert [route.source.name for route in secure(it)] == ["z"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("path", ["/", "/a.b"])
 def test_the_verdict_tells_of_an_ingress_with_its_path(path):
     mine = ingressroute(rule(f"{HOST} && PathPrefix(`{path}`)"))

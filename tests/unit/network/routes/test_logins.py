@@ -28,7 +28,6 @@ def snapshot():
     return bench.snapshot
 
 
-@pytest.mark.slow
 def test_the_forms_of_a_secret():
     assert basic({"auth": FILE, "other": "x"}, name="default/users") == BasicLogin(USERS)
     assert basic({"any": FILE}, "traefik") == BasicLogin(USERS)
@@ -37,7 +36,6 @@ def test_the_forms_of_a_secret():
     assert plain == BasicLogin((("ada", HASHES["sha1"]),))
 
 
-@pytest.mark.slow
 def test_secrets_that_give_no_login():
     assert basic({"auth": FILE}, name="absent").reason == "SecretMissing"
     assert "secret login absent -n default" in basic({"auth": FILE}, name="absent").remedy

@@ -95,7 +95,6 @@ def written(entries):
     return [record(m, stream=s, partial=p) for s, p, m in entries]
 
 
-@pytest.mark.slow
 @given(st.lists(records, max_size=12), st.lists(st.integers(0, 800), max_size=6))
 def test_pieces_may_be_cut_anywhere(entries, cuts):
     data = b"".join(written(entries))
@@ -139,7 +138,6 @@ def slow_tail(entries, lines):
     return b"".join(kept)
 
 
-@pytest.mark.slow
 @given(st.lists(records, max_size=12), st.integers(1, 6), st.integers(1, 200))
 def test_the_tail_is_found_from_the_end(entries, lines, piece):
     data = b"".join(written(entries))

@@ -244,7 +244,6 @@ def test_timeout_is_the_probes_own():
 results = st.sampled_from([OK, BAD, UNKNOWN])
 
 
-@pytest.mark.slow
 @given(
     st.lists(results, max_size=60),
     st.integers(1, 4),

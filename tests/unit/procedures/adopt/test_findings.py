@@ -57,7 +57,6 @@ def test_files_outside_the_mounts_are_named_without_the_usual_noise(site):  # no
     assert findings.kept_files(web, changes, str(site.folder)).keys() == {"/app/notes.db"}
 
 
-@pytest.mark.slow
 def test_one_refusal_has_each_problem_and_a_closed_path_is_one(site, monkeypatch):  # noqa: F811
     monkeypatch.setattr(grants, "_edgek_may", lambda test, _: test == "-r")
     site.runs("db", health="unhealthy")
@@ -68,7 +67,6 @@ def test_one_refusal_has_each_problem_and_a_closed_path_is_one(site, monkeypatch
     assert not site.plan(text.replace(":/data", ":/data:ro"), without=["db"]).doubts
 
 
-@pytest.mark.slow
 def test_what_several_grants_print_is_said_once(capsys):
     said = set()
     for code in (0, 3):

@@ -81,14 +81,12 @@ def project(site, request, monkeypatch, tmp_path, capsys):  # noqa: F811
     return project
 
 
-@pytest.mark.slow
 def test_the_owners_link_keeps_working(project):
     (project.folder / "new").touch()
     (project.disk / "new").touch()
     project.go_back()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("project", [2], indirect=True)
 def test_a_recorded_link_may_be_made_again(project):
     (project.folder / "media").unlink()
@@ -96,7 +94,6 @@ def test_a_recorded_link_may_be_made_again(project):
     project.go_back()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["conf/site", "conf", "media", "../disk"])
 def test_a_link_that_a_pod_makes_as_it_stops_is_not_mounted(project, monkeypatch, name):
     monkeypatch.setattr(go_back, "_stop_pods", lambda *_: project.replace(name))
@@ -106,21 +103,18 @@ def test_a_link_that_a_pod_makes_as_it_stops_is_not_mounted(project, monkeypatch
     project.go_back()
 
 
-@pytest.mark.slow
 def test_the_plan_refuses_before_anything_stops(project):
     project.replace("conf")
     with pytest.raises(Failure, match="is a link to"):
         list(go_back.doubts(record.read_all()["shop"]))
 
 
-@pytest.mark.slow
 def test_an_old_link_that_was_moved_with_its_folder_is_not_mounted(project):
     (project.folder / "conf").rename(project.folder / "aside")
     (project.folder / "old").rename(project.folder / "conf")
     project.assert_is_refused()
 
 
-@pytest.mark.slow
 def test_a_volume_that_stands_for_a_path_is_checked_too(project):
     host = project.host
     host.options = {"type": "none", "o": "bind", "device": str(project.folder / "old")}
@@ -129,21 +123,18 @@ def test_a_volume_that_stands_for_a_path_is_checked_too(project):
     project.assert_is_refused()
 
 
-@pytest.mark.slow
 def test_a_link_of_the_system_need_not_be_recorded(project):
     assert Path("/var/run").is_symlink()
     project.host.containers[0].doc["Mounts"] += (project.host.bind("/var/run/dbus", "/bus"),)
     project.go_back()
 
 
-@pytest.mark.slow
 def test_docker_gets_no_project_whose_disk_is_missing(project, monkeypatch):
     monkeypatch.setattr("edgek.host.mounts.seen_disks.SeenDisks.all", lambda _: {project.disk})
     with pytest.raises(Failure, match=f"needs the disk at {project.disk}, which is not mounted"):
         list(go_back.doubts(record.read_all()["shop"]))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("state", [record.ADOPTING, record.STARTING_DOCKER])
 def test_docker_does_not_start_beside_pods_that_were_applied_by_hand(project, monkeypatch, state):
     saved = record.read_all()["shop"]
@@ -162,7 +153,6 @@ def test_docker_does_not_start_beside_pods_that_were_applied_by_hand(project, mo
     project.go_back()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("doubts", [[], ["Its restore points are deleted."]])
 def test_a_resumed_adoption_goes_back_unasked_only_without_doubts(project, monkeypatch, doubts):
     def never_ready(*_):

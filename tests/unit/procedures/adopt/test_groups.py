@@ -118,13 +118,11 @@ def test_a_chain_of_networks_makes_one_group():
     assert shared_networks.choose("a", "bd", tied) == [["a"]]
 
 
-@pytest.mark.slow
 def test_images_and_trials_come_first_and_a_group_stops_as_one(host):
     assert not host.adopt("blog", "proxy", "solo")
     assert host.verbs() == "image image image try stop stop apply apply stop apply"
 
 
-@pytest.mark.slow
 def test_naming_one_project_moves_its_group_in_both_directions(host):
     host.adopt("blog")
     assert host.adopted() == {"blog", "proxy"}
@@ -134,7 +132,6 @@ def test_naming_one_project_moves_its_group_in_both_directions(host):
     assert not host.adopted()
 
 
-@pytest.mark.slow
 def test_alone_moves_only_the_named_project_and_warns(host, capsys):
     host.adopt("blog", alone=True)
     assert host.adopted() == {"blog"}
@@ -144,7 +141,6 @@ def test_alone_moves_only_the_named_project_and_warns(host, capsys):
     assert host.adopted() == {"proxy"}
 
 
-@pytest.mark.slow
 def test_a_failed_trial_stops_nothing_of_its_group(host, capsys):
     host.problems = {"blog": [Failure("no write"), Failure("no name")]}
     assert host.adopt("blog", "solo") == {"blog", "proxy"}
@@ -154,14 +150,12 @@ def test_a_failed_trial_stops_nothing_of_its_group(host, capsys):
     assert "run: sudo edgek adopt --alone proxy" in said
 
 
-@pytest.mark.slow
 def test_a_group_that_is_not_ready_goes_back_as_one(host):
     host.is_ready = False
     assert host.adopt("blog") == {"blog", "proxy"}
     assert host.verbs().endswith("stop stop apply apply delete delete start start")
 
 
-@pytest.mark.slow
 def test_a_group_whose_route_does_not_answer_is_not_adopted(host, monkeypatch, capsys):
     check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "blog.test"), 200)
     monkeypatch.setattr(visitor, "survey", lambda *_, **__: [check])
@@ -175,7 +169,6 @@ def test_a_group_whose_route_does_not_answer_is_not_adopted(host, monkeypatch, c
     assert "Downtime, as a visitor saw it" in said.partition("it runs in Docker again")[2]
 
 
-@pytest.mark.slow
 def test_the_way_back_ends_early_for_a_container_that_keeps_restarting(host, monkeypatch, capsys):
     host.adopt("solo")
     check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "solo.test"), 200)
@@ -188,7 +181,6 @@ def test_the_way_back_ends_early_for_a_container_that_keeps_restarting(host, mon
     assert not host.adopted()
 
 
-@pytest.mark.slow
 def test_the_way_back_keeps_to_a_short_timeout(host, monkeypatch, capsys):
     host.adopt("solo")
     check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "solo.test"), 200)
@@ -199,7 +191,6 @@ def test_the_way_back_keeps_to_a_short_timeout(host, monkeypatch, capsys):
     assert "solo.test does not answer" in capsys.readouterr().out
 
 
-@pytest.mark.slow
 def test_only_a_project_that_has_moved_keeps_its_new_ufw_grant(host, monkeypatch):
     revoked = []
     monkeypatch.setattr(firewall, "add_to", lambda plan: setattr(plan, "opens_ufw", True))
@@ -209,7 +200,6 @@ def test_only_a_project_that_has_moved_keeps_its_new_ufw_grant(host, monkeypatch
     assert revoked == ["blog", "proxy"]
 
 
-@pytest.mark.slow
 def test_an_interrupted_way_back_leaves_the_arguments_that_finish_it(host, monkeypatch):
     def interrupt(*_):
         raise KeyboardInterrupt
@@ -232,7 +222,6 @@ class PowerCut(BaseException):
     pass
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("finish", ["adopt", "undo"])
 @pytest.mark.parametrize("saves", range(3, 8))
 def test_a_take_over_that_is_cut_at_any_record_is_finished_or_undone(

@@ -21,7 +21,6 @@ __all__ = ["site"]
 ANONYMOUS = "a" * 64
 
 
-@pytest.mark.slow
 def test_named_anonymous_and_external_volumes_get_the_claims_that_are_mounted(site):
     site.declared = {"/cache": {}}
     mounts = (("shop_db", "/db"), (ANONYMOUS, "/cache"), ("old", "/old"))
@@ -35,7 +34,6 @@ volumes: {db: , old: {external: true}}""")
     assert not made.doubts + made.notes
 
 
-@pytest.mark.slow
 def test_an_anonymous_volume_below_a_folder_is_not_left_behind(site):
     site.declared = {"/pg/data": {}}
     site.runs("db", site.bind("pg", "/pg"), site.volume(ANONYMOUS, "/pg/data"))
@@ -55,7 +53,6 @@ def test_a_volume_that_docker_mounts_from_elsewhere_is_not_copied_empty(site):
         )
 
 
-@pytest.mark.slow
 def test_a_volume_of_two_projects_and_an_unhealthy_service_are_refused(site):
     text = "services: {db: {image: app, volumes: [db:/db]}}\nvolumes: {db: }"
     site.runs("db", site.volume("shop_db", "/db"))
@@ -87,7 +84,6 @@ def test_files_that_have_changed_since_are_in_doubt(site, change, said):
     assert "hunter2" not in doubt
 
 
-@pytest.mark.slow
 def test_only_what_runs_is_taken_and_the_printed_command_does_the_same(site):
     for service in ("web", "debug", "socket"):
         site.runs(service)
@@ -111,7 +107,6 @@ services:
     assert made.source.command == f"sudo edgek apply -f {site.folder} {flags}"
 
 
-@pytest.mark.slow
 def test_the_printed_command_has_the_variables_that_the_files_use(site, monkeypatch):
     home = pwd.getpwuid(0).pw_dir
     monkeypatch.setenv("TOKEN", "hunter2")
@@ -172,7 +167,6 @@ def test_sudo_does_not_move_a_mount_from_the_home_to_roots(tmp_path, monkeypatch
         compose._check_home(found)
 
 
-@pytest.mark.slow
 def test_files_that_a_container_can_write_get_no_new_access_unasked(site):
     (secret := site.folder.parent / "key").write_text("1")
     site.runs("app", site.bind(".", "/site"))

@@ -151,7 +151,6 @@ def test_no_link_is_followed_in_the_repository_or_the_folder(host, tmp_path):
     assert (tmp_path / "other").read_text() == "SECRET=1"
 
 
-@pytest.mark.slow
 def test_the_stack_of_a_portainer_on_another_host_is_adopted_from_its_text(host):
     put(host.data / "pages/one", "1")
     actual = {"Env": ["A=1"], "binds": {"/pages": host.data / "pages"}}

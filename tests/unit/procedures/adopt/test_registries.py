@@ -59,7 +59,6 @@ def test_only_the_logins_for_pulled_images_are_copied_and_none_is_shown(host):
     assert not any(entry["auth"] in shown + "".join(host.said) for entry in AUTHS.values())
 
 
-@pytest.mark.slow
 def test_a_login_that_is_declined_or_lost_is_not_copied(host):
     host.log_in(auths=AUTHS, credHelpers={"ghcr.io": "not-installed"})
     host.carry(pulled("nginx", "ghcr.io/me/app"), lambda question: "ghcr.io" in question)

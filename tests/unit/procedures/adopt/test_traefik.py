@@ -238,7 +238,6 @@ def test_a_traefik_at_one_address_is_a_doubt(site):
     assert "only at 100.64.0.1" in site.plan("door").doubts[0]
 
 
-@pytest.mark.slow
 def test_each_host_name_gets_the_valid_certificate_that_lasts_longest(site):
     wild, expired = certificate("*.a.test"), certificate("old.test", days=-1)
     stored = [certificate("x.a.test", days=5), wild, expired]

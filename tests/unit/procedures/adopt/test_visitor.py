@@ -64,7 +64,6 @@ def test_host_names_are_read_from_the_configuration_of_common_proxies(text, name
     assert routes.configured_names(text) == set(names.split())
 
 
-@pytest.mark.slow
 def test_the_routes_that_answer_are_found_in_mounted_files_and_variables(site, proxy):  # noqa: F811
     (site.folder / "Caddyfile").write_text(CADDYFILE)
     site.runs("caddy", site.bind("Caddyfile", "/etc/caddy/Caddyfile"))

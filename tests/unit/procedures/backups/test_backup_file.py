@@ -44,7 +44,6 @@ def check(data):
     return archive._verified(archive.streams(io.BytesIO(data)))
 
 
-@pytest.mark.slow
 @needs_age
 def test_format_1_opens():
     found = verify(SAMPLE, age.read_passphrase(FIXTURES / "passphrase.txt"))
@@ -53,7 +52,6 @@ def test_format_1_opens():
     assert secret["data"] == {"pin": "MTIzNA=="}
 
 
-@pytest.mark.slow
 @needs_age
 @pytest.mark.parametrize(
     ("change", "problem"),
@@ -71,14 +69,12 @@ def test_a_changed_file_is_refused(tmp_path, change, problem):
         verify(tmp_path / "file")
 
 
-@pytest.mark.slow
 @needs_age
 def test_a_wrong_passphrase_is_refused():
     with pytest.raises(Failure, match="passphrase is wrong"):
         verify(SAMPLE, b"another")
 
 
-@pytest.mark.slow
 @needs_age
 def test_another_age_file_is_refused(tmp_path):
     passphrase = "grüne Äpfel \t\\ $x".encode()
@@ -88,7 +84,6 @@ def test_another_age_file_is_refused(tmp_path):
         verify(tmp_path / "file", passphrase)
 
 
-@pytest.mark.slow
 @needs_age
 def test_a_full_disk_is_reported():
     with open("/dev/full", "wb") as file, pytest.raises(Failure, match="no space left"):  # noqa: SIM117

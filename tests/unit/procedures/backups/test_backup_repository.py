@@ -98,7 +98,6 @@ def test_options_that_do_not_go_together(capsys, words, said):
     assert said in capsys.readouterr().err
 
 
-@pytest.mark.slow
 def test_a_restore_names_the_places_that_it_leaves_empty(capsys):
     pods = [writer("/srv/a", "/srv/b", nodeName="n"), writer("/srv/c", namespace="shop")]
     header = {"created": "T", "paths": [{"node": "n", "path": "/srv/b", "snapshot": "5ce1e573"}]}

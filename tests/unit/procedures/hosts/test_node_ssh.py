@@ -125,7 +125,6 @@ def cause(name, state="Unsettled"):
     }
 
 
-@pytest.mark.slow
 def test_add_installs_the_hosts_architecture_and_joins(site, node):
     attic = site.host("attic", machine="aarch64")
     assert "`scripts/build arm64`" in node("add", "pi@attic", code=1)
@@ -140,7 +139,6 @@ def test_add_installs_the_hosts_architecture_and_joins(site, node):
     assert "-O exit" in site.lines("argv")[-1]
 
 
-@pytest.mark.slow
 def test_the_other_architecture_is_found_beside_the_running_file(site, node, monkeypatch):
     site.host("attic", machine="aarch64")
     beside = site.build(arch="arm64", folder="downloads")
@@ -148,7 +146,6 @@ def test_the_other_architecture_is_found_beside_the_running_file(site, node, mon
     assert str(beside) in node("add", "attic")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("verb", "member"), [("add", None), ("upgrade", {})])
 def test_a_build_in_the_current_folder_is_taken_only_if_it_is_named(site, node, verb, member):
     site.host("attic", OLD, member, machine="aarch64")
@@ -160,7 +157,6 @@ def test_a_build_in_the_current_folder_is_taken_only_if_it_is_named(site, node, 
     assert site.lines("installs")[0].startswith("attic arm64")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_running", [True, False])
 @pytest.mark.parametrize("way", ["file", "folder", "above", "owner", "link", "grant"])
 def test_a_neighbour_that_others_can_write_must_be_named(site, node, monkeypatch, way, is_running):
@@ -186,7 +182,6 @@ def test_a_neighbour_that_others_can_write_must_be_named(site, node, monkeypatch
     assert site.lines("installs") == ["attic arm64 install --packages"]
 
 
-@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="giving a file away needs root")
 def test_another_users_build_in_a_public_folder_is_refused(site, node):
     site.host("attic")
@@ -198,7 +193,6 @@ def test_another_users_build_in_a_public_folder_is_refused(site, node):
     assert str(own) in node("add", "attic", "--file", own)
 
 
-@pytest.mark.slow
 def test_only_files_count_as_builds_in_a_folder(site, node):
     site.host("attic")
     file = site.build(folder="downloads")
@@ -207,7 +201,6 @@ def test_only_files_count_as_builds_in_a_folder(site, node):
     assert str(file) in node("add", "attic", "--file", file.parent)
 
 
-@pytest.mark.slow
 def test_a_password_is_asked_once_and_reaches_only_sudo(site, node, monkeypatch):
     attic = site.host("attic", password="open sesame")
     assert "a password needs a terminal" in node("add", "attic", code=1)
@@ -218,7 +211,6 @@ def test_a_password_is_asked_once_and_reaches_only_sudo(site, node, monkeypatch)
     assert (attic / "token").read_text() == TOKEN
 
 
-@pytest.mark.slow
 def test_root_needs_no_sudo_and_odd_words_stay_text(site, node):
     odd = site.host("-o a;b", uid="0")
     node("add", "--name", "--x $(touch y)'", "--discard", "--", "-o a;b")
@@ -226,7 +218,6 @@ def test_root_needs_no_sudo_and_odd_words_stay_text(site, node):
     assert not {"used-sudo", "y"} & set(os.listdir(odd))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "said"),
     [
@@ -252,12 +243,10 @@ def test_a_host_that_is_not_ready_gets_no_token(site, node, files, said):
     assert not (attic / "copy").exists()
 
 
-@pytest.mark.slow
 def test_a_failed_login_names_a_command_to_try(site, node):
     assert "ssh -- 'pi@no where' true" in node("add", "pi@no where", code=1)
 
 
-@pytest.mark.slow
 def test_a_failed_join_revokes_its_token_and_the_next_run_only_joins(site, node):
     attic = site.host("attic", refuses="")
     assert "TCP 7373" in node("add", "attic", code=1)
@@ -267,7 +256,6 @@ def test_a_failed_join_revokes_its_token_and_the_next_run_only_joins(site, node)
     assert len(site.lines("installs")) == 1
 
 
-@pytest.mark.slow
 def test_add_leaves_a_member_and_a_newer_version_alone(site, node):
     site.host("attic", OLD, {})
     assert "already a member" in node("add", "attic")
@@ -290,7 +278,6 @@ def test_sudo_stands_in_for_the_group(monkeypatch, tmp_path):
     assert done.stdout.endswith(f"{tmp_path}/none.sock init\n".encode())
 
 
-@pytest.mark.slow
 def test_upgrade_takes_this_host_last_and_skips_what_is_not_older(site, node):
     site.host("pi", OLD, {"name": "attic", "address": "pi"})
     site.host("attic", OLD)  # Another machine has the member's name.
@@ -304,7 +291,6 @@ def test_upgrade_takes_this_host_last_and_skips_what_is_not_older(site, node):
     assert site.lines("installs") == [f"{name} amd64 install" for name in ("pi", "alias", "first")]
 
 
-@pytest.mark.slow
 def test_upgrade_needs_every_file_before_it_begins(site, node):
     site.host("attic", OLD, {})
     site.host("shed", OLD, {}, machine="aarch64")
@@ -317,7 +303,6 @@ def test_upgrade_needs_every_file_before_it_begins(site, node):
     assert "Every member has edgek 2027.1.0" in node("upgrade", "--file", file.parent)
 
 
-@pytest.mark.slow
 def test_upgrade_stops_at_a_cause_that_nobody_accepted(site, node):
     site.host("attic", OLD, {})
     site.causes = lambda: [cause("old"), *[cause("new", "Settling")] * len(site.lines("installs"))]
@@ -332,7 +317,6 @@ def test_upgrade_stops_at_a_cause_that_nobody_accepted(site, node):
     assert len(site.lines("installs")) == 2
 
 
-@pytest.mark.slow
 def test_upgrade_names_a_witness_and_a_dead_host_and_goes_on(site, node):
     site.host("nas", OLD, {"witness": True})
     site.host("shed", OLD, {"state": "dead"})
@@ -344,14 +328,12 @@ def test_upgrade_names_a_witness_and_a_dead_host_and_goes_on(site, node):
     assert site.lines("installs")[1:] == ["nas amd64 install"]
 
 
-@pytest.mark.slow
 def test_a_lost_connection_is_not_told_as_a_failed_installation(site, node, monkeypatch):
     site.host("attic")
     monkeypatch.setattr(builds, "_INSTALL", "cat > /dev/null; exit 255")
     assert "the connection to attic was lost" in node("add", "attic", code=1)
 
 
-@pytest.mark.slow
 def test_add_on_a_terminal_prints_no_percentages(site, node, monkeypatch):
     site.host("attic", said="It runs.")
     file = site.build()

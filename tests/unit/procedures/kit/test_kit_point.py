@@ -82,7 +82,6 @@ def objects_of(backup, number):
     return {each["metadata"]["name"] for each in backup.objects if each["point"] == number}
 
 
-@pytest.mark.slow
 def test_only_the_project_that_the_newest_point_lacks_in_part_is_older():
     source = Source()
     source.add("blog/posts", "photos/db", "photos/files", "gone/old")

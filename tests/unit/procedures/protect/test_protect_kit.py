@@ -138,7 +138,6 @@ def fake(tmp_path, monkeypatch):
     return FakeSite(tmp_path, monkeypatch)
 
 
-@pytest.mark.slow
 def test_a_failed_first_attempt_leaves_no_kit_and_takes_no_name(fake):
     with pytest.raises(Failure):
         fake.protect("--to", FORBIDDEN)
@@ -157,7 +156,6 @@ def test_the_key_of_a_failed_attempt_is_not_used_for_another_login(fake):
     assert (len(fake.installed), list(fake.kits())) == (2, [KIT])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("next_address", [GOOD, OTHER])
 def test_no_password_is_lost_wherever_the_command_is_killed(tmp_path, next_address):
     for steps in itertools.count(1):
@@ -181,7 +179,6 @@ def test_no_password_is_lost_wherever_the_command_is_killed(tmp_path, next_addre
     assert steps > 5
 
 
-@pytest.mark.slow
 def test_a_repository_whose_making_was_not_confirmed_keeps_its_pending_kit(fake):
     fake.loses_answer = True
     for address in (GOOD, OTHER):
@@ -203,7 +200,6 @@ def test_a_named_kit_is_never_replaced_by_that_of_another_repository(fake):
     assert (fake.kits(), list(fake.passwords)) == (before, [GOOD])
 
 
-@pytest.mark.slow
 def test_the_command_ends_by_reading_with_nothing_but_the_kit(fake):
     assert json.loads(fake.protect("--to", GOOD, "-o", "json").stdout)["kitProven"]
     before = fake.kits()
@@ -214,7 +210,6 @@ def test_the_command_ends_by_reading_with_nothing_but_the_kit(fake):
     assert fake.kits() == before
 
 
-@pytest.mark.slow
 def test_a_kit_is_written_again_over_another_only_if_it_is_proven(fake):
     fake.protect("--to", GOOD)
     before = fake.kits()[KIT]

@@ -166,7 +166,6 @@ def test_a_read_only_file_keeps_its_claim_or_is_copied(tmp_path, granted):
     assert ("entries" in str(project.docs("ConfigMap", "shop"))) != granted
 
 
-@pytest.mark.slow
 @pytest.mark.real_clock
 async def test_the_agent_reads_the_cluster_unless_a_project_is_as_a_release_applied_it(tmp_path):
     async def volumes(_image, *, pull):

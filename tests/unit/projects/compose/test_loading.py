@@ -311,7 +311,6 @@ def test_secrets_and_configs_come_with_their_bytes():
     assert "the variable B is not set" in errors(text, {"a": ""})
 
 
-@pytest.mark.slow
 def test_a_small_file_cannot_expand_without_limit():
     assert "expands to more than" in errors(web(""), {".env": "A=a\n" + "A=$A$A\n" * 64})
     assert "expected a variable" in errors(web("user: " + "${A:-" * 500 + "}" * 500))
@@ -320,7 +319,6 @@ def test_a_small_file_cannot_expand_without_limit():
 SERVICE_KEYS = sorted(keys.PROJECT["services"]["*"])
 
 
-@pytest.mark.slow
 @settings(derandomize=True, deadline=None, database=None)
 @given(st.sampled_from(SERVICE_KEYS), VALUES, VALUES, TEXTS)
 def test_any_value_loads_or_is_refused_with_a_place(key, first, second, env):
@@ -336,7 +334,6 @@ def test_any_value_loads_or_is_refused_with_a_place(key, first, second, env):
     assert all(each.file.startswith("shop/") and each.line for each in problems)
 
 
-@pytest.mark.slow
 @settings(derandomize=True, deadline=None, database=None)
 @given(TEXTS)
 def test_doubled_dollars_keep_any_text(text):

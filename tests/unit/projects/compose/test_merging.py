@@ -117,7 +117,6 @@ def test_errors_name_the_file_that_has_them(text, other, place, words):
     assert words in message
 
 
-@pytest.mark.slow
 def test_small_files_cannot_multiply_without_limit():
     doubling = {f"f{n}": f"include: [f{n + 1}, f{n + 1}]" for n in range(15)} | {"f15": web("")}
     assert "more than 500 includes" in errors("include: [f0]", doubling)
@@ -127,7 +126,6 @@ def test_small_files_cannot_multiply_without_limit():
     assert "expands to more than" in errors(web("user: " + "x" * 100_000) + copies)
 
 
-@pytest.mark.slow
 async def test_a_tree_runs_an_included_project_once_and_follows_its_files(tmp_path):
     files = {
         "app/compose.yaml": "include: [../db/compose.yaml]\n" + EXTENDS.replace("a.yaml", "base"),
@@ -166,7 +164,6 @@ DOCUMENTS = mappings(
 ).map(lambda doc: yaml.safe_dump(doc).replace(": null", ": !reset null"))
 
 
-@pytest.mark.slow
 @settings(derandomize=True, deadline=None, database=None)
 @given(DOCUMENTS, DOCUMENTS, st.sampled_from(Purpose))
 def test_any_files_that_name_each_other_load_or_are_refused_with_a_place(text, other, purpose):

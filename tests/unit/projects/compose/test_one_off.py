@@ -2,8 +2,6 @@
 
 import json
 
-import pytest
-
 from edgek.api import levels, manifest
 from edgek.api.podspec import hooks, options
 from edgek.projects.compose import one_off
@@ -37,7 +35,6 @@ def make(service="web", **changes):
     return made
 
 
-@pytest.mark.slow
 def test_it_has_the_options_of_its_service_but_not_its_names_or_ports():
     pod = make(argv=["$(MODE)"]).pod
     (container,) = pod["spec"]["containers"]
@@ -57,7 +54,6 @@ def test_variables_are_only_in_its_own_secret():
     assert "web-env" not in str(made.pod)
 
 
-@pytest.mark.slow
 def test_an_internal_network_confines_it_too():
     made = make("db")
     (policy,) = made.owned
@@ -66,7 +62,6 @@ def test_an_internal_network_confines_it_too():
     assert made.pod["metadata"]["labels"][SERVICE] == "db.1f"
 
 
-@pytest.mark.slow
 def test_flags_replace_what_the_service_has():
     mount = one_off.Mount(source={"emptyDir": {}}, target="/data/")
     pod = make(entrypoint=["sh"], user="www", mounts=[mount], no_deps=True).pod

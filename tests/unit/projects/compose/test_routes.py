@@ -157,7 +157,6 @@ def test_rules():
             parse(rule)
 
 
-@pytest.mark.slow
 def test_any_labels_give_objects_or_errors():
     rng = random.Random(1)
     words = ["Host(`a`)", "Path(`/b`)", "PathPrefix(`/`)", "&&", "||", "true", "Host", *"(),`!1mé"]

@@ -64,7 +64,6 @@ def rendered(path, variables=None):
     return summary(list(yaml.safe_load_all(done.stdout)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("dotenv", "variables", "expected"), CASES)
 def test_the_files_are_those_that_docker_chooses(folder, dotenv, variables, expected):
     write(folder, {".env": dotenv})
@@ -102,7 +101,6 @@ def test_a_project_lists_the_files_that_were_read(folder, monkeypatch):
     assert project.inputs == (".env", "compose.yaml", "prod.yaml", "two.env")
 
 
-@pytest.mark.slow
 async def test_the_agent_follows_it_only_within_the_tree(folder):
     write(folder, {".env": BOTH, "../outside.yaml": FILES["prod.yaml"]})
     built = await process.build(folder, name="git", bytes_max=1 << 20)

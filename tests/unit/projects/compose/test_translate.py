@@ -91,7 +91,6 @@ def test_the_names_that_find_data_stay_as_they_are():
     ]  # fmt: skip
 
 
-@pytest.mark.slow
 def test_passwords_stand_only_in_a_secret_and_their_change_restarts_the_pod():
     def made(word):
         keys = f"env_file: e, environment: {{DB_PASS: {word}, DB: 'pg://u:{word}@db', TZ: UTC}}"
@@ -190,7 +189,6 @@ def test_every_name_of_a_service_resolves():
     assert result.spec("Service/my-db")["publishNotReadyAddresses"]
 
 
-@pytest.mark.slow
 def test_a_service_that_is_awaited_is_a_job_whose_name_follows_its_definition():
     def made(tag):
         waits = "depends_on: {setup: {condition: service_completed_successfully}}"

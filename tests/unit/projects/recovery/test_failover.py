@@ -64,7 +64,6 @@ def plan(bench, keep=()):
     return item
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("read_only", "is_final"), [(False, False), (True, False), (False, True)])
 def test_only_a_claim_that_could_have_had_later_writes_reports_a_loss(read_only, is_final):
     bench = mounting(read_only=read_only)
@@ -87,7 +86,6 @@ def test_only_a_claim_that_could_have_had_later_writes_reports_a_loss(read_only,
     assert spans == ([] if read_only or is_final else [(since, bench.now)])
 
 
-@pytest.mark.slow
 def test_the_plan_names_a_media_disk_and_the_service_that_waits_for_it():
     item = plan(mounting(media=True))
     assert (item["state"], item["node"]) == ("Planned", "n3")
@@ -95,12 +93,10 @@ def test_the_plan_names_a_media_disk_and_the_service_that_waits_for_it():
     assert "has to wait" in item["lines"][1]
 
 
-@pytest.mark.slow
 def test_a_claim_that_is_to_be_kept_stays():
     assert plan(mounting(), keep=["default/data"])["state"] == "Stays"
 
 
-@pytest.mark.slow
 def test_a_project_without_a_replica_is_offered_its_backup():
     bench = running()
     bench.away("n2")
@@ -110,7 +106,6 @@ def test_a_project_without_a_replica_is_offered_its_backup():
     assert plan(bench)["command"] == "edgek project restore default --at now"
 
 
-@pytest.mark.slow
 def test_an_order_holds_only_while_its_host_is_off():
     bench = mounting()
     ((_, order),) = reports.planned("n2", bench.snapshot, bench.now)
@@ -136,7 +131,6 @@ def fail_over(bench, since):
     bench.commit(*failover.switch("default", [new], (), since, *arguments))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("edited_s", "is_lost"), [(-20, False), (-5, True)])
 def test_the_returning_host_reports_an_edit_of_read_only_files_after_the_copy(edited_s, is_lost):
     bench = mounting(read_only=True)
@@ -147,7 +141,6 @@ def test_the_returning_host_reports_an_edit_of_read_only_files_after_the_copy(ed
     assert [loss.copy for loss in losses.of(claim(bench))] == [name] * is_lost
 
 
-@pytest.mark.slow
 def test_the_plan_counts_the_restore_points_on_the_lost_host():
     bench = mounting()
     for name, node in (("monday", "n2"), ("friday", "n1")):
@@ -169,7 +162,6 @@ def with_dependent(reason):
     return bench
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reason", "kinds"), [("CrashLoopBackOff", ["Node"]), ("ImagePullBackOff", ["Node", "Pod"])]
 )
@@ -180,7 +172,6 @@ def test_the_dead_host_is_the_cause_of_a_dependent_s_crashes(reason, kinds):
     assert "`edgek node failover n2`" in causes[0].remedy
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("reason", "is_new"), [("CrashLoopBackOff", True), ("Awaits", False)])
 def test_a_dependent_does_not_wait_out_its_back_off(reason, is_new):
     bench = with_dependent(reason)
@@ -189,7 +180,6 @@ def test_a_dependent_does_not_wait_out_its_back_off(reason, is_new):
     assert (pod(bench).metadata.uid != uid) == is_new
 
 
-@pytest.mark.slow
 def test_claims_that_belong_together_are_not_promoted_on_different_nodes():
     bench = three_nodes(n2=500)
     rule = {"autoPromote": {"maxAge": "10m"}}
@@ -204,7 +194,6 @@ def test_claims_that_belong_together_are_not_promoted_on_different_nodes():
         assert ("the claim more, whose copy is on another node" in due) == is_apart
 
 
-@pytest.mark.slow
 def test_a_pod_that_waits_for_a_dead_spare_after_a_boot_is_an_effect_of_that():
     bench = running()
     copied(bench)
@@ -235,7 +224,6 @@ def with_two_claims():
     return bench
 
 
-@pytest.mark.slow
 def test_an_earlier_loss_stays_one_problem_when_the_next_host_dies():
     bench = with_two_claims()
     for name in ("data", "more"):
@@ -249,7 +237,6 @@ def test_an_earlier_loss_stays_one_problem_when_the_next_host_dies():
     assert loss.reason.endswith("its data is now on node n2, which is unreachable")
 
 
-@pytest.mark.slow
 def test_the_last_of_two_failovers_is_not_said_to_have_all_the_lost_writes():
     bench = running()
     with_loss(bench, until_s=-10, copy=current(bench).key.name)
@@ -262,7 +249,6 @@ def test_the_last_of_two_failovers_is_not_said_to_have_all_the_lost_writes():
     assert "one claim alone" not in verdict.remedy
 
 
-@pytest.mark.slow
 def test_a_replica_that_has_nowhere_to_go_is_an_effect_of_the_absent_hosts():
     bench = running(nodeName="n3")
     bench.commit(PutStatus(replica(bench).key, {"node": "n1"}))
@@ -271,7 +257,6 @@ def test_a_replica_that_has_nowhere_to_go_is_an_effect_of_the_absent_hosts():
     assert (verdict.state, [key.name for key in verdict.causes]) == (UNSETTLED, ["n3"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_unseen", [False, True])
 def test_an_absent_volume_s_data_has_a_time_only_if_its_host_was_seen_to_go(is_unseen):
     bench = running()
@@ -280,7 +265,6 @@ def test_an_absent_volume_s_data_has_a_time_only_if_its_host_was_seen_to_go(is_u
     assert copy.time == (None if is_unseen else bench.now)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("age_s", "is_newer"), [(5, True), (60, False)])
 def test_the_plan_names_a_backup_that_may_be_newer_than_the_replica(age_s, is_newer):
     bench = mounting()

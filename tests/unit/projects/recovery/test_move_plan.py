@@ -59,7 +59,6 @@ def bound(bench, name="data"):
     return claims.volume_of(claim(bench, name), bench.snapshot)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("is_found", "epoch"), [(False, 1), (True, 2)])
 def test_a_rename_keeps_the_volume_and_a_found_folder_begins_an_epoch(is_found, epoch):
     bench = site()
@@ -78,7 +77,6 @@ def test_a_rename_keeps_the_volume_and_a_found_folder_begins_an_epoch(is_found, 
     assert planned(bench, "n1", "/srv/journal").is_done(bench.snapshot)
 
 
-@pytest.mark.slow
 def test_a_folder_is_not_renamed_to_another_host_into_itself_or_under_another_project():
     marks = {FOLDER: "/srv/blog/shop/data", FOLDER_NODE: "n1"}
     bench = site(claim_yaml("theirs", meta={"annotations": marks, "namespace": "kube-system"}))
@@ -88,7 +86,6 @@ def test_a_folder_is_not_renamed_to_another_host_into_itself_or_under_another_pr
     assert "theirs" in renaming.other_user(planned(bench, "n1", "/srv/journal"), bench.snapshot)
 
 
-@pytest.mark.slow
 def test_the_claim_becomes_a_folder_at_the_new_place_and_nothing_is_left_to_do():
     bench = site()
     switch(bench, planned(bench, "n2", "/mnt/ssd/blog"))
@@ -104,13 +101,11 @@ def test_the_claim_becomes_a_folder_at_the_new_place_and_nothing_is_left_to_do()
     assert planned(bench, "n2").is_done(bench.snapshot)
 
 
-@pytest.mark.slow
 def test_on_its_own_host_only_the_folder_moves():
     plan = planned(site(), "n1", "/mnt/ssd/blog")
     assert [part.claim.key.name for part in plan.moving()] == ["data"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("by_administrator", "path"), [(True, "/srv/blog"), (False, "")])
 def test_only_an_administrators_record_names_the_folder(by_administrator, path):
     bench = three_nodes()
@@ -129,7 +124,6 @@ def test_only_an_administrators_record_names_the_folder(by_administrator, path):
     assert Project("default", bench.snapshot).own_files().folder == "/mnt/blog"
 
 
-@pytest.mark.slow
 def test_a_pinned_service_follows_and_waits_for_its_host_path():
     music = [{"name": "music", "hostPath": {"path": "/srv/music"}}]
     bench = site(
@@ -144,13 +138,11 @@ def test_a_pinned_service_follows_and_waits_for_its_host_path():
     assert RESTORED_WITHOUT not in sensor.metadata.annotations
 
 
-@pytest.mark.slow
 def test_a_static_volume_that_is_not_data_stays():
     bench = site(volume_yaml("films", on=["n1"]), claim_yaml("films", volumeName="films"))
     assert {part.claim.key.name for part in planned(bench).moving()} == {"data", "rows"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("node", "path", "problem"),
     [("n9", "", "there is no node n9"), ("n1", "/srv/blog/data/blog", "overlaps the folder")],
@@ -160,7 +152,6 @@ def test_a_place_that_cannot_be_a_home_is_refused(node, path, problem):
         planned(site(), node, path)
 
 
-@pytest.mark.slow
 def test_it_is_refused_for_lack_of_room():
     bench = site()
     report(bench, "n2", storage=[storage(free=1 << 20)])
@@ -168,7 +159,6 @@ def test_it_is_refused_for_lack_of_room():
         planned(bench)
 
 
-@pytest.mark.slow
 def test_it_is_refused_beside_an_older_member():
     bench = site()
     older = {levels.ANNOTATION: "4"}
@@ -177,7 +167,6 @@ def test_it_is_refused_beside_an_older_member():
         planned(bench)
 
 
-@pytest.mark.slow
 def test_a_claim_that_is_added_meanwhile_keeps_the_move_from_switching():
     bench = site()
     plan = planned(bench)
@@ -199,7 +188,6 @@ def record(bench, name, **fields):
     bench.commit(*edit(workload, with_annotations(workload, marks)))
 
 
-@pytest.mark.slow
 def test_a_rolled_back_service_stays_rolled_back_on_the_new_host():
     bench = site(workload_yaml("player", (), nodeName="n1"))
     template = bench.snapshot.get(Deployment, "default", "player").template()
@@ -214,7 +202,6 @@ def test_a_rolled_back_service_stays_rolled_back_on_the_new_host():
     assert probation.is_current(update_record.update_of(player), player)
 
 
-@pytest.mark.slow
 def test_it_is_refused_while_an_update_is_on_probation():
     rule = {"targets": {"selector": {}}, "rollback": {"data": "Keep", "probation": "2m"}}
     bench = site(manifest("WorkloadPolicy", "all", "edgek.dev/v1", spec=rule))

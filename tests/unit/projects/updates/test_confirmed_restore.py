@@ -10,8 +10,6 @@ from edgek.status.explain import rewinds, shortages
 from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.grouped import WithHistory
 
-pytestmark = pytest.mark.slow
-
 
 class Owned(WithHistory):
     def ask(self, *arguments, **options):

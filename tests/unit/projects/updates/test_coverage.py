@@ -38,7 +38,6 @@ def with_volumes(docs):
     return snapshot
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("mounts", "claims", "is_media"),
     [
@@ -76,7 +75,6 @@ def test_the_mounts_of_an_application(tmp_path, mounts, claims, is_media):
     assert {lack["name"]: lack["isMedia"] for lack in lacks} == is_media
 
 
-@pytest.mark.slow
 def test_an_answer_ends_the_warning_about_rollbacks_but_not_that_about_backups():
     cluster = running(claim_yaml(), app("data", "/srv/a"))
     cluster.apply(rollback_policy(data="Restore"))
@@ -89,7 +87,6 @@ def test_an_answer_ends_the_warning_about_rollbacks_but_not_that_about_backups()
     assert "is in no backup" in verdict(cluster).reason
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["", "./x", "data/", "data/../x", "data//x", "data/.", "data/\0"])
 def test_a_sub_folder_must_be_a_plain_path_in_a_claim(name):
     with pytest.raises(Invalid, match="CLAIM/PATH"):

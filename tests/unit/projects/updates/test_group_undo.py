@@ -19,8 +19,6 @@ from tests.support.benches.groupkit import Project, database, group_policy, memb
 from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, undo, web
 
-pytestmark = pytest.mark.slow
-
 
 def passed(*more):
     bench = on_probation(*more)

@@ -20,8 +20,6 @@ from tests.support.benches.rollbackkit import DEADLINE_S, PROBATION_S
 from tests.support.paths import FIXTURES
 from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, web
 
-pytestmark = pytest.mark.slow
-
 
 def fail(bench, name="web"):
     bench.advance(10)

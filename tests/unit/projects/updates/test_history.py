@@ -34,8 +34,6 @@ from tests.unit.projects.updates.versions import (
     service,
 )
 
-pytestmark = pytest.mark.slow
-
 
 def undone(**how):
     site = VersionedProject(**how)

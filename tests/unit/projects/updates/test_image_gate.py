@@ -52,7 +52,6 @@ class Gate(Bench):
         )
 
 
-@pytest.mark.slow
 def test_an_image_that_has_run_starts_with_no_write():
     assert Gate().decide(OLD) == image_gate.Decision()
 
@@ -61,7 +60,6 @@ def test_a_project_without_data_needs_no_point():
     assert not Gate(claims=()).decide(NEW).reason
 
 
-@pytest.mark.slow
 def test_pods_wait_for_one_request_and_the_image_is_recorded_after_it():
     gate = Gate()
     assert [gate.decide(NEW, name).reason for name in ("app", "other")] == [AWAITS_POINT] * 2
@@ -71,7 +69,6 @@ def test_pods_wait_for_one_request_and_the_image_is_recorded_after_it():
     assert gate.decide(NEW, "other") == image_gate.Decision()
 
 
-@pytest.mark.slow
 def test_a_moved_tag_waits_out_a_refusal_and_asks_again():
     gate = Gate()
     gate.decide(NEW)
@@ -82,7 +79,6 @@ def test_a_moved_tag_waits_out_a_refusal_and_asks_again():
     assert open_requests(gate.project)
 
 
-@pytest.mark.slow
 def test_a_newly_named_image_starts_with_a_warning_after_a_refusal():
     gate = Gate()
     assert gate.decide(ADDED).reason == AWAITS_POINT
@@ -92,7 +88,6 @@ def test_a_newly_named_image_starts_with_a_warning_after_a_refusal():
     assert "without a restore point: no room" in started.message
 
 
-@pytest.mark.slow
 def test_an_undone_image_starts_under_no_name_until_it_is_retried():
     gate = Gate()
     gate.commit(*edit(gate.project, history.with_undone(gate.project, [NEW])))
@@ -103,7 +98,6 @@ def test_an_undone_image_starts_under_no_name_until_it_is_retried():
     assert not history.undone(retried)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "is_guarded"), [({}, True), ({"readOnly": True}, False), ({"labels": ()}, False)]
 )

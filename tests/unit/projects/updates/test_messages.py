@@ -29,8 +29,6 @@ from tests.unit.projects.updates.versions import (
     service,
 )
 
-pytestmark = pytest.mark.slow
-
 
 def web(number, value="a"):
     secret, doc = yaml.safe_load_all(service("web", number, value))

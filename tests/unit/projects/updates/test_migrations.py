@@ -18,8 +18,6 @@ from tests.support.benches.groupkit import Project, database, member
 from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.grouped import undo
 
-pytestmark = pytest.mark.slow
-
 JOB = member("migrate", kind="Job").replace("migrate:1", "web:1")
 WEB = member("web", needs="migrate=completed")
 

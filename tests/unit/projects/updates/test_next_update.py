@@ -18,8 +18,6 @@ from tests.unit.projects.updates import grouped
 from tests.unit.projects.updates.grouped import WithHistory, WithPoints
 from tests.unit.projects.updates.versions import CLOSED, MOVED, Updated, VersionedProject, db, web
 
-pytestmark = pytest.mark.slow
-
 
 def labelled_web(number, value):
     secret, doc = yaml.safe_load_all(web(number, value))

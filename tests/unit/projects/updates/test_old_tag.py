@@ -22,8 +22,6 @@ from tests.support.benches.historykit import HistoryBench
 from tests.unit.projects.updates.grouped import WithPoints
 from tests.unit.projects.updates.versions import MOVED, NEW, OLD, ProjectWithHistory, db, service
 
-pytestmark = pytest.mark.slow
-
 
 class Gated(ProjectWithHistory, WithPoints):
     """A Compose project whose node records what it starts, and cannot pull web:99."""

@@ -9,8 +9,6 @@ from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.grouped import WithPoints
 from tests.unit.projects.updates.versions import NEW, OLD, ProjectWithHistory, service
 
-pytestmark = pytest.mark.slow
-
 
 class Undone(ProjectWithHistory, WithPoints):
     def __init__(self):

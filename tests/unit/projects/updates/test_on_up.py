@@ -1,7 +1,5 @@
 """What `edgek compose up` takes of a pull, with the real controllers."""
 
-import pytest
-
 from edgek.api.core import Namespace
 from edgek.api.meta import ObjectMeta
 from edgek.api.stored import digests
@@ -12,7 +10,6 @@ from edgek.projects.updates.triggers import on_up
 from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.versions import MOVED, VersionedProject, service
 
-pytestmark = pytest.mark.slow
 LATER = "sha256:" + "c" * 64
 
 

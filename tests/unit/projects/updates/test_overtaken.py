@@ -23,8 +23,6 @@ from tests.unit.projects.updates.versions import (
     service,
 )
 
-pytestmark = pytest.mark.slow
-
 
 def image(name):
     return ImageVersion(image=name, digests=("sha256:" + name.encode().hex(),), ids=(f"id-{name}",))

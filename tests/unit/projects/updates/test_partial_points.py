@@ -21,8 +21,6 @@ from tests.unit.projects.updates.versions import (
     service,
 )
 
-pytestmark = pytest.mark.slow
-
 
 def test_an_edit_goes_ahead_with_a_warning_and_is_not_rewound():
     host = ProjectWithHistory(volume=DOCUMENTS)

@@ -20,8 +20,6 @@ from tests.support.benches.controllerkit import Bench
 from tests.support.benches.rollbackkit import Rollouts, version
 from tests.support.objects.storagekit import manifest
 
-pytestmark = pytest.mark.slow
-
 ONE, TWO = f"sha256:{'1' * 64}", f"sha256:{'2' * 64}"
 PIN = {"targets": {"selector": {}}, "images": {"follow": "Pin"}}
 

@@ -24,8 +24,6 @@ from tests.support.benches.rollbackkit import PROBATION_S
 from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.grouped import WithHistory
 
-pytestmark = pytest.mark.slow
-
 
 def question(bench, name, *, discards=False):
     point = bench.snapshot.get(RestorePoint, "default", name)

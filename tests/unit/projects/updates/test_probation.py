@@ -38,8 +38,6 @@ from tests.support.benches.rollbackkit import (
     wait_for,
 )
 
-pytestmark = pytest.mark.slow
-
 RECREATE = {"strategy": {"type": "Recreate"}}
 EVERY_KIND = pytest.mark.parametrize(
     ("kind", "spec"),

@@ -19,8 +19,6 @@ from tests.support.benches.groupkit import group_policy, member
 from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.grouped import NEW, OLD, WithHistory, web
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize(
     ("image", "later_s", "is_used"),

@@ -1,14 +1,10 @@
 """`down -v` and `up` during a probation, in a project that keeps other data, such as a folder."""
 
-import pytest
-
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.settled import UNSETTLED
 from tests.support.benches.groupkit import database
 from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.versions import NEW, VersionedProject, db, service
-
-pytestmark = pytest.mark.slow
 
 
 def web(number):

@@ -20,8 +20,6 @@ from tests.support.benches.restarts import policy, rest, secret, settings, web
 from tests.support.benches.rollbackkit import Rollouts
 from tests.support.objects.memberkit import member
 
-pytestmark = pytest.mark.slow
-
 R = "reloader.stakater.com/"
 
 

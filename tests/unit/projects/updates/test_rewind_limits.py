@@ -33,8 +33,6 @@ from tests.unit.projects.updates.versions import (
     web,
 )
 
-pytestmark = pytest.mark.slow
-
 RESTORE = "edgek project restore default --before-update"
 
 

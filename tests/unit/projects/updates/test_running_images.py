@@ -9,8 +9,6 @@ from edgek.status.printers.describe_pods import Page, pod_template
 from edgek.status.reports import newer_images
 from tests.unit.projects.updates.versions import VersionedProject, service
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.mark.parametrize("is_edited_again", [False, True])
 def test_the_views_follow_an_update_and_its_rollback(is_edited_again):

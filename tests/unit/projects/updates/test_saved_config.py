@@ -29,8 +29,6 @@ from tests.support.benches.restarts import policy, rest, secret, settings, web
 from tests.support.objects.storagekit import manifest
 from tests.support.paths import FIXTURES
 
-pytestmark = pytest.mark.slow
-
 PROBATION_S = 60
 RULE = {"rollback": {"probation": f"{PROBATION_S}s"}, "restartOnChange": False}
 TOGETHER = policy(together=True, **RULE)

@@ -1,6 +1,5 @@
 """Verdicts on a Compose service use the names of its file, and advise `edgek compose`."""
 
-import pytest
 import yaml
 
 from edgek.api.kinds.service import ALIASES
@@ -10,8 +9,6 @@ from edgek.projects.compose.host import SOURCE
 from tests.support.benches.groupkit import database
 from tests.support.objects.storagekit import manifest
 from tests.unit.projects.updates.versions import LABELS, Updated, VersionedProject, service
-
-pytestmark = pytest.mark.slow
 
 
 def my_app(number):

@@ -83,7 +83,6 @@ def undo(site):
     site.commit(*edit(web, structure_lenient(undone)))
 
 
-@pytest.mark.slow
 def test_an_update_needs_no_policy_and_ends_after_its_probation():
     site = StartBench(service("web"))
     site.offer()
@@ -100,7 +99,6 @@ def test_an_update_needs_no_policy_and_ends_after_its_probation():
     assert (site.said()["state"], site.said()["images"][0]["running"]) == ("Current", "2.0")
 
 
-@pytest.mark.slow
 def test_a_failed_image_is_no_offer_until_the_tag_moves():
     site = StartBench(service("web"))
     site.offer()
@@ -117,7 +115,6 @@ def test_a_failed_image_is_no_offer_until_the_tag_moves():
     assert site.take().writes
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("then", ["edit", "undo"])
 def test_a_failed_image_is_remembered_until_its_workload_is_named(then):
     site = StartBench(service("web"))
@@ -144,7 +141,6 @@ def test_a_failed_image_is_remembered_until_its_workload_is_named(then):
     assert site.take().writes
 
 
-@pytest.mark.slow
 def test_the_running_image_is_shown_by_its_version_label():
     site = StartBench(service("web"))
     site.offer()
@@ -156,7 +152,6 @@ def test_the_running_image_is_shown_by_its_version_label():
     assert item(web, site.snapshot, site.now, None)["images"][0]["running"] == "1.4"
 
 
-@pytest.mark.slow
 def test_a_project_has_one_update_at_a_time():
     site = StartBench(service("web"), service("db"), service("other", "shop"))
     for name in ("web", "db", "other"):
@@ -170,7 +165,6 @@ def test_a_project_has_one_update_at_a_time():
     assert site.take("db").writes
 
 
-@pytest.mark.slow
 def test_nothing_is_taken_beside_an_older_member():
     site = StartBench(service("web"))
     site.offer()
@@ -180,7 +174,6 @@ def test_nothing_is_taken_beside_an_older_member():
     assert site.take() == start_update.Taking(refusal="upgrade edgek on n2 first")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("spec", "why"),
     [
@@ -198,7 +191,6 @@ def test_what_could_not_be_undone_is_left_out(spec, why):
     assert site.said("db")["state"] == "Skipped"
 
 
-@pytest.mark.slow
 def test_data_without_a_good_version_is_updated_only_with_keep():
     site = StartBench(claim_yaml(), service("web", claims=["data"]))
     site.offer()
@@ -210,7 +202,6 @@ def test_data_without_a_good_version_is_updated_only_with_keep():
     assert site.take().writes
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("opens", [True, False])
 def test_published_ports_stand_in_for_a_health_check(opens):
     site = StartBench(service("web", containers=PUBLISHED, spec={"progressDeadlineSeconds": 200}))
@@ -231,7 +222,6 @@ def test_published_ports_stand_in_for_a_health_check(opens):
     assert ("nothing listens on its published port 80" in update.fault) != opens
 
 
-@pytest.mark.slow
 def test_in_a_group_only_the_changed_member_shows_progress():
     group = Project(
         *database(), member("web", needs="db=healthy"), policy=group_policy(ruled=False)
@@ -262,7 +252,6 @@ def test_in_a_group_only_the_changed_member_shows_progress():
     assert states() == ["RolledBack", "Current"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ruled", [False, True])
 def test_a_member_tries_its_failed_image_again_after_an_undo(ruled):
     group = Project(*database(), member("web"), policy=group_policy(ruled=ruled))

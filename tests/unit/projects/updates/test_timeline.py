@@ -26,8 +26,6 @@ from tests.support.benches.controllerkit import NODE
 from tests.support.benches.rollbackkit import PROBATION_S
 from tests.unit.projects.updates.grouped import WithHistory, web
 
-pytestmark = pytest.mark.slow
-
 
 class Site(WithHistory):
     """A project with the real controllers, and with copies in other stores."""

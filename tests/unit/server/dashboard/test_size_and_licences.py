@@ -2,15 +2,12 @@
 
 import gzip
 
-import pytest
-
 from tests.support.paths import ROOT
 
 STATIC = ROOT / "edgek/server/dashboard/static"
 PART_OF = {"hooks": "preact"}
 
 
-@pytest.mark.slow
 def test_all_files_together_are_at_most_200_kb_compressed():
     files = [file for file in STATIC.rglob("*") if file.is_file()]
     assert STATIC / "index.html" in files

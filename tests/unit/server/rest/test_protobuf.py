@@ -145,7 +145,6 @@ def is_read_or_refused(body):
         assert orjson.loads(orjson.dumps(doc)) == doc
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=60), st.integers(0, len(DEPLOYMENT)), st.integers(0, 40))
 def test_any_bytes_are_read_or_refused(noise, at, cut):
     for body in (noise, protobuf.MAGIC + noise, DEPLOYMENT[:at] + noise + DEPLOYMENT[at + cut :]):
@@ -167,7 +166,6 @@ def noisy(name, rng):
     return out
 
 
-@pytest.mark.slow
 @given(st.randoms(use_true_random=True))
 def test_any_fields_are_read_or_refused(rng):
     for kind, name in rng.sample(sorted(KINDS.items()), 5):

@@ -200,7 +200,6 @@ def test_parts_of_manifests_keep_their_spelling_and_gain_no_defaults():
     assert to_document(site.resources) == {"limits": {"cpu": "1", "memory": "1Gi"}}
 
 
-@pytest.mark.slow
 def test_every_class_of_manifests_can_be_a_parameter():
     cls = make_dataclass("All", [(name, of | None, None) for name, of in CLASSES.items()])
     assert set(params.json_schema(cls)["properties"]) == set(CLASSES)
@@ -238,7 +237,6 @@ def test_the_description_has_types_defaults_and_docstrings():
         assert part in text
 
 
-@pytest.mark.slow
 def test_the_schema_accepts_exactly_what_build_accepts():
     found = json.loads(json.dumps(params.json_schema(Site)))
     jsonschema.Draft7Validator.check_schema(found)
@@ -259,7 +257,6 @@ def test_the_schema_accepts_exactly_what_build_accepts():
         assert validator.is_valid(document) == builds, document
 
 
-@pytest.mark.slow
 def test_explain_and_schema_run_the_file(tmp_path):
     app = tmp_path / "app.py"
     app.write_text('import attrs\n@attrs.frozen\nclass Params:\n  size: int = 1\n  """How many."""')

@@ -26,7 +26,6 @@ from tests.support.storage.offsitekit import writer
 from tests.unit.status.behaviours.delivered.case import applied
 from tests.unit.status.behaviours.delivered.cases_protection import app, replica, schedule, waiver
 
-pytestmark = pytest.mark.slow
 SAVED = {"labels": {"save": "yes"}}
 SELECTOR = {"matchLabels": SAVED["labels"]}
 

@@ -8,7 +8,6 @@ from tests.support.objects.storagekit import three_nodes
 from tests.unit.status.behaviours.delivered.cases_ports import closed
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sockets", "wait_s", "words"),
     [

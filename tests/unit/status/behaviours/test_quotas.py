@@ -41,7 +41,6 @@ def verdict(bench, kind, name="web"):
     return settled(bench.snapshot.find(ObjectKey(kind, "default", name)), bench.snapshot, bench.now)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "resource", "room", "wanted"),
     [("Deployment", "pods", 2, 3), ("StatefulSet", "pods", 2, 3), ("Job", "pods", 2, 3),
@@ -65,7 +64,6 @@ def test_a_workload_takes_the_room_reports_the_rest_and_retries(kind, resource, 
     assert verdict(bench, kind).state == "Settled"
 
 
-@pytest.mark.slow
 def test_a_pod_that_ends_makes_room():
     bench = Bench()
     apply(bench, quota({"pods": 3}), pod("bare"), workload("Deployment"))
@@ -75,7 +73,6 @@ def test_a_pod_that_ends_makes_room():
     assert bench.deployment().status.available_replicas == 3
 
 
-@pytest.mark.slow
 def test_a_stateful_set_creates_no_pod_whose_claim_does_not_fit():
     bench = Bench()
     templates = [claim("data", "1Gi")]
@@ -85,7 +82,6 @@ def test_a_stateful_set_creates_no_pod_whose_claim_does_not_fit():
     assert "used: requests.storage=2Gi" in verdict(bench, "StatefulSet").reason
 
 
-@pytest.mark.slow
 def test_pods_get_defaults_and_an_exceeded_quota_shows():
     bench = Bench()
     apply(bench, limits(default={"memory": "512Mi"}))
@@ -104,7 +100,6 @@ def test_pods_get_defaults_and_an_exceeded_quota_shows():
     assert verdict(bench, "ResourceQuota", "q").state == "Settled"
 
 
-@pytest.mark.slow
 def test_a_full_quota_does_not_block_a_failover():
     cluster = Cluster()
     cluster.apply(json.dumps(quota({"pods": 3})), deployment_yaml(replicas=3))

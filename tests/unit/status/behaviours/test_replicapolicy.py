@@ -41,7 +41,6 @@ def cluster():
     return cluster
 
 
-@pytest.mark.slow
 def test_present_and_later_claims_get_one_replica(cluster):
     run(cluster, policy(interval="1m"))
     run(cluster, claim_yaml("later"), app("later", name="later"))
@@ -50,7 +49,6 @@ def test_present_and_later_claims_get_one_replica(cluster):
     assert state(cluster, cluster.snapshot.get(ReplicaPolicy, "", "all")).startswith("Settled")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("before", [[waiver("data"), policy()], [policy(namespaces=["other"])]])
 def test_a_waived_or_unselected_claim_gets_none(cluster, before):
     for each in before:
@@ -58,7 +56,6 @@ def test_a_waived_or_unselected_claim_gets_none(cluster, before):
     assert replicated(cluster) == []
 
 
-@pytest.mark.slow
 def test_a_persons_replica_counts_and_keeps_its_name(cluster):
     run(cluster, claim_yaml("db"), app("db", name="db"), replica("data", "db"))
     run(cluster, policy())
@@ -66,13 +63,11 @@ def test_a_persons_replica_counts_and_keeps_its_name(cluster):
     assert cluster.snapshot.get(VolumeReplica, "default", "data").spec.claim_name == "db"
 
 
-@pytest.mark.slow
 def test_only_the_volumes_node_creates_it(cluster):
     run(cluster, policy(), claim_yaml("far"), workload_yaml("far", ["far"], **on("n2")))
     assert replicated(cluster) == ["data"]
 
 
-@pytest.mark.slow
 def test_it_outlasts_the_workload_and_the_policy_and_ends_with_the_claim(cluster):
     run(cluster, policy())
     (made,) = cluster.snapshot.list(VolumeReplica)

@@ -48,7 +48,6 @@ def test_new_template_labels_do_not_silently_orphan_the_pods():
         admit(yaml.safe_load(RC.replace("app: web", "app: other")), old=old, create=False)
 
 
-@pytest.mark.slow
 def test_it_adopts_a_matching_pod_and_reports_its_state():
     bench = running(
         "{apiVersion: v1, kind: Pod, metadata: {name: old, labels: {app: web}},"
@@ -61,7 +60,6 @@ def test_it_adopts_a_matching_pod_and_reports_its_state():
     assert explain(rc, bench.snapshot, bench.now)[0].startswith("3 pods desired, 3 current")
 
 
-@pytest.mark.slow
 def test_a_budget_sees_a_missing_replica():
     bench = running(
         "{apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: web},"
@@ -73,7 +71,6 @@ def test_a_budget_sees_a_missing_replica():
     assert (status.expected_pods, status.disruptions_allowed) == (4, 0)
 
 
-@pytest.mark.slow
 def test_a_policy_for_the_kind_gives_its_pods_lease_slots():
     bench = running(
         "{apiVersion: edgek.dev/v1, kind: WorkloadPolicy, metadata: {name: once},"
@@ -83,7 +80,6 @@ def test_a_policy_for_the_kind_gives_its_pods_lease_slots():
     assert {identity(pod) for pod in bench.pods()} == slots
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("rule", OnNodeLost)
 def test_only_pods_that_are_replaced_leave_a_full_disk(rule, monkeypatch):
     bench = running()

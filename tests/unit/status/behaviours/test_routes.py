@@ -37,8 +37,6 @@ from tests.unit.status.behaviours.delivered.cases_routes import (
     to_port,
 )
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def cluster():

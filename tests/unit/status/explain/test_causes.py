@@ -55,7 +55,6 @@ def causes(*answers):
     return summary_of(answers, Index()).causes
 
 
-@pytest.mark.slow
 def test_a_rollout_is_one_change_with_the_progress_of_the_whole(bench):
     (cause,) = bench.summary().causes
     assert (cause.state, cause.key, cause.source) == (SETTLING, WEB, WEB)
@@ -65,7 +64,6 @@ def test_a_rollout_is_one_change_with_the_progress_of_the_whole(bench):
     assert told(bench) == []
 
 
-@pytest.mark.slow
 def test_a_missing_image_is_one_cause_with_its_whole_hint_as_the_remedy(bench):
     bench.apply(INGRESS, deployment_yaml("web2", replicas=1), deployment_yaml("other", image="o:1"))
     bench.settle()
@@ -79,7 +77,6 @@ def test_a_missing_image_is_one_cause_with_its_whole_hint_as_the_remedy(bench):
     assert (rollout.state, rollout.key.name) == (SETTLING, "other")
 
 
-@pytest.mark.slow
 def test_an_id_lasts_while_pods_counts_and_states_change(bench):
     block(bench, "ErrImagePull")
     (first,) = bench.summary().causes
@@ -92,7 +89,6 @@ def test_an_id_lasts_while_pods_counts_and_states_change(bench):
     assert [cause.id for cause in bench.summary().causes] == [first.id]
 
 
-@pytest.mark.slow
 def test_a_missed_deadline_stays_one_cause_when_its_pods_are_late_too():
     bench = HistoryBench()
     bench.apply(deployment_yaml(extra="  progressDeadlineSeconds: 30\n"))
@@ -103,7 +99,6 @@ def test_a_missed_deadline_stays_one_cause_when_its_pods_are_late_too():
     assert (first.source.kind, later.source.kind, later.id) == ("Deployment", "Pod", first.id)
 
 
-@pytest.mark.slow
 def test_a_dead_host_is_one_cause(bench):
     bench.apply(INGRESS)
     bench.run_all()
@@ -114,7 +109,6 @@ def test_a_dead_host_is_one_cause(bench):
     assert cause.affects == (WEB, ROUTE, SERVICE)
 
 
-@pytest.mark.slow
 def test_a_removed_host_does_not_advise_removing_the_others(bench):
     peers = {"n1": Peer(name="n1", node_id="1", state=State.DEAD)}
     view = View(me="n0", peers=peers, removed_by="n1")
@@ -124,7 +118,6 @@ def test_a_removed_host_does_not_advise_removing_the_others(bench):
     assert "edgek join" in cause.remedy
 
 
-@pytest.mark.slow
 def test_an_owners_own_problem_is_not_hidden_by_that_of_its_pods(bench):
     scale(bench, [(ALICE, 8), ("bob", 2)] * 3)
     block(bench, "CreateContainerConfigError")
@@ -132,7 +125,6 @@ def test_an_owners_own_problem_is_not_hidden_by_that_of_its_pods(bench):
     assert found == {(WEB, "Pod", False), (WEB, "Deployment", True)}
 
 
-@pytest.mark.slow
 def test_an_autoscaler_and_its_target_oscillate_as_one(bench):
     bench.run_all()
     bench.apply(AUTOSCALER)
@@ -142,7 +134,6 @@ def test_an_autoscaler_and_its_target_oscillate_as_one(bench):
     assert cause.remedy
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("of_node", "expected"), [(SETTLING, SETTLING), (UNSETTLED, UNSETTLED), (SETTLED, UNSETTLED)]
 )
@@ -162,7 +153,6 @@ def test_a_consequence_of_what_is_settling_is_settling(bench, monkeypatch, of_no
     assert [state for state, _ in told(bench)] == [UNSETTLED]
 
 
-@pytest.mark.slow
 def test_an_owner_passes_on_the_pod_that_it_quotes_whatever_it_says(bench):
     pod = bench.pods()[0].key
 
@@ -209,7 +199,6 @@ def routes_with(annotation, value, tls=False):
         yield json.dumps(doc("Ingress", name, namespace, {"annotations": marks}, spec=spec))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("missing", ["Secret", "Middleware", "ClusterIssuer"])
 def test_what_several_routes_lack_is_one_cause(bench, missing):
     service = doc("Service", "web", "other", spec={"ports": [{"port": 80}]})

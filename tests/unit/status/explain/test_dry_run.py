@@ -54,7 +54,6 @@ def nodes(bench, name="web"):
     return Counter(p.spec.node_name for p in pods if p.spec.node_name)
 
 
-@pytest.mark.slow
 def test_new_pods_go_where_it_said(bench):
     text = hungry(replicas=5)
     (result,) = plan(bench, text)
@@ -66,7 +65,6 @@ def test_new_pods_go_where_it_said(bench):
     assert (result.stay, result.go) == (0, 0)
 
 
-@pytest.mark.slow
 def test_what_does_not_fit_is_said_with_the_schedulers_reason(bench):
     text = hungry(cpu="3", replicas=4)
     (result,) = plan(bench, text)
@@ -80,7 +78,6 @@ def test_what_does_not_fit_is_said_with_the_schedulers_reason(bench):
     assert again.stay == 2
 
 
-@pytest.mark.slow
 def test_a_new_template_takes_the_room_of_the_old_one(bench):
     bench.apply(hungry(cpu="3", replicas=2))
     bench.run_all()
@@ -91,7 +88,6 @@ def test_a_new_template_takes_the_room_of_the_old_one(bench):
     assert result.stalls == ""
 
 
-@pytest.mark.slow
 def test_scaling_leaves_the_rest_alone(bench):
     bench.apply(hungry(replicas=3))
     bench.run_all()
@@ -103,7 +99,6 @@ def test_scaling_leaves_the_rest_alone(bench):
     assert (same.stay, same.go, same.placed) == (3, 0, {})
 
 
-@pytest.mark.slow
 def test_objects_of_one_apply_share_the_room_and_priority_counts(bench):
     bench.apply(hungry("old", replicas=10))
     bench.run_all()
@@ -126,7 +121,6 @@ def test_a_plan_ends(bench, monkeypatch):
     assert result.waiting == {dry_run.TOO_MANY: 9_997}
 
 
-@pytest.mark.slow
 def test_a_pod_that_lives_stays(bench):
     bench.apply(hungry())
     bench.run_all()

@@ -35,7 +35,6 @@ def why(bench, obj):
     return "\n".join(explain(obj, bench.snapshot, bench.now))
 
 
-@pytest.mark.slow
 def test_everything_settled_is_said_in_one_line(bench):
     bench.run_all()
     answer = summary(bench.snapshot, bench.now)
@@ -53,7 +52,6 @@ def test_what_was_just_applied_is_settling_before_any_controller_ran(bench):
     assert summary(bench.snapshot, bench.now).state == SETTLING
 
 
-@pytest.mark.slow
 def test_on_the_way_it_says_what_is_waited_for_and_for_how_long(bench):
     bench.settle()
     bench.advance(42)
@@ -68,7 +66,6 @@ def test_on_the_way_it_says_what_is_waited_for_and_for_how_long(bench):
     assert "no endpoint is ready; Pod default/" in state(bench, bench.service())[1]
 
 
-@pytest.mark.slow
 def test_what_takes_too_long_is_not_on_its_way_any_more(bench):
     bench.settle()
     bench.advance(PATIENCE_S + 10)
@@ -76,7 +73,6 @@ def test_what_takes_too_long_is_not_on_its_way_any_more(bench):
     assert summary(bench.snapshot, bench.now).state == UNSETTLED
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "waiting", ["CrashLoopBackOff", "ImagePullBackOff", "CreateContainerConfigError"]
 )
@@ -99,7 +95,6 @@ def test_a_container_that_retrying_does_not_heal(bench, waiting):
     )
 
 
-@pytest.mark.slow
 def test_what_a_container_waits_for_before_it_can_be_made_is_said_in_short(bench):
     bench.settle()
     message = f"start container 7f: creating overlay mount to {'/a' * 500}: no such device"
@@ -110,7 +105,6 @@ def test_what_a_container_waits_for_before_it_can_be_made_is_said_in_short(bench
     assert state(bench, bench.deployment())[1].endswith(f"; {pod.key}: {expected}")
 
 
-@pytest.mark.slow
 def test_the_init_container_that_runs_is_named_not_the_next_one(bench):
     bench.settle()
     pod = container(bench, bench.pods()[0], waiting="PodInitializing", message="")
@@ -122,7 +116,6 @@ def test_the_init_container_that_runs_is_named_not_the_next_one(bench):
     assert verdict.reason == "waiting for init container migrate to finish"
 
 
-@pytest.mark.slow
 def test_up_again_but_not_at_rest(bench):
     bench.run_all()
     pod = container(bench, bench.pods()[0], restarts=3, code=1, ready=True, up_s=5)
@@ -132,14 +125,12 @@ def test_up_again_but_not_at_rest(bench):
     assert state(bench, bench.snapshot.find(pod.key)) == (SETTLED, "running and ready")
 
 
-@pytest.mark.slow
 def test_one_restart_is_healing_not_flapping(bench):
     bench.run_all()
     pod = container(bench, bench.pods()[0], restarts=1, code=137, ready=True, up_s=1)
     assert state(bench, pod)[0] == SETTLED
 
 
-@pytest.mark.slow
 def test_a_pod_that_its_node_stopped_while_cut_off_does_not_flap(bench):
     bench.run_all()
     pod = container(
@@ -148,7 +139,6 @@ def test_a_pod_that_its_node_stopped_while_cut_off_does_not_flap(bench):
     assert state(bench, pod) == (SETTLED, "running and ready")
 
 
-@pytest.mark.slow
 def test_unschedulable_says_why_per_node(bench):
     bench.edit(Node, "n1", lambda d: d["spec"].update(unschedulable=True), namespace="")
     bench.settle()
@@ -160,7 +150,6 @@ def test_unschedulable_says_why_per_node(bench):
     assert "cordoned" in why(bench, bench.node())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("other", ["Spread", "Requests"])
 def test_a_cordoned_node_is_the_first_remedy_beside_other_refusals(bench, other):
     bench.settle()
@@ -176,7 +165,6 @@ def test_a_cordoned_node_is_the_first_remedy_beside_other_refusals(bench, other)
     assert both.endswith(f"run `edgek uncordon NODE`; otherwise {alone}")
 
 
-@pytest.mark.slow
 def test_surplus_pods_are_not_counted_as_updated(bench):
     bench.run_all()
     deployment = bench.deployment()
@@ -185,7 +173,6 @@ def test_surplus_pods_are_not_counted_as_updated(bench):
     assert reason == "2 of 2 pods updated, 5 available, 3 surplus pods left"
 
 
-@pytest.mark.slow
 def test_placement_is_explained(bench):
     bench.settle()
     text = why(bench, bench.pods()[0])
@@ -194,7 +181,6 @@ def test_placement_is_explained(bench):
     assert f"managed by ReplicaSet {bench.sets()[0].metadata.name}, which exists" in text
 
 
-@pytest.mark.slow
 def test_a_crash_says_what_was_said_and_where_to_read_more(bench):
     bench.settle()
     pod = container(
@@ -207,7 +193,6 @@ def test_a_crash_says_what_was_said_and_where_to_read_more(bench):
     assert f"edgek events --for pod/{pod.metadata.name}" in why(bench, pod)
 
 
-@pytest.mark.slow
 def test_a_container_that_never_started_has_no_logs_to_read(bench):
     bench.settle()
     pod = container(
@@ -218,7 +203,6 @@ def test_a_container_that_never_started_has_no_logs_to_read(bench):
     assert "edgek logs" not in why(bench, pod)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("probe", "message"),
     [
@@ -242,7 +226,6 @@ def test_what_readiness_waits_for_is_said(probe, message):
     assert f"container c becomes ready when {message}" in why(bench, pod)
 
 
-@pytest.mark.slow
 def test_a_local_image_that_is_not_there_is_explained():
     bench = Bench()
     bench.apply(deployment_yaml(replicas=1, image="localhost/mine:1"))
@@ -251,7 +234,6 @@ def test_a_local_image_that_is_not_there_is_explained():
     assert "localhost/mine:1 is not in any registry" in why(bench, pod)
 
 
-@pytest.mark.slow
 def test_a_pod_names_the_policies_that_isolate_it(bench):
     bench.settle()
     bench.apply(
@@ -261,7 +243,6 @@ def test_a_pod_names_the_policies_that_isolate_it(bench):
     assert "isolated for ingress by NetworkPolicy shut" in why(bench, bench.pods()[0])
 
 
-@pytest.mark.slow
 def test_a_node_that_is_not_ready_says_why_to_the_pod_it_refuses():
     bench = Bench()
     bench.board.report(RUNTIME, ok=False, reason="RuntimeUnavailable", message="nobody listens")
@@ -272,7 +253,6 @@ def test_a_node_that_is_not_ready_says_why_to_the_pod_it_refuses():
     assert "node n1 is not ready: RuntimeUnavailable: nobody listens" in why(bench, pod)
 
 
-@pytest.mark.slow
 def test_a_failed_pod(bench):
     bench.settle()
     bench.fail_pod(bench.pods()[0], reason="OutOfcpu")
@@ -280,7 +260,6 @@ def test_a_failed_pod(bench):
     assert state(bench, pod) == (UNSETTLED, "failed: OutOfcpu")
 
 
-@pytest.mark.slow
 def test_a_missed_deadline_names_the_pod_behind_it():
     bench = Bench()
     bench.apply(deployment_yaml(extra="  progressDeadlineSeconds: 30\n"))
@@ -294,7 +273,6 @@ def test_a_missed_deadline_names_the_pod_behind_it():
     assert "no such image" in answer[1]
 
 
-@pytest.mark.slow
 def test_overlapping_selectors_are_unsettled_with_the_others_name(bench):
     bench.apply(deployment_yaml().replace("{name: web}", "{name: twin}", 1))
     bench.run_all()
@@ -305,7 +283,6 @@ def test_overlapping_selectors_are_unsettled_with_the_others_name(bench):
     assert "Deployment twin" in why(bench, bench.deployment())
 
 
-@pytest.mark.slow
 def test_a_paused_rollout(bench):
     bench.run_all()
     bench.apply(deployment_yaml(replicas=2, image="img:2"))
@@ -316,7 +293,6 @@ def test_a_paused_rollout(bench):
     assert "paused: no rollout until it is resumed" in why(bench, bench.deployment())
 
 
-@pytest.mark.slow
 def test_in_the_middle_of_a_rollout(bench):
     bench.run_all()
     bench.apply(deployment_yaml(replicas=2, image="img:2"))
@@ -332,7 +308,6 @@ def test_in_the_middle_of_a_rollout(bench):
 # --- Services --------------------------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_a_service_whose_pods_lack_the_named_port(bench):
     bench.run_all()
     bench.edit(Service, "web", lambda d: d["spec"]["ports"][0].update(targetPort="nope"))
@@ -342,7 +317,6 @@ def test_a_service_whose_pods_lack_the_named_port(bench):
     assert message in why(bench, bench.service())
 
 
-@pytest.mark.slow
 def test_a_service_waits_until_its_slices_say_what_its_pods_are(bench):
     bench.run_all()
     bench.run_pod(bench.pods()[0], ready=False)
@@ -351,7 +325,6 @@ def test_a_service_waits_until_its_slices_say_what_its_pods_are(bench):
     assert state(bench, bench.service()) == (SETTLED, "1 of 2 pods ready")
 
 
-@pytest.mark.slow
 def test_a_service_that_selects_nothing_says_so(bench):
     bench.apply(service_yaml("lonely"))
     bench.settle()
@@ -359,7 +332,6 @@ def test_a_service_that_selects_nothing_says_so(bench):
     assert "its selector app=lonely matches no pod" in why(bench, bench.service("lonely"))
 
 
-@pytest.mark.slow
 def test_a_load_balancer_without_an_address_for_the_world_says_what_is_missing():
     message = "no external address: the cluster has no address pool with a free one"
     for pool, expected in (
@@ -373,7 +345,6 @@ def test_a_load_balancer_without_an_address_for_the_world_says_what_is_missing()
         assert state(bench, bench.service()) == expected
 
 
-@pytest.mark.slow
 def test_a_service_tells_its_endpoints(bench):
     bench.run_all()
     bench.run_pod(bench.pods()[0], ready=False)
@@ -385,7 +356,6 @@ def test_a_service_tells_its_endpoints(bench):
     assert f"address {bench.service().spec.cluster_ip}" in text
 
 
-@pytest.mark.slow
 def test_many_pods_are_counted_not_listed():
     bench = Bench()
     bench.apply(deployment_yaml(replicas=PODS_SHOWN_MAX + 7), service_yaml())
@@ -400,7 +370,6 @@ def test_many_pods_are_counted_not_listed():
 # --- deletion, nodes, the rest ---------------------------------------------------------------
 
 
-@pytest.mark.slow
 def test_a_deployment_counts_from_when_it_began_to_settle_and_not_from_its_creation(bench):
     bench.run_all()
     bench.advance(86_400)
@@ -411,7 +380,6 @@ def test_a_deployment_counts_from_when_it_began_to_settle_and_not_from_its_creat
     assert (answer.state, answer.since_s) == (SETTLING, 7)
 
 
-@pytest.mark.slow
 def test_a_rollout_counts_from_its_first_pod_however_far_it_is(bench):
     bench.run_all()
     bench.advance(86_400)
@@ -433,7 +401,6 @@ def test_a_stuck_deletion_of_a_kind_without_a_verdict_is_a_cause(bench):
         assert found == [(expected, "being deleted: waiting for finalizer a.test/b")]
 
 
-@pytest.mark.slow
 def test_a_deletion_names_what_it_waits_for(bench):
     bench.run_all()
     bench.delete(Deployment, "web", add_finalizers=("foregroundDeletion",))
@@ -451,7 +418,6 @@ def test_a_deletion_names_what_it_waits_for(bench):
     assert settled(pod, bench.snapshot, bench.now + 31 + PATIENCE_S).state == UNSETTLED
 
 
-@pytest.mark.slow
 def test_what_a_deleted_owner_leaves_is_on_its_way_before_it_is_collected(bench):
     bench.run_all()
     assert summary(bench.snapshot, bench.now).state == SETTLED
@@ -464,7 +430,6 @@ def test_what_a_deleted_owner_leaves_is_on_its_way_before_it_is_collected(bench)
     assert summary(bench.snapshot, bench.now).state == SETTLING, "their containers still run"
 
 
-@pytest.mark.slow
 def test_a_namespace_says_what_is_left_in_it(bench):
     bench.run_all()
     bench.delete(Namespace, "default", namespace="")
@@ -475,7 +440,6 @@ def test_a_namespace_says_what_is_left_in_it(bench):
     assert "kubernetes: edgek removes it when the namespace is empty" in why(bench, namespace)
 
 
-@pytest.mark.slow
 def test_an_owner_that_is_not_known_is_said_to_prove_nothing(bench):
     bench.run_all()
     pod = bench.pods()[0]
@@ -484,7 +448,6 @@ def test_an_owner_that_is_not_known_is_said_to_prove_nothing(bench):
     assert "has not seen; this object is kept" in why(bench, lost)
 
 
-@pytest.mark.slow
 def test_a_node(bench):
     bench.settle()
     assert state(bench, bench.node()) == (SETTLED, "all components are ready")
@@ -498,7 +461,6 @@ def test_a_node(bench):
     assert "Ready is False: PodmanGone: no socket" in why(bench, bench.node())
 
 
-@pytest.mark.slow
 def test_kinds_without_a_story_are_settled(bench):
     bench.apply("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata: {a: b}")
     found = bench.snapshot.get(ConfigMap, "default", "c")
@@ -506,7 +468,6 @@ def test_kinds_without_a_story_are_settled(bench):
     assert why(bench, found) == ""
 
 
-@pytest.mark.slow
 def test_a_clock_that_went_back_gives_no_negative_ages(bench):
     bench.run_all()
     bench.now -= 3600
@@ -521,7 +482,6 @@ def test_names_in_a_reason_are_bounded():
     assert named("pod", ["a", "b", "c", "d"]) == "4 pods"
 
 
-@pytest.mark.slow
 def test_a_set_that_cannot_make_pods(bench):
     bench.settle()
     rs = bench.sets()[0]

@@ -31,8 +31,6 @@ from tests.simulation.seeds import seeds
 from tests.support import release
 from tests.support.services.webhook import cause
 
-pytestmark = pytest.mark.slow
-
 BAD = (cause("web", "it cannot be scheduled"),)
 FLAPPING = (cause("web", "readiness flaps", recurring=True),)
 HOST = cause("attic", "it is unreachable", kind="Node", namespace="")

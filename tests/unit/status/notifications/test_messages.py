@@ -109,7 +109,6 @@ def test_ntfy_gets_its_title_in_ascii(name):
     assert post.headers["X-Priority"] == "5"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("text", ["short", "ä" * 80, "🌱" * 5000], ids=len)
 def test_ntfy_never_gets_so_much_that_it_makes_an_attachment(text):
     body = rendered(notifier("ntfy"), *[text] * 500).body

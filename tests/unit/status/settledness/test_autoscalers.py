@@ -22,7 +22,6 @@ def bench():
     return b
 
 
-@pytest.mark.slow
 def test_an_autoscaler_that_undoes_its_scale_downs_oscillates(bench):
     bench.apply(AUTOSCALER)
     scale(bench, [("", n) for n in (4, 1, 5, 2, 6)], pause_s=20)
@@ -36,7 +35,6 @@ def test_an_autoscaler_that_undoes_its_scale_downs_oscillates(bench):
     assert not bench.findings()
 
 
-@pytest.mark.slow
 def test_a_person_who_fights_an_autoscaler_is_named_with_it(bench):
     bench.apply(AUTOSCALER)
     scale(bench, [(ALICE, 8), ("", 2), (ALICE, 8), ("", 3), (ALICE, 8)])
@@ -63,7 +61,6 @@ def follow(bench, load, seconds):
     return steps, None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_day_of_noisy_load_with_bursts_raises_no_alarm(bench, seed):
     rng, noise = random.Random(seed), 0.0
@@ -79,7 +76,6 @@ def test_a_day_of_noisy_load_with_bursts_raises_no_alarm(bench, seed):
     assert steps > 200
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("enough", [2, 6])
 def test_a_sensor_that_its_own_scaling_misleads_is_found_by_the_third_cycle(bench, enough):
     steps, finding = follow(bench, lambda _, replicas: 1 if replicas >= enough else enough, 3600)

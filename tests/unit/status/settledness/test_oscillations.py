@@ -20,8 +20,6 @@ from tests.support.benches.historykit import HistoryBench, written_by
 from tests.support.objects.memberkit import member
 from tests.unit.status.settledness.loops import ALICE, BOB, scale, types
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def bench():

@@ -35,8 +35,6 @@ from tests.support.objects.compose import Result
 from tests.support.services.webhook import notifier
 from tests.support.storage.offsitekit import backup_schedule, static_claim
 
-pytestmark = pytest.mark.slow
-
 KUBERNETES = re.compile(
     r"\b(pod|deployment|claim|pvc?|rollout|namespace|patch|(?<!edgek )node)s?\b|BackOff",
     re.I,

@@ -47,7 +47,6 @@ async def said(zygote, *argv: str) -> bytes:
     return (await zygote.run_in_netns(os.getpid(), argv)).output
 
 
-@pytest.mark.slow
 async def test_it_serves_is_followed_by_another_and_ends_with_us(tmp_path):
     manager = Manager(tmp_path)
     async with trio.open_nursery() as nursery:

@@ -38,7 +38,6 @@ def conmon_writes(directory: Path, id: str, text: str) -> None:
     temporary.rename(directory / id)
 
 
-@pytest.mark.slow
 async def test_the_exit_file_tells_the_code(directory, nursery, process):
     with Exits() as exits:
         exits.add_directory(directory)
@@ -123,7 +122,6 @@ def conmon(directory):
     made.communicate()
 
 
-@pytest.mark.slow
 async def test_the_directory_is_learned_from_conmons_command_line(tmp_path, directory, conmon):
     pid_file = tmp_path / "conmon.pid"
     pid_file.write_text(str(conmon.pid))
@@ -136,7 +134,6 @@ async def test_the_directory_is_learned_from_conmons_command_line(tmp_path, dire
             assert (await exits.wait("abc", conmon.pid)).code == 5
 
 
-@pytest.mark.slow
 async def test_directories_are_bounded(tmp_path, nursery, process):
     with Exits() as exits:
         for n in range(DIRECTORIES_MAX + 1):

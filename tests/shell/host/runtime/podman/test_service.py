@@ -59,7 +59,6 @@ async def ask(path: Path, words: bytes = b"") -> str:
             return said.decode()
 
 
-@pytest.mark.slow
 async def test_the_service_starts_when_somebody_calls(config, nursery):
     with PodmanService(config) as service:
         await nursery.start(service.run)
@@ -75,7 +74,6 @@ async def test_the_service_starts_when_somebody_calls(config, nursery):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_it_ends_when_idle_and_starts_again(config, nursery):
     with PodmanService(config) as service:
         await nursery.start(service.run)
@@ -86,7 +84,6 @@ async def test_it_ends_when_idle_and_starts_again(config, nursery):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_killed_it_comes_back(config, nursery, monkeypatch):
     monkeypatch.setattr(service_module, "RESTART_S_MIN", 0.01)
     with PodmanService(config) as service:
@@ -100,7 +97,6 @@ async def test_killed_it_comes_back(config, nursery, monkeypatch):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_one_that_dies_at_once_is_not_started_in_a_circle(config, nursery, caplog):
     (config.podman_socket.parent.parent / "bin" / "podman").write_text(
         "#!/bin/sh\necho no storage today >&2\nexit 125\n"
@@ -127,7 +123,6 @@ async def test_missing_podman_refuses_callers(config, nursery, monkeypatch):
         nursery.cancel_scope.cancel()
 
 
-@pytest.mark.slow
 async def test_cancelled_it_tells_the_service_to_end(config):
     with PodmanService(config) as service:
         async with trio.open_nursery() as inner:

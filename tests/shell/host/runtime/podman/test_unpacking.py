@@ -12,7 +12,6 @@ def unpacker(name):
     return subprocess.Popen([name], executable="cat", stdin=subprocess.PIPE)
 
 
-@pytest.mark.slow
 @pytest.mark.real_clock
 async def test_unpacking_is_progress_and_other_silence_is_not(tmp_path, nursery, monkeypatch):
     monkeypatch.setattr(pullstream, "LOOK_S", 0.01)

@@ -88,7 +88,6 @@ def messages(answer):
     return [e["message"] for e in answer.json()["items"]]
 
 
-@pytest.mark.slow
 async def test_a_list_tells_what_happened_on_every_node_in_the_order_of_time():
     async with cluster("n1", "n2", "n3") as (near, ways):
         await tell(ways.worlds["n3"], "first of all", at=1.0)
@@ -101,7 +100,6 @@ async def test_a_list_tells_what_happened_on_every_node_in_the_order_of_time():
         assert len(messages(everywhere)) == 4  # one page
 
 
-@pytest.mark.slow
 async def test_an_event_is_found_by_its_name_wherever_it_happened():
     async with cluster("n1", "n2", "n3") as (near, ways):
         ways.away.add("n2")
@@ -126,7 +124,6 @@ async def test_who_is_asked_by_a_member_for_an_event_by_name_asks_nobody():
         assert ways.asked == []
 
 
-@pytest.mark.slow
 async def test_selectors_hold_for_all():
     async with cluster("n1", "n2") as (near, ways):
         await tell(ways.worlds["n2"], "bad", at=2.0, type_="Warning")
@@ -155,7 +152,6 @@ async def test_people_see_the_node_in_a_table():
         assert [row.split()[-3:] for row in rows] == [["n1", "from", "n1"], ["n2", "from", "n2"]]
 
 
-@pytest.mark.slow
 async def test_describe_tells_them_too():
     async with cluster("n1", "n2", "n3") as (near, ways):
         await near.put_pod("web")
@@ -168,7 +164,6 @@ async def test_describe_tells_them_too():
         assert "no events from n3 (reach node n3: it is away" in answer.headers["warning"]
 
 
-@pytest.mark.slow
 async def test_who_is_away_or_talks_nonsense_is_named_and_the_rest_is_told():
     async with cluster("n1", "n2", "n3", "n4", "n5") as (near, ways):
         ways.away.add("n2")
@@ -182,7 +177,6 @@ async def test_who_is_away_or_talks_nonsense_is_named_and_the_rest_is_told():
         assert "n4 (its answer is not a list of events)" in said
 
 
-@pytest.mark.slow
 async def test_who_does_not_answer_in_time_is_named(monkeypatch):
     monkeypatch.setattr(cluster_events, "ANSWER_S", 0.2)
     async with cluster("n1", "n2", "n3") as (near, ways):
@@ -200,7 +194,6 @@ async def test_an_answer_without_end_is_given_up(monkeypatch):
         assert "its answer is over 100 bytes" in answer.headers["warning"]
 
 
-@pytest.mark.slow
 async def test_few_are_asked_at_a_time(monkeypatch):
     monkeypatch.setattr(cluster_events, "AT_ONCE_MAX", 2)
     async with cluster("n1", "n2", "n3", "n4", "n5") as (near, ways):
@@ -209,7 +202,6 @@ async def test_few_are_asked_at_a_time(monkeypatch):
         assert ways.most == 2
 
 
-@pytest.mark.slow
 async def test_the_whole_is_bounded_and_the_newest_stay(monkeypatch):
     monkeypatch.setattr("edgek.server.rest.read.EVENTS_MAX", 2)
     async with cluster("n1", "n2", "n3") as (near, _):
@@ -235,7 +227,6 @@ async def lines(client, count):
     return [(line["type"], line["object"]["message"]) for line in said]
 
 
-@pytest.mark.slow
 async def test_a_watch_of_all_tells_what_there_is_then_what_happens_anywhere():
     async with cluster("n1", "n2", "n3") as (near, ways):
         client = await near.client()
@@ -261,7 +252,6 @@ async def test_a_watch_as_a_table_names_nodes_and_heeds_selectors():
             assert (await client.line_bytes()).split()[-2:] == [b"n2", b"bad"]
 
 
-@pytest.mark.slow
 async def test_a_watch_goes_on_when_a_node_goes_and_takes_it_up_when_it_is_back(monkeypatch):
     monkeypatch.setattr(cluster_events, "AGAIN_S", 0.05)
     async with cluster("n1", "n2", "n3") as (near, ways):
@@ -286,7 +276,6 @@ async def test_a_watch_that_does_not_ask_for_all_follows_this_node_alone():
         assert ways.asked == []
 
 
-@pytest.mark.slow
 async def test_leaving_a_watch_ends_it_on_every_node():
     async with cluster("n1", "n2") as (near, ways):
         client = await near.client()
@@ -300,7 +289,6 @@ async def test_leaving_a_watch_ends_it_on_every_node():
                 await trio.sleep(0.01)
 
 
-@pytest.mark.slow
 async def test_a_line_without_end_is_given_up_and_few_nodes_are_followed(monkeypatch):
     monkeypatch.setattr(cluster_events, "LINE_BYTES_MAX", 100)
     monkeypatch.setattr(cluster_events, "FOLLOWED_MAX", 1)

@@ -21,7 +21,6 @@ def is_hash_of(hashed, password):
     return crypt(password.encode(), hashed.encode()).decode() == hashed
 
 
-@pytest.mark.slow
 def test_piped_passwords_replace_and_join_those_of_a_file(tmp_path):
     (tmp_path / "users").write_text(FILE, "utf-16")
     file = f"--from-file={tmp_path / 'users'}"

@@ -43,7 +43,6 @@ def scanned(data: bytes, generation: bytes = GENERATION) -> list[Changes]:
     return [found for _, found in scan(data, generation)]
 
 
-@pytest.mark.slow
 @given(st.lists(changes, max_size=2), st.binary(max_size=300))
 def test_records_come_back_in_order_and_garbage_ends_them(groups, tail):
     data = journal_of(groups)
@@ -53,7 +52,6 @@ def test_records_come_back_in_order_and_garbage_ends_them(groups, tail):
     assert all(end % BLOCK_BYTES == 0 for end in ends)
 
 
-@pytest.mark.slow
 @given(st.lists(st.tuples(st.binary(max_size=40), st.integers(0, 2)), min_size=1, max_size=8))
 def test_what_values_end_in_alike_is_written_once(values):
     bodies = (b"", b"x" * TAIL_BYTES_MIN, bytes(range(256)) * 4)
@@ -70,7 +68,6 @@ def test_a_record_and_its_log_entry_share_their_body():
     assert decode_changes(encode_changes(group)) == group
 
 
-@pytest.mark.slow
 @given(st.lists(changes, min_size=1, max_size=2), st.data())
 def test_any_changed_byte_of_a_record_ends_the_scan_there(groups, data):
     whole = journal_of(groups)
@@ -83,7 +80,6 @@ def test_any_changed_byte_of_a_record_ends_the_scan_there(groups, data):
     assert scanned(bytes(damaged)) == groups[:hit]
 
 
-@pytest.mark.slow
 @given(changes, st.binary(min_size=1, max_size=9000), st.data())
 def test_a_record_written_in_part_does_not_count(group, old, data):
     """Any subset of its sectors over whatever stood there: all of it, or nothing."""
@@ -97,7 +93,6 @@ def test_a_record_written_in_part_does_not_count(group, old, data):
         assert scanned(bytes(image)) == [group]
 
 
-@pytest.mark.slow
 @given(st.lists(changes, min_size=1, max_size=2), st.lists(changes, min_size=1, max_size=2))
 def test_what_an_earlier_generation_left_behind_does_not_count(old, new):
     left = journal_of(old, OTHER)
@@ -112,7 +107,6 @@ def test_a_record_out_of_its_place_does_not_count():
     assert scanned(journal_of([group]) + journal_of([group])) == [group]
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=2000))
 def test_random_bytes_are_no_records_and_no_header(data):
     assert scanned(data) == []
@@ -121,7 +115,6 @@ def test_random_bytes_are_no_records_and_no_header(data):
         check_header(data)
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=400))
 def test_random_changes_are_an_error_or_some_changes(body):
     try:
@@ -131,7 +124,6 @@ def test_random_changes_are_an_error_or_some_changes(body):
     assert all(isinstance(items, dict) for items in found.values())
 
 
-@pytest.mark.slow
 @given(changes, st.data())
 def test_changes_cut_short_are_an_error_or_fewer(group, data):
     body = encode_changes(group)

@@ -41,7 +41,6 @@ def seen(reader: Any) -> Any:
     }
 
 
-@pytest.mark.slow
 @given(st.lists(puts, max_size=20), groups)
 def test_it_shows_what_plain_databases_would(stored, changes):
     model, below, memtable = MemoryTxn(), Below(), Memtable()
@@ -97,7 +96,6 @@ def test_a_key_no_checkpoint_could_carry_is_our_bug_at_once(key):
         Staging(Memtable().snapshot(Below())).put(RECORDS, key, b"")
 
 
-@pytest.mark.slow
 def test_one_thread_reads_while_another_applies():
     below, memtable = Below(), Memtable()
     snapshots: SimpleQueue[tuple[int, Any]] = SimpleQueue()

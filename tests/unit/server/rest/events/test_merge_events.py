@@ -77,7 +77,6 @@ def test_what_is_no_list_is_an_error(nonsense):
         read_answer(nonsense)
 
 
-@pytest.mark.slow
 @given(st.lists(JSON | st.builds(lambda k, v: event(**{k: v}), st.sampled_from([
     "metadata", "count", "type", "message", "lastTimestamp", "source", "involvedObject", "kind",
     "reason", "firstTimestamp",
@@ -91,7 +90,6 @@ def test_whatever_is_believed_can_be_shown(items):
     tables.table(behaviour_of(kind).columns, told, 0.0)
 
 
-@pytest.mark.slow
 @given(st.binary(max_size=200))
 def test_any_bytes_are_read_or_refused(data):
     with suppress(PeerUnavailable):
@@ -135,7 +133,6 @@ BROKEN = st.builds(
 )  # fmt: skip
 
 
-@pytest.mark.slow
 @given(JSON | BROKEN)
 def test_any_line_is_read_or_passed_over(said):
     doc = read_line(orjson.dumps(said))

@@ -12,8 +12,6 @@ from tests.support.objects.storagekit import three_nodes
 from tests.unit.status.behaviours.delivered.case import WARNING, every_case
 from tests.unit.status.behaviours.delivered.table import NO_CASE, PAGE, render
 
-pytestmark = pytest.mark.slow
-
 CASES = every_case()
 
 
