@@ -65,7 +65,7 @@ def released_checkout(commit: str) -> Path:
     return folder
 
 
-def released_environment(commit: str = release.LEVEL_5) -> Path:
+def released_environment(commit: str = release.LAST) -> Path:
     """Return a release's /opt/edgek/venv, for a rig."""
 
     def build(into: Path) -> None:

@@ -10,7 +10,7 @@ import json
 import pytest
 
 from edgek.host.install import sample
-from tests.installed import environments
+from tests.installed import environments, releases
 from tests.installed.host import AS_EDGEK, Host, eventually
 from tests.support import release
 
@@ -77,7 +77,7 @@ def pi(boot) -> Host:
     pi.run(f"cat > {FOLDER}/compose.yaml; chown -R pi: {FOLDER}", COMPOSE)
     pi.run("cat > /etc/cron.d/dump", CRON)
     pi.run(f"docker load -i image.tar; cd {FOLDER}; docker compose up --wait")
-    environments.install_release(pi)
+    releases.install(pi, release.LEVEL_5)  # It left the names of Docker's containers as they were.
     pi.run("edgek adopt --yes ledger")
     return pi
 

@@ -29,7 +29,7 @@ def released(boot, monkeypatch, tmp_path):
     """Two hosts with sshd and the last release, which was installed from a wheel."""
     system = cache.system_with_ssh()
     monkeypatch.setattr(cache, "system", lambda: system)
-    cache.sh("git", "-C", ROOT, "archive", "-o", tmp_path / "release.tar", release.LEVEL_5)
+    cache.sh("git", "-C", ROOT, "archive", "-o", tmp_path / "release.tar", release.LAST)
     first, shed = boot("first"), boot("shed")
     first.unpack(tmp_path / "release.tar", "/srv/release")
     first.run("python3 -m venv v && v/bin/pip install --no-compile /srv/release")

@@ -145,7 +145,7 @@ def _first_release(plan: Plan, shape: project.Shape) -> str:
     """Return the commit on which the hosts begin, or "" for this checkout."""
     if "older" in shape:
         return release.LEVEL_4
-    return release.LEVEL_5 if plan.release or "old" in shape else ""
+    return release.LAST if plan.release or "old" in shape else ""
 
 
 def _actions(plan: Plan, rng: random.Random, owner: Owner) -> Iterator[Action]:

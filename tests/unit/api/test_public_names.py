@@ -5,6 +5,7 @@ import inspect
 import json
 import subprocess
 import sys
+from itertools import chain
 from pathlib import Path
 
 import click
@@ -18,13 +19,7 @@ API = """affinity apps cluster codec container core duration ingress manifest me
          policies priority quantity registry selectors volume"""
 FIRST = ["edgek.errors", *(f"edgek.api.{name}" for name in API.split())]
 ADDED = ["edgek.manifests", "edgek.api.autoscalers", "edgek.api.claimspec", "edgek.api.sensors"]
-MODULES = {
-    release.LEVEL_1: FIRST,
-    release.LEVEL_2: FIRST + ADDED,
-    release.LEVEL_3: [*FIRST, *ADDED, "edgek.api.grant"],
-    release.LEVEL_4: [*FIRST, *ADDED, "edgek.api.grant"],
-    release.LEVEL_5: [*FIRST, *ADDED, "edgek.api.grant"],
-}
+MODULES = FIRST, ADDED, ["edgek.api.grant"]  # what each release has added, from the first
 
 pytestmark = [
     pytest.mark.skipif(not release.is_available(), reason="needs the releases in git"),
@@ -65,7 +60,10 @@ def spellings(command, words="edgek"):
 DESCRIBE_RELEASE = f"""
 import ast, click, importlib, inspect, json, sys
 from edgek.cli.root import edgek
-from edgek.configload import FIELDS, load
+try:
+    from edgek.configload import FIELDS, load
+except ModuleNotFoundError:  # since 2026.12.5
+    from edgek.agent.configload import FIELDS, load
 {inspect.getsource(describe)}
 {inspect.getsource(spellings)}
 found = {{}}
@@ -87,7 +85,8 @@ print(json.dumps(told, default=lambda value: getattr(value, "value", None) or st
 def released(request, tmp_path_factory):
     commit, folder = request.param, tmp_path_factory.mktemp("release")
     release.export(commit, folder)
-    command = [sys.executable, "-c", DESCRIBE_RELEASE, *MODULES[commit]]
+    modules = chain.from_iterable(MODULES[: release.level_of(commit)])
+    command = [sys.executable, "-c", DESCRIBE_RELEASE, *modules]
     found = json.loads(subprocess.check_output(command, cwd=folder))
     assert Path(found["file"]).is_relative_to(folder)
     return found

@@ -1,0 +1,25 @@
+"""What the stories of an upgrade share."""
+
+from __future__ import annotations
+
+import json
+
+from edgek.api import levels
+from edgek.api.registry import KINDS
+from edgek.host.install.system import VENV
+from tests.installed import cache, environments
+from tests.installed.host import Host
+
+
+def install(host: Host, commit: str, options: str = "", stdin: str = "") -> str:
+    """Run a certain release's `edgek install`, and return its output."""
+    host.run(f"mkdir -p {VENV.parent}")
+    cache.sh("cp", "-a", environments.released_environment(commit), host.path(str(VENV)))
+    return environments.install(host, options, stdin)
+
+
+def assert_nothing_is_above(level: int, host: Host) -> None:
+    """The cluster uses this feature level, and no object needs a higher one."""
+    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == level
+    for doc in host.get(f"{','.join(kind.plural for kind in KINDS.kinds)} -A")["items"]:
+        assert levels.needed(doc["kind"], doc) <= level, doc
