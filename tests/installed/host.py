@@ -4,23 +4,15 @@ from __future__ import annotations
 
 import json
 import subprocess
-import time
-from collections.abc import Callable
 
 from tests.installed.cache import RigError
 from tests.installed.rig import Rig
-from tests.support.polling import pause
+from tests.support.polling import until
 
 TIMEOUT_S = 240
+PATIENCE_S = TIMEOUT_S // 2  # for what a test waits for on a rig
 AS_EDGEK = "runuser -u edgek -- env -C / XDG_RUNTIME_DIR=/run/user/$(id -u edgek)"
 UNITS = "edgek.service edgek-fencer.service user@$(id -u edgek).service"
-
-
-def eventually(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + TIMEOUT_S / 2
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        pause(deadline - TIMEOUT_S / 2)
 
 
 class Host(Rig):
@@ -42,7 +34,7 @@ class Host(Rig):
 
     def shut_down(self) -> None:
         self.attempt("systemctl poweroff")
-        eventually(lambda: not self._init(), "the shutdown")
+        until(lambda: not self._init(), "the shutdown", PATIENCE_S)
         self.sync()  # In a container, systemd leaves this to the machine.
 
     def reboot(self) -> None:

@@ -14,7 +14,8 @@ from itertools import pairwise
 import pytest
 
 from tests.installed import cache, environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -89,11 +90,13 @@ def acknowledged(host: Host, project: str) -> list[int]:
 def assert_nothing_is_lost(host: Host) -> None:
     for project, client in CLIENTS.items():
         count = len(acknowledged(host, project))
-        eventually(lambda p=project, n=count: len(acknowledged(host, p)) > n + 2, "the writer")
+        until(
+            lambda p=project, n=count: len(acknowledged(host, p)) > n + 2, "the writer", PATIENCE_S
+        )
         rows = set(acknowledged(host, project))
         assert rows <= set(map(int, host.run(f"{client} 'select n from t'").split()))
     page = f"curl -sfm 2 {host.address}/page"
-    eventually(lambda: host.attempt(page).stdout == "hello\n", "the page, through nginx")
+    until(lambda: host.attempt(page).stdout == "hello\n", "the page, through nginx", PATIENCE_S)
 
 
 def in_docker(host: Host) -> list[str]:
@@ -215,7 +218,7 @@ def test_they_go_back_with_the_data_written_since(site):
     assert "--undo wiki" in pi.attempt("edgek adopt --yes wiki").stdout
     assert "Docker has run front-nginx-1" in pi.run("edgek adopt --undo --yes", "y\n")
     assert in_docker(pi) == ["front-nginx-1", "shop-db-1", "wiki-db-1", "wiki-web-1"]
-    eventually(lambda: not pi.get("pods,pvc,pv -A")["items"], "edgek to let go of the data")
+    until(lambda: not pi.get("pods,pvc,pv -A")["items"], "edgek to let go of the data", PATIENCE_S)
     pi.run("docker stop wiki-web-1 wiki-db-1")
     assert "has volumes" in pi.attempt(f"edgek apply -f {APPS}/wiki").stderr
     pi.run("docker start wiki-db-1 wiki-web-1")
@@ -305,7 +308,7 @@ def door(site):
         for p in diary flows porter; do cd {APPS}/$p; docker compose up -d; done
         echo entry > entries.db; docker cp entries.db diary-diary-1:/; rm entries.db
         cd /var/lib/docker/volumes/flows_notes/_data; echo old > old; echo 1 > changed""")
-    eventually(lambda: pages(pi) == ["diary", "flows"], "the proxy")
+    until(lambda: pages(pi) == ["diary", "flows"], "the proxy", PATIENCE_S)
     return pi
 
 

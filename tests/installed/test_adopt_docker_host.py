@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -111,7 +112,9 @@ def pi(boot):
         systemctl restart docker
         mkdir /var/host-data /data; mount --bind /var/host-data /data  # / is an overlay.
     """)
-    eventually(lambda: not pi.attempt("curl -sf 127.0.0.1:5000/v2/").returncode, "the registry")
+    until(
+        lambda: not pi.attempt("curl -sf 127.0.0.1:5000/v2/").returncode, "the registry", PATIENCE_S
+    )
     pi.run(f"""
         docker pull web; docker pull --platform linux/arm64 web
         docker --config /home/pi/.docker pull 127.0.0.1:5001/recompressed-zstd
@@ -194,7 +197,7 @@ def test_updates_use_the_mirror_and_the_login_but_leave_ones_own_image(pi):
     versions = [variable(pi, "blog", each, "V") for each in ("a", "private", "own")]
     assert versions == ["2", "2", "second"]
     pi.run(f"{BUILD}third; edgek image push ownapp; cd {APPS}/blog; edgek compose up -d --wait")
-    eventually(lambda: variable(pi, "blog", "own", "V") == "third", "the new import")
+    until(lambda: variable(pi, "blog", "own", "V") == "third", "the new import", PATIENCE_S)
 
 
 def test_the_stacks_go_back_and_can_be_adopted_again(pi):
@@ -202,7 +205,7 @@ def test_the_stacks_go_back_and_can_be_adopted_again(pi):
     pi.run(f"{SUDO} edgek adopt --undo --yes {STACKS}/wiki rss", timeout_s=400)
     assert in_docker(pi) == ["manager-portainer-1", "rss-app-1", "wiki-app-1"]
     assert pi.run("docker exec wiki-app-1 cat /db/f /data/f") == "row\nnew\npage\nnew\n"
-    eventually(lambda: not pi.get("pods,pvc -n rss")["items"], "edgek to let go of the data")
+    until(lambda: not pi.get("pods,pvc -n rss")["items"], "edgek to let go of the data", PATIENCE_S)
     second = pi.attempt(f"cd {STACKS}/rss/feeds; edgek compose up -d")
     assert "sudo edgek adopt rss" in second.stderr
 

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests.installed import cache, environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -163,7 +164,7 @@ def set_up(host: Host) -> None:
     write(host, "/srv/pebble.json", json.dumps({"pebble": PEBBLE}))
     host.run(SETUP.replace("ADDRESS", host.address), timeout_s=300)
     environments.install(host)
-    eventually(lambda: answers(host) == ANSWERS, "Traefik's certificate")
+    until(lambda: answers(host) == ANSWERS, "Traefik's certificate", PATIENCE_S)
 
 
 @pytest.fixture(scope="module")
@@ -200,7 +201,7 @@ def test_the_routes_keep_their_certificates_and_logins_also_after_another_up(pi)
     assert (answers(pi), serial(pi)) == (ANSWERS, before)
 
     pi.run(f"cd {APPS}/blog; edgek compose down; edgek compose up --wait", timeout_s=300)
-    eventually(lambda: answers(pi) == ANSWERS, "the routes")
+    until(lambda: answers(pi) == ANSWERS, "the routes", PATIENCE_S)
     assert serial(pi) == before
 
     command = re.findall(r"sudo (edgek issuer create [^#\n]*)", said)[-1]
@@ -210,7 +211,7 @@ def test_the_routes_keep_their_certificates_and_logins_also_after_another_up(pi)
     assert not pi.get("certificates -n wiki")["items"]
     # With nearly all of its life as the margin, it is due at once.
     pi.run("edgek annotate -n blog ingress --all cert-manager.io/renew-before=2159h59m30s")
-    eventually(lambda: serial(pi) not in (before, ""), "the renewal")
+    until(lambda: serial(pi) not in (before, ""), "the renewal", PATIENCE_S)
     assert answers(pi) == ANSWERS
 
 

@@ -11,7 +11,8 @@ import re
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -103,7 +104,11 @@ def host(boot):
 
 
 def test_status_names_the_grant_before_it_is_given(host):
-    eventually(lambda: "sudo edgek host ufw" in host.attempt("edgek status").stdout, "the remedy")
+    until(
+        lambda: "sudo edgek host ufw" in host.attempt("edgek status").stdout,
+        "the remedy",
+        PATIENCE_S,
+    )
     assert "Unsettled" in host.attempt("edgek status").stdout
 
 
@@ -146,7 +151,7 @@ def test_one_command_opens_what_docker_had_open_and_another_takes_it_back(host):
     host.run("ufw default deny routed")
     host.reboot()
     host.run(VISITOR_UP)
-    eventually(lambda: answers(host, visit(f"{HOST_IPV6}:8081")), "the published port")
+    until(lambda: answers(host, visit(f"{HOST_IPV6}:8081")), "the published port", PATIENCE_S)
     assert reached_in_edgek(host) == AS_IN_DOCKER
 
     host.run("edgek adopt --undo --yes")

@@ -11,8 +11,9 @@ import pytest
 
 from edgek.host.install import sample
 from tests.installed import environments, releases
-from tests.installed.host import AS_EDGEK, Host, eventually
+from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,
@@ -103,7 +104,7 @@ def test_what_the_release_adopted_is_renamed_and_its_jobs_are_named(pi):
 @pytest.mark.parametrize("job", ["restart", "up -d", "up -d --force-recreate"])
 def test_a_job_that_finds_containers_by_label_is_reported(pi, job):
     pi.run(f"cd {FOLDER}; docker compose {job}")
-    eventually(lambda: verdict(pi) == "Unsettled", "the verdict")
+    until(lambda: verdict(pi) == "Unsettled", "the verdict", PATIENCE_S)
     status = pi.attempt("edgek status").stdout
     assert "ledger_db" in status
     assert "sudo edgek adopt ledger" in status
@@ -115,7 +116,7 @@ def test_a_job_that_finds_containers_by_label_is_reported(pi, job):
 def test_it_is_reported_after_a_restart_of_docker_and_of_the_agent(pi):
     pi.run("systemctl stop edgek; systemctl restart docker; docker start ledger_db-before-edgek")
     pi.run("systemctl start edgek")
-    eventually(lambda: "Docker runs" in pi.attempt("edgek status").stdout, "the verdict")
+    until(lambda: "Docker runs" in pi.attempt("edgek status").stdout, "the verdict", PATIENCE_S)
     pi.run("docker stop ledger_db-before-edgek")
     pi.settle()
 
@@ -127,7 +128,7 @@ def test_the_names_come_back_unless_one_is_taken(pi):
     compose(pi, "exec -T db true")
     pi.run("docker rm ledger_db; yes | edgek adopt --undo --yes ledger || test $? = 141")
     assert names(pi, "") == NAMES
-    eventually(lambda: pi.attempt("systemctl is-active edgek-adopted").returncode, "its end")
+    until(lambda: pi.attempt("systemctl is-active edgek-adopted").returncode, "its end", PATIENCE_S)
     assert "/etc/cron.d/dump:2" in pi.run("edgek adopt --yes ledger").rpartition(": adopted")[2]
     assert names(pi) == RENAMED
     pi.run("systemctl is-active edgek-adopted")
@@ -151,7 +152,7 @@ def test_a_runtime_that_is_gone_all_the_same_is_reported_and_a_restart_ends(pi):
     pi.run("rm /opt/edgek/libexec/runc")
     assert "has been removed" in pi.attempt(f"cd {FOLDER}; edgek compose exec -T db true").stderr
     assert "sudo apt-get install runc" in pi.attempt("edgek doctor").stdout
-    eventually(lambda: verdict(pi) == "Unsettled", "the verdict")
+    until(lambda: verdict(pi) == "Unsettled", "the verdict", PATIENCE_S)
     assert "edgek compose -p ledger restart db" in pi.attempt("edgek status").stdout
     pi.run("edgek compose -p ledger restart")
     compose(pi, "exec -T db true")

@@ -9,7 +9,6 @@ import hashlib
 import json
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 from itertools import product
 
@@ -17,11 +16,12 @@ import pytest
 
 from edgek.host.install import sample
 from tests.installed import cache
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.installed.rig import SUBNET
 from tests.machine import image_arm64
 from tests.machine.machine import Arm64Machine
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 TOOLS = ("qemu-system-aarch64", "qemu-img", "depmod", "docker-registry", "skopeo")
 pytestmark = [
@@ -89,13 +89,6 @@ def pi(shelf, tmp_path_factory) -> Iterator[Arm64Machine]:
         yield machine
 
 
-def until(condition, what: str) -> None:
-    deadline = time.monotonic() + SLOW_S / 2
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(3)
-
-
 def pods(shelf: Host, app: str) -> list[dict]:
     return shelf.get(f"pods -l app={app}")["items"]
 
@@ -127,11 +120,13 @@ def test_it_joins_an_amd64_host_and_both_have_the_sample(pi, shelf):
 
 def test_pods_reach_each_other_by_name_and_a_volume_outlasts_its_pod(pi, shelf):
     shelf.run("edgek apply -f -", WORKLOAD.format(name="notes", image=sample.IMAGE))
-    until(lambda: page(shelf, "notes") == ["aarch64"], "an answer from the arm64 pod")
+    until(lambda: page(shelf, "notes") == ["aarch64"], "an answer from the arm64 pod", SLOW_S / 2)
     assert shelf.run("edgek exec deploy/hello -- wget -qO- http://notes/") == "aarch64\n"
     assert "hello-" in shelf.run("edgek exec deploy/notes -- wget -qO- http://hello/")
     shelf.run("edgek delete pod -l app=notes")
-    until(lambda: page(shelf, "notes") == ["aarch64"] * 2, "the second line in the volume")
+    until(
+        lambda: page(shelf, "notes") == ["aarch64"] * 2, "the second line in the volume", SLOW_S / 2
+    )
 
 
 @pytest.fixture
@@ -147,7 +142,11 @@ def registry(shelf, tmp_path) -> Iterator[None]:
     serve = [*inside, "docker-registry", "serve", tmp_path / "registry.yaml"]
     with subprocess.Popen(serve, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
         try:
-            eventually(lambda: not shelf.attempt(f"curl -s {REGISTRY}").returncode, "the registry")
+            until(
+                lambda: not shelf.attempt(f"curl -s {REGISTRY}").returncode,
+                "the registry",
+                PATIENCE_S,
+            )
             for name in ("single:1", "index:1"):
                 ends = f"docker-archive:{tmp_path}/sample.tar", f"docker://{REGISTRY}/{name}"
                 cache.sh(*inside, "skopeo", "copy", "--dest-tls-verify=false", "-f", "v2s2", *ends)
@@ -173,7 +172,11 @@ def test_a_pod_goes_only_where_its_image_runs_or_says_why_it_cannot(pi, shelf, r
         spec = {"nodeName": "pi", "containers": [{"name": "c", "image": image}]}
         meta = {"name": f"forced-{name}"}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
-        until(lambda name=name: page(shelf, name) == ["x86_64"], f"{name} on the amd64 host")
+        until(
+            lambda name=name: page(shelf, name) == ["x86_64"],
+            f"{name} on the amd64 host",
+            SLOW_S / 2,
+        )
         shelf.run("edgek apply -f -", json.dumps(pod))
     for name in images:
 
@@ -181,4 +184,4 @@ def test_a_pod_goes_only_where_its_image_runs_or_says_why_it_cannot(pi, shelf, r
             said = shelf.attempt(f"edgek why pod/forced-{name}").stdout
             return "but this host is arm64" in said and "only for amd64" in said
 
-        until(explained, f"the reason why {name} cannot run on the arm64 host")
+        until(explained, f"the reason why {name} cannot run on the arm64 host", SLOW_S / 2)

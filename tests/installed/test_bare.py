@@ -18,10 +18,11 @@ from scripts.lib import runtime
 from tests.installed import bare, cache
 from tests.installed.cache import sh
 from tests.installed.first_install import APT, PYTHONS, assert_serves
-from tests.installed.host import AS_EDGEK, Host, eventually
+from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.installed.tours import INSTALL, QUICKSTART, SECOND_HOST, tours
 from tests.support.isolation import machine_network
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 CLONE = "/home/pi/edgek"
@@ -143,7 +144,7 @@ def test_two_commands_give_a_cluster_that_outlives_an_upgrade_of_debian(boot, fi
     first.run("systemctl is-active edgek && ! systemctl is-active haproxy")
     here = f"{AS_EDGEK} podman ps --format '{{{{.Names}}}}'"
     first.run("edgek scale deployment hello --replicas 4")
-    eventually(lambda: "hello" in first.attempt(here).stdout, "a pod on the upgraded host")
+    until(lambda: "hello" in first.attempt(here).stdout, "a pod on the upgraded host", PATIENCE_S)
     first.settle()
     assert_serves(first)
 

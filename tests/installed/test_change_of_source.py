@@ -3,7 +3,8 @@
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -35,7 +36,11 @@ def test_every_source_keeps_the_data(boot):
     environments.install(host, "--sample")
     host.run(f"mkdir -p /srv/diary/pages; echo '{COMPOSE}' > /srv/diary/compose.yaml")
     host.run("edgek host folder /srv/diary --keep-owners --trust-edgek")
-    eventually(lambda: "/srv/diary" in host.attempt("edgek get node -o json").stdout, "the grant")
+    until(
+        lambda: "/srv/diary" in host.attempt("edgek get node -o json").stdout,
+        "the grant",
+        PATIENCE_S,
+    )
     host.run(APPLY)
 
     def names(kinds: str) -> str:
@@ -52,12 +57,12 @@ def test_every_source_keeps_the_data(boot):
     host.run("edgek delete gitsource diary && ln -s /srv/diary /etc/edgek/diary")
     # The folder changes no object, so it writes its record and no event.
     records = "edgek get configmap -n kube-system -o json"
-    eventually(lambda: "diary/compose.yaml" in host.run(records), "the link")
+    until(lambda: "diary/compose.yaml" in host.run(records), "the link", PATIENCE_S)
     host.settle()
     append("folder")
     assert names("pod,pvc") == before
     host.run("rm /etc/edgek/diary")
-    eventually(lambda: not names("pod").strip(), "the pruning")
+    until(lambda: not names("pod").strip(), "the pruning", PATIENCE_S)
     host.run(APPLY)
     append("again")
     assert host.run("cat /srv/diary/pages/log").split() == ["apply", "git", "folder", "again"]

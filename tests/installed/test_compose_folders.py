@@ -7,7 +7,8 @@ import re
 import pytest
 
 from tests.installed import cache, environments
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -51,15 +52,27 @@ def test_apply_then_grant(boot):
             f"edgek exec -n blog deploy/db -- psql -h 127.0.0.1 -AtU postgres -c '{query}'",
             [],
         )
-        eventually(lambda: done.append(host.attempt(ask)) or not done[-1].returncode, "PostgreSQL")
+        until(
+            lambda: done.append(host.attempt(ask)) or not done[-1].returncode,
+            "PostgreSQL",
+            PATIENCE_S,
+        )
         return done[-1].stdout
 
     as_pi("mkdir ~/real; echo followed > ~/real/file; ln -s ~/real linked")
     said = as_pi(f"echo '{COMPOSE}' > compose.yaml; echo '{SITE}' > site.conf; edgek apply -f .")
     grants = [line for line in said.splitlines() if "host folder" in line]
     assert [line.split()[4] for line in grants] == ["/home/pi/real", "/home/pi/blog"]
-    eventually(lambda: "MountVolume" in host.attempt("edgek status").stdout, "the lack of a grant")
-    eventually(lambda: "folder /home/pi/blog" in host.attempt("edgek status").stdout, "a remedy")
+    until(
+        lambda: "MountVolume" in host.attempt("edgek status").stdout,
+        "the lack of a grant",
+        PATIENCE_S,
+    )
+    until(
+        lambda: "folder /home/pi/blog" in host.attempt("edgek status").stdout,
+        "a remedy",
+        PATIENCE_S,
+    )
     told = " ".join(host.attempt("edgek status").stdout.split())
     assert set(re.findall(r"host folder (/home/pi/blog\S*)", told)) == {"/home/pi/blog"}
     as_pi("\n".join(grants))
@@ -81,7 +94,7 @@ def test_apply_then_grant(boot):
     assert "configured" not in said
 
     host.run("edgek delete namespace blog")
-    eventually(lambda: host.attempt("edgek get namespace blog").returncode, "the deletion")
+    until(lambda: host.attempt("edgek get namespace blog").returncode, "the deletion", PATIENCE_S)
     as_pi("edgek apply -f . --wait")
     assert sql("select * from t") == "42\n"
 

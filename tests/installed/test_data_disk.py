@@ -14,7 +14,8 @@ import pytest
 from edgek.host.install import sample
 from edgek.host.install.grants import ledger
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 from tests.support.storage import disks
 
 pytestmark = [
@@ -88,7 +89,11 @@ def apply(host: Host, version: str) -> str:
 
 def await_version(host: Host, version: str) -> None:
     file = host.path(f"{FOLDER}/data/version")
-    eventually(lambda: file.exists() and file.read_text().strip() == version, f"version {version}")
+    until(
+        lambda: file.exists() and file.read_text().strip() == version,
+        f"version {version}",
+        PATIENCE_S,
+    )
 
 
 def points(host: Host) -> list[str]:
@@ -125,7 +130,7 @@ def host(boot, tmp_path_factory):
         size = int(0.38 * shutil.disk_usage(disk.place).total)
         host.run(f"cd {FOLDER}/data; head -c {size} /dev/urandom | split -b 4M; chown 33:33 xa?")
         assert f"kept in {SNAPSHOTS}" in host.run(GRANT)
-        eventually(lambda: "folder-data" in apply(host, "0"), "the grant")
+        until(lambda: "folder-data" in apply(host, "0"), "the grant", PATIENCE_S)
         host.run("edgek apply -f -", POLICY)
         await_version(host, "0")
         host.settle()
@@ -144,7 +149,7 @@ def test_every_update_gets_a_point_because_the_oldest_give_way(host):
         taken.add(points(host)[-1])
     assert len(taken) == UPDATES
     assert 2 < len(points(host)) < 10
-    eventually(lambda: snapshot_count(host) == len(points(host)), "the removal of snapshots")
+    until(lambda: snapshot_count(host) == len(points(host)), "the removal of snapshots", PATIENCE_S)
     assert not host.run(f"find {SNAPSHOTS} ! -user edgek -uid -65536")
 
 
@@ -152,9 +157,13 @@ def test_a_failed_update_has_the_room_for_its_rollback(host):
     before = host.run(CONTENT)
     apply(host, "bad")
     await_version(host, "bad")
-    eventually(lambda: host.attempt(CONTENT).stdout == before, "the rollback")
+    until(lambda: host.attempt(CONTENT).stdout == before, "the rollback", PATIENCE_S)
     apply(host, str(UPDATES))
-    eventually(lambda: not host.attempt("edgek exec -n shelf deploy/app -- true").returncode, "it")
+    until(
+        lambda: not host.attempt("edgek exec -n shelf deploy/app -- true").returncode,
+        "it",
+        PATIENCE_S,
+    )
     host.run("edgek project dismiss shelf")
     host.settle()
 
@@ -174,7 +183,7 @@ def test_a_restore_that_cannot_save_the_present_offers_another_disk(host):
         host.run("rm -f /mnt/ssd/filler")
         leave_free(host, 1)
         host.run("edgek annotate pvc/folder-data -n shelf look=$RANDOM --overwrite")
-        eventually(lambda: snapshot_count(host) == 3, "the removal of points")
+        until(lambda: snapshot_count(host) == 3, "the removal of points", PATIENCE_S)
     restore = f"edgek project restore shelf {target} --yes"
     refused = host.attempt(restore)
     assert refused.returncode
@@ -191,7 +200,7 @@ def test_a_restore_that_cannot_save_the_present_offers_another_disk(host):
 
 def test_a_backup_is_recovered_without_room_in_the_default_class(host):
     host.run(f"edgek project delete-point shelf --yes {' '.join(points(host))}")
-    eventually(lambda: not snapshot_count(host), "the removal of snapshots")
+    until(lambda: not snapshot_count(host), "the removal of snapshots", PATIENCE_S)
     host.run(f"rm {FOLDER}/data/xa?")
     before = host.run(CONTENT)
     host.run("install -d -o edgek -g edgek /srv/repository; edgek apply -f -", SCHEDULE)
@@ -200,7 +209,7 @@ def test_a_backup_is_recovered_without_room_in_the_default_class(host):
     copies = json.loads(host.run(f"edgek volume recover {CLAIM} -o json"))["items"]
     backup = next(copy["id"] for copy in copies if copy["kind"] == "backup")
     host.run(f"edgek volume recover {CLAIM} --from {backup}")
-    eventually(lambda: host.attempt(CONTENT).stdout == before, "the recovery")
+    until(lambda: host.attempt(CONTENT).stdout == before, "the recovery", PATIENCE_S)
     assert host.run(f"cat {SNAPSHOTS}/.edgek/trash/*/xba") == "damaged\n"
 
 
@@ -220,7 +229,7 @@ def test_a_grant_of_the_release_is_named_with_its_remedy(host):
     running = host.workloads()
     host.run(f"sed -i '/\"snapshots\":/d' {ledger.FILE}")
     remedy = f"edgek host folder {FOLDER} --keep-owners"
-    eventually(lambda: remedy in host.run("edgek project history shelf 2>&1"), "the warning")
+    until(lambda: remedy in host.run("edgek project history shelf 2>&1"), "the warning", PATIENCE_S)
     refused = host.attempt("edgek project snapshot shelf")
     assert refused.returncode
     assert remedy in refused.stderr
@@ -230,7 +239,7 @@ def test_a_grant_of_the_release_is_named_with_its_remedy(host):
 
 def test_nothing_is_written_while_the_disk_is_not_mounted(host):
     host.run("edgek stop -n shelf deploy/app")
-    eventually(lambda: not host.get("pods -n shelf")["items"], "the stop")
+    until(lambda: not host.get("pods -n shelf")["items"], "the stop", PATIENCE_S)
     host.run(f"edgek host revoke folder {FOLDER}; umount --lazy /mnt/ssd")
     assert host.attempt(f"edgek volume snapshot {CLAIM} absent").returncode
     assert not host.run("ls -A /mnt/ssd")
@@ -243,8 +252,8 @@ def test_a_new_installation_with_other_ids_finds_the_directory_and_restores_ther
     host.run("useradd other")
     environments.install(host)
     host.run(f"rm -r {FOLDER}/data; chown -R edgek: /srv/repository; {GRANT}")
-    eventually(lambda: "folder-data" in host.run("edgek volume trash"), "the former trash")
+    until(lambda: "folder-data" in host.run("edgek volume trash"), "the former trash", PATIENCE_S)
     assert host.run(f"stat -c %U {SNAPSHOTS}/.edgek/trash/*/xba") == "edgek\n"
     host.run("RESTIC_PASSWORD=horse edgek restore --repository /srv/repository")
-    eventually(lambda: host.attempt(CONTENT).stdout == before, "the restore")
+    until(lambda: host.attempt(CONTENT).stdout == before, "the restore", PATIENCE_S)
     assert not host.exists("/var/lib/edgek/volumes/.edgek")

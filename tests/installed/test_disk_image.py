@@ -10,8 +10,9 @@ import pytest
 from edgek.host.install import environment
 from edgek.host.install.system import VENV
 from tests.installed import cache, environments
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 MACHINES = int(os.environ.get("EDGEK_MACHINES", "10"))
 DBUS_ID = "/var/lib/dbus/machine-id"  # systemd fills an empty /etc/machine-id from this file.
@@ -44,7 +45,7 @@ def test_the_machines_join_at_their_first_boot_once_the_member_answers(boot):
     for machine in machines:
         flash(machine, first.path("/mnt/image"))
     log = "journalctl -u join-edgek"
-    eventually(lambda: "Failed with result" in machines[0].run(log), "a try that fails")
+    until(lambda: "Failed with result" in machines[0].run(log), "a try that fails", PATIENCE_S)
     print(machines[0].run(log))
     machines[0].cut_power_and_boot()
     first.run("systemctl start edgek")

@@ -10,8 +10,9 @@ import re
 import pytest
 
 from tests.installed import cache, environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 PROJECT = ROOT / "fixtures/compose/five/compose.yaml"
@@ -76,7 +77,7 @@ def test_a_stopped_project_outlasts_a_power_cut_and_starts_in_order(host):
     host.run("edgek stop -n blog --all")
     assert not host.get("pods -n blog")["items"]
     host.cut_power_and_boot()
-    eventually(lambda: host.attempt("edgek get nodes").returncode == 0, "the agent")
+    until(lambda: host.attempt("edgek get nodes").returncode == 0, "the agent", PATIENCE_S)
     host.settle()
     assert not host.get("pods -n blog")["items"]
     # The log is followed from before the services that wait for others have started.

@@ -9,10 +9,11 @@ import pytest
 
 from edgek.cli import manual
 from tests.installed import cache, environments
-from tests.installed.host import AS_EDGEK, eventually
+from tests.installed.host import AS_EDGEK, PATIENCE_S
 from tests.support.network.netns import Namespace
 from tests.support.paths import ROOT
 from tests.support.pods import cdi
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -60,7 +61,7 @@ def test_a_pod_starts_after_the_commands_that_why_prints(host):
         host.run(f"{command} && {command}")
 
     ask = "curl -fsS http://127.0.0.1:81/caps"
-    eventually(lambda: host.attempt(ask).returncode == 0, "the pod's port 81")
+    until(lambda: host.attempt(ask).returncode == 0, "the pod's port 81", PATIENCE_S)
     assert int(host.run(ask).split()[1], 16).bit_count() > 30
     assert host.invocations() == agent
     assert "no NetworkPolicy applies" in host.run("runuser -u nobody -- edgek host list")
@@ -68,14 +69,16 @@ def test_a_pod_starts_after_the_commands_that_why_prints(host):
 
     host.run("edgek host revoke privileged")
     warned = "could not start again"
-    eventually(lambda: warned in host.attempt("edgek status").stdout, "the warning")
+    until(lambda: warned in host.attempt("edgek status").stdout, "the warning", PATIENCE_S)
     host.run(f"{ask} && edgek delete pod/low")
 
 
 def follow_why(host, pod, *types):
     for type in types:
         command = f"`sudo edgek host {type}`"
-        eventually(lambda c=command: c in host.attempt(f"edgek why pod/{pod}").stdout, command)
+        until(
+            lambda c=command: c in host.attempt(f"edgek why pod/{pod}").stdout, command, PATIENCE_S
+        )
         assert "other pods" in host.run(f"edgek host {type} && edgek host {type}")
     host.run(f"edgek wait pod/{pod} --for=condition=Ready --timeout=120s")
     return lambda script: host.run(f"edgek exec -i {pod} -- sh", script)
@@ -117,7 +120,7 @@ def test_an_exporter_sees_the_hosts_processes_and_mounts_but_no_other_files(host
     assert inside("grep -E ' /host/mnt/(early|late) ' /proc/mounts || :") == ""
 
     host.run("pgrep -f '^sleep 4712' && edgek delete pod/exporter pod/other")
-    eventually(lambda: host.attempt("pgrep -f '^sleep 4712'").returncode, "the child's end")
+    until(lambda: host.attempt("pgrep -f '^sleep 4712'").returncode, "the child's end", PATIENCE_S)
 
 
 def test_a_log_shipper_finds_the_logs_at_the_paths_of_kubernetes(host):
@@ -133,7 +136,7 @@ def test_a_log_shipper_finds_the_logs_at_the_paths_of_kubernetes(host):
     id = pod["status"]["containerStatuses"][0]["containerID"].removeprefix("podman://")
     by_pod = f"/pods/default_shipper_{pod['metadata']['uid']}/c/0.log"
     both = f"cat /var/log/containers/shipper_default_c-{id}.log /var/log{by_pod}"
-    eventually(lambda: host.attempt(both).stdout.count(" stdout F hi\n") == 2, "the links")
+    until(lambda: host.attempt(both).stdout.count(" stdout F hi\n") == 2, "the links", PATIENCE_S)
     assert inside(f"{both} {by_pod}").count(" stdout F hi\n") == 3
     assert "Read-only" in inside(f"rm -f /var/log{by_pod} 2>&1 || :")
 
@@ -146,7 +149,9 @@ def test_a_log_shipper_finds_the_logs_at_the_paths_of_kubernetes(host):
     assert inside(journal) == "LPKSHHRH"
 
     host.run("edgek delete pod/shipper")
-    eventually(lambda: "shipper" not in host.run("ls /var/log/{pods,containers}/"), "no links")
+    until(
+        lambda: "shipper" not in host.run("ls /var/log/{pods,containers}/"), "no links", PATIENCE_S
+    )
 
 
 def test_any_user_opens_a_granted_device_by_class_by_host_path_and_by_its_link(host):
@@ -167,7 +172,9 @@ def test_any_user_opens_a_granted_device_by_class_by_host_path_and_by_its_link(h
     assert "--class edgek.dev/serial`" in host.attempt("edgek why pod/stick").stdout
     assert link in host.run("edgek get devices | grep ttyUSB0")
     host.run("edgek host device '/dev/serial/by-id/*' --class serial")
-    eventually(lambda: "OPENED" in host.attempt("edgek logs stick").stdout, "the open device")
+    until(
+        lambda: "OPENED" in host.attempt("edgek logs stick").stdout, "the open device", PATIENCE_S
+    )
     row = host.run("edgek get devices | grep ttyUSB0").split()
     assert (row[2], row[-1]) == ("edgek.dev/serial", "granted")
 
@@ -192,29 +199,35 @@ def test_any_user_opens_a_granted_device_by_class_by_host_path_and_by_its_link(h
 
     udev = "MAJOR=1 MINOR=5 /opt/edgek/venv/bin/python -m edgek.install.grants.device"
     host.run(f"mv /dev/ttyUSB0 /dev/pulled && ACTION=remove {udev}")
-    eventually(lambda: "waits for" in host.attempt("edgek why pod/stick").stdout, "the stop")
+    until(lambda: "waits for" in host.attempt("edgek why pod/stick").stdout, "the stop", PATIENCE_S)
     assert "Unsettled" in host.attempt("edgek status").stdout
     host.run(f"mv /dev/pulled /dev/ttyUSB0 && ACTION=add {udev}")
     host.run("edgek wait pod/stick --for=condition=Ready --timeout=300s")
-    eventually(lambda: "OPENED" in host.attempt("edgek logs stick").stdout, "the device again")
+    until(
+        lambda: "OPENED" in host.attempt("edgek logs stick").stdout, "the device again", PATIENCE_S
+    )
     late = [f"container {name} started before it could get /dev/ttyUSB0" for name in views]
-    eventually(lambda: all(map(host.run("edgek why pod/views").count, late)), "the warning")
+    until(lambda: all(map(host.run("edgek why pod/views").count, late)), "the warning", PATIENCE_S)
     assert not any(c["restartCount"] for c in host.get("pod views")["status"]["containerStatuses"])
 
     at_boot = f"c /dev/ttyUSB0 660 - - - 1:5\nL {link} - - - - ../../ttyUSB0\n"
     host.run("cat > /etc/tmpfiles.d/stick.conf; sync /etc/tmpfiles.d/stick.conf", at_boot)
     host.cut_power_and_boot()
     opens = f"edgek exec stick -- head -c 1 {link} /stick /ids/usb-stick"
-    eventually(lambda: host.attempt(opens).returncode == 0, "the device after a boot")
-    eventually(lambda: host.attempt(in_views).returncode == 0, "the views after a boot")
-    eventually(lambda: "DevicesCurrent" not in str(host.get("pod views")), "the end of the warning")
+    until(lambda: host.attempt(opens).returncode == 0, "the device after a boot", PATIENCE_S)
+    until(lambda: host.attempt(in_views).returncode == 0, "the views after a boot", PATIENCE_S)
+    until(
+        lambda: "DevicesCurrent" not in str(host.get("pod views")),
+        "the end of the warning",
+        PATIENCE_S,
+    )
     host.run("edgek delete pod/stick pod/views && edgek host revoke privileged")
 
     host.run("mknod -m 600 /dev/screen c 4 1")  # Nothing opens it.
     container = {**sleeper, "volumeMounts": [{"name": "screen", "mountPath": "/screen"}]}
     apply_pod(host, "screen", container, volumes=host_paths(screen="/dev/screen"))
     reason = "/dev/screen gives control of the host"
-    eventually(lambda: reason in host.attempt("edgek status").stdout, "the reason")
+    until(lambda: reason in host.attempt("edgek status").stdout, "the reason", PATIENCE_S)
     assert "host device" not in host.attempt("edgek status; edgek why pod/screen").stdout
     host.run("edgek delete pod/screen && rm /dev/screen")
 
@@ -245,7 +258,7 @@ def test_a_login_and_its_pods_change_each_others_files(host):
         apply_pod(host, name, container, volumes=[{"name": "v", "hostPath": {"path": folder}}])
 
     def told(name, command):
-        eventually(lambda: command in host.attempt(f"edgek why pod/{name}").stdout, command)
+        until(lambda: command in host.attempt(f"edgek why pod/{name}").stdout, command, PATIENCE_S)
 
     host.run(f"useradd -mu 1000 pi; chmod 700 /home/pi; runuser -u pi -- mkdir -p {quoted}/old")
     login("echo login > old/file; chmod 600 old/file")
@@ -263,7 +276,7 @@ def test_a_login_and_its_pods_change_each_others_files(host):
     start("puid", SHARE, env=[{"name": "PUID", "value": "1000"}])
     told("puid", f"sudo edgek host folder {quoted}")
     host.run(give)
-    eventually(lambda: host.exists(f"{quoted}/new/puid/file"), "the pod's files")
+    until(lambda: host.exists(f"{quoted}/new/puid/file"), "the pod's files", PATIENCE_S)
 
     assert login("stat -c %U:%a old/file own/file new/puid") == "pi:600\npi:600\npi:755\n"
     login("for file in by-root own/file new/puid/file later; do echo login >> $file; done")
@@ -285,13 +298,13 @@ def test_a_login_and_its_pods_change_each_others_files(host):
     start("www", script, securityContext={"runAsUser": 33})
     told("www", f"{quoted} --uid 33")
     host.run(f"edgek host folder {quoted} --uid 33")
-    eventually(lambda: host.exists(f"{quoted}/new/www/file"), "the second pod's file")
+    until(lambda: host.exists(f"{quoted}/new/www/file"), "the second pod's file", PATIENCE_S)
     assert login("cat later own/file") == "login\npod\npod\nlogin\nwww\n"
 
     revoke = f"edgek host revoke folder {quoted}"
     assert "Delete the pods" in host.attempt(revoke).stderr
     host.run("edgek delete pod/puid pod/www")
-    eventually(lambda: host.attempt(revoke).returncode == 0, "the end of the containers")
+    until(lambda: host.attempt(revoke).returncode == 0, "the end of the containers", PATIENCE_S)
     assert login("stat -c %U:%a suid; rm -r own new") == "pi:755\n"
 
     spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
@@ -305,7 +318,7 @@ def test_a_login_and_its_pods_change_each_others_files(host):
     volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "made"}}]
     apply_pod(host, "made", {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}, volumes=volumes)
     remedy = "remedy: on node grants, run `sudo edgek host folder /home/pi/made --keep-owners`"
-    eventually(lambda: remedy in host.attempt("edgek why pvc/made").stdout, remedy)
+    until(lambda: remedy in host.attempt("edgek why pvc/made").stdout, remedy, PATIENCE_S)
     assert "volume recover" not in host.attempt("edgek why pvc/made").stdout
     host.run("edgek host folder /home/pi/made --keep-owners")
     host.run("edgek wait pod/made --for=condition=Ready --timeout=200s")
@@ -334,13 +347,18 @@ def test_dnsmasq_in_a_pod_gives_a_lease_also_after_its_host_has_lost_power(host,
     for each in (host, doomed):
         with cache.dnsmasq().open("rb") as archive:
             cache.sh(*each.command("sh", "-c", "cat > dnsmasq.tar"), stdin=archive)
-        eventually(
+        until(
             lambda each=each: not each.attempt("edgek image import dnsmasq.tar").returncode,
             "the import",
+            PATIENCE_S,
         )
     host.run("edgek apply -f -", guide.partition("```yaml\n")[2].partition("```")[0])
     command = "`sudo edgek host lan INTERFACE`"
-    eventually(lambda: command in host.attempt("edgek why deployment/dhcp").stdout, "the command")
+    until(
+        lambda: command in host.attempt("edgek why deployment/dhcp").stdout,
+        "the command",
+        PATIENCE_S,
+    )
 
     def leased():
         said = client.sh("busybox udhcpc -i lan0 -fnq -t 2 -T 2 -s /bin/true 2>&1", check=False)
@@ -352,17 +370,23 @@ def test_dnsmasq_in_a_pod_gives_a_lease_also_after_its_host_has_lost_power(host,
         cache.sh("ip", "-n", switch, *cable.split())
         client.sh("ip link set lan0 up")
         doomed.run("edgek host lan eth0")
-        eventually(leased, "a lease from the first host")
+        until(leased, "a lease from the first host", PATIENCE_S)
         host.run("edgek host lan eth0")
         doomed.down()
-        eventually(leased, "a lease from the second host")
+        until(leased, "a lease from the second host", PATIENCE_S)
 
     host.run("edgek expose deployment/dhcp --port 53")  # dnsmasq asks the cluster's DNS for it.
     ask = "busybox nslookup -type=a dhcp.default.svc.cluster.local 192.0.2.53"
-    eventually(lambda: host.service_address("dhcp") in host.attempt(ask).stdout, "its answer")
+    until(
+        lambda: host.service_address("dhcp") in host.attempt(ask).stdout, "its answer", PATIENCE_S
+    )
     again = {"command": ["sh", "-c", f"until {ask.removeprefix('busybox ')}; do sleep 1; done"]}
     apply_pod(host, "neighbour", again, restartPolicy="Never", nodeName="grants")
-    eventually(lambda: host.get("pod neighbour")["status"]["phase"] == "Succeeded", "a pod's query")
+    until(
+        lambda: host.get("pod neighbour")["status"]["phase"] == "Succeeded",
+        "a pod's query",
+        PATIENCE_S,
+    )
     (pod,) = host.get("pods -l app=dhcp --field-selector spec.nodeName=grants")["items"]
     assert "NetworkPolicies" in host.attempt(f"edgek why pod/{pod['metadata']['name']}").stdout
     host.run("edgek node remove doomed --force --yes")
@@ -378,7 +402,11 @@ def test_gpus_of_a_cdi_spec_are_counted_and_then_shared(host):
 
     def sees(name, gpus):
         logs = f"edgek logs {name}"
-        eventually(lambda: host.attempt(logs).stdout == f"{gpus},void,driver\n", f"{name}'s GPUs")
+        until(
+            lambda: host.attempt(logs).stdout == f"{gpus},void,driver\n",
+            f"{name}'s GPUs",
+            PATIENCE_S,
+        )
 
     start("one")
     assert "`sudo nvidia-ctk cdi generate" in host.attempt("edgek why pod/one").stdout
@@ -389,14 +417,20 @@ def test_gpus_of_a_cdi_spec_are_counted_and_then_shared(host):
     assert f"{cdi.GPU}=1" in host.run("edgek get devices")
 
     host.run(f"edgek host device /dev/nvidiactl --class {cdi.GPU} --shared")
-    eventually(lambda: host.get("node grants")["status"]["capacity"][cdi.GPU] == "100", "shares")
+    until(
+        lambda: host.get("node grants")["status"]["capacity"][cdi.GPU] == "100",
+        "shares",
+        PATIENCE_S,
+    )
     start("both")
     sees("both", "gpu0,gpu1")
     host.run("edgek delete pod one both")
 
     host.run("chmod 660 /dev/nvidia*")
     start("closed")
-    eventually(lambda: "mode 0666" in host.attempt("edgek why pod/closed").stdout, "the remedy")
+    until(
+        lambda: "mode 0666" in host.attempt("edgek why pod/closed").stdout, "the remedy", PATIENCE_S
+    )
     host.run("edgek delete pod closed")
 
 

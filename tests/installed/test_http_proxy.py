@@ -3,10 +3,11 @@
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
 from tests.installed.rig import Rig
 from tests.support.network import netns
 from tests.support.pods import archives
+from tests.support.polling import until
 from tests.support.services import tinyproxy, webhook
 
 pytestmark = [pytest.mark.long, tinyproxy.needed]
@@ -55,10 +56,10 @@ def test_a_corrected_proxy_serves_the_next_pull(host, url):
 
     configure(url.replace("@", "-wrong@"))
     host.run(f"edgek run app --image={IMAGE}")
-    eventually(lambda: "(hint: " in host.attempt("edgek events").stdout, "the pull fails")
+    until(lambda: "(hint: " in host.attempt("edgek events").stdout, "the pull fails", PATIENCE_S)
     assert "check http_proxy" in host.attempt("edgek events").stdout
     configure(url)
-    eventually(lambda: '"Running"' in pod(), "the pod runs")
+    until(lambda: '"Running"' in pod(), "the pod runs", PATIENCE_S)
     host.settle()
     variables = host.attempt("edgek exec app -- /bin/sh -c set").stdout
     assert "MARK" in variables

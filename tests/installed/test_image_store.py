@@ -8,9 +8,10 @@ import pytest
 
 from tests.installed import cache
 from tests.installed.first_install import APT, PYTHONS, assert_serves
-from tests.installed.host import AS_EDGEK, Host, eventually
+from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 STORE = "/var/lib/edgek/.local/share/containers/storage"
@@ -93,7 +94,9 @@ def test_podman_5_recovers_from_layers_whose_files_are_all_empty(boot):
     host.run(f"find {STORE}/overlay -mindepth 2 -type f -exec truncate -s0 {{}} +")
     host.run(f"rm -rf {STORE}/overlay-layers/edgek-intact-layers")
     host.reboot()
-    eventually(lambda: "damaged and kept" in host.attempt("edgek status").stdout, "the report")
+    until(
+        lambda: "damaged and kept" in host.attempt("edgek status").stdout, "the report", PATIENCE_S
+    )
     host.run("edgek image ls")
     host.run("v/bin/edgek install --sample")
     assert_serves(host)

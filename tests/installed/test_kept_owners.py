@@ -7,7 +7,8 @@ import json
 import pytest
 
 from tests.installed import cache, environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -63,7 +64,7 @@ def test_every_image_uses_the_folder_with_the_owners_that_docker_gives(boot):
     pod(host, "made", {"hostPath": {"path": "/srv/app/config/made"}}, {"/made": ""})
     host.run("edgek wait pod/db pod/user pod/root pod/made --for=condition=Ready --timeout=200s")
     ask = "edgek exec db -- psql -U postgres -c 'create table t (n int)'"
-    eventually(lambda: host.attempt(ask).returncode == 0, "PostgreSQL")
+    until(lambda: host.attempt(ask).returncode == 0, "PostgreSQL", PATIENCE_S)
 
     expected = {
         "db": "0:755", "db/data": "999:700", "db/data/PG_VERSION": "999:600", "old/new": "999:644",
@@ -79,6 +80,6 @@ def test_every_image_uses_the_folder_with_the_owners_that_docker_gives(boot):
     revoke = "edgek host revoke folder /srv/app"
     assert "Delete the pods" in host.attempt(revoke).stderr
     host.run("edgek delete pod/db pod/user pod/root pod/made")
-    eventually(lambda: host.attempt(revoke).returncode == 0, "the end of the containers")
+    until(lambda: host.attempt(revoke).returncode == 0, "the end of the containers", PATIENCE_S)
     assert host.run("stat -c %u:%a /srv/app/new/x") == "0:755\n"
     assert host.run(OWNERS) == before

@@ -13,7 +13,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 from tests.support.storage.disks import Disk
 
 pytestmark = pytest.mark.long
@@ -84,7 +85,7 @@ def told(host: Host, text: str) -> str:
         said[0] = " ".join(host.attempt("edgek status").stdout.split())
         return text in said[0]
 
-    eventually(has_it, text)
+    until(has_it, text, PATIENCE_S)
     return said[0]
 
 
@@ -96,7 +97,7 @@ def running(host: Host, name: str) -> bool:
 
 def remove(host: Host, name: str) -> None:
     compose(host, name, "down")
-    eventually(lambda: not host.get(f"pods -n {name}")["items"], "the end of its pods")
+    until(lambda: not host.get(f"pods -n {name}")["items"], "the end of its pods", PATIENCE_S)
 
 
 def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host):
@@ -132,14 +133,14 @@ def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host
     assert "Delete the pods" in host.attempt("edgek host revoke folder /mnt/pool").stderr
     remove(host, "pool")
     host.run("edgek host revoke folder /mnt/pool")
-    eventually(lambda: host.attempt("pgrep -x bindfs").returncode != 0, "the end of bindfs")
+    until(lambda: host.attempt("pgrep -x bindfs").returncode != 0, "the end of bindfs", PATIENCE_S)
     assert not host.exists("/etc/systemd/system/paths.target.wants/edgek-folders.path")
 
 
 def test_a_pool_that_a_script_mounts_needs_each_of_its_disks(host, loop_disks):
     def unmount_pool() -> None:
         script = "! mountpoint /mnt/tank || systemctl stop /mnt/tank"
-        eventually(lambda: host.attempt(script).returncode == 0, "bindfs to let the pool go")
+        until(lambda: host.attempt(script).returncode == 0, "bindfs to let the pool go", PATIENCE_S)
 
     def mount_pool(branches: str, before: str = "true") -> None:
         unmount_pool()
@@ -156,10 +157,10 @@ def test_a_pool_that_a_script_mounts_needs_each_of_its_disks(host, loop_disks):
 
     def stop() -> None:
         host.run("edgek stop -n tank --all")
-        eventually(lambda: not host.get("pods -n tank")["items"], "the end of its pods")
+        until(lambda: not host.get("pods -n tank")["items"], "the end of its pods", PATIENCE_S)
 
     def files() -> list[str]:
-        eventually(lambda: running(host, "tank"), "the start")
+        until(lambda: running(host, "tank"), "the start", PATIENCE_S)
         return host.run("edgek exec -n tank deployment/app -- ls /data").split()
 
     every, app = "/mnt/disk*/media", "/mnt/tank/app"
@@ -221,7 +222,7 @@ def test_a_service_that_cannot_write_to_an_overlay_in_its_folder_is_unsettled(ho
     """)
     host.attempt(f"cd {APPS}/layers; edgek compose up -d")
     assert f"no grant covers the overlay at {point}" in told(host, f"cannot write to {point}")
-    eventually(lambda: running(host, "layers"), "the start")
+    until(lambda: running(host, "layers"), "the start", PATIENCE_S)
     assert inside(host, "layers", "touch /data/mods/new || echo denied") == "denied\n"
 
     write_project(host, "layers", "./data:/data", "./data/mods:/data/mods:ro")
@@ -291,14 +292,14 @@ def test_services_wait_for_their_disks_and_start_when_those_come(host):
     host.run(re.search(r"`(sudo edgek host forget-disk /mnt/usb)`", said)[1])
     host.run(f"mount --bind /var/ssd {APPS}/db/data")
     for name in ("db", "films", "stick"):
-        eventually(lambda name=name: running(host, name), name)
+        until(lambda name=name: running(host, name), name, PATIENCE_S)
     assert inside(host, "db", "echo again >> /data/name; cat /data/name") == "ssd\nrow\nagain\n"
     assert inside(host, "films", "cat /data/name") == "nas\n"
     assert inside(host, "stick", "ls /data") == ""
 
     compose(host, "db", "stop")
     host.run(f"umount {APPS}/db/data")
-    eventually(lambda: "/var/ssd" not in host.run("findmnt"), "the views to let the disk go")
+    until(lambda: "/var/ssd" not in host.run("findmnt"), "the views to let the disk go", PATIENCE_S)
     host.attempt(f"cd {APPS}/db; timeout 5 edgek compose start")
     host.run(re.search(r"`(sudo edgek host forget-disk \S+/db/data)`", told(host, "db/data`"))[1])
-    eventually(lambda: running(host, "db"), "the start without the disk")
+    until(lambda: running(host, "db"), "the start without the disk", PATIENCE_S)

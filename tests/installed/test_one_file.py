@@ -7,7 +7,8 @@ import shutil
 import pytest
 
 from tests.installed.cache import one_file
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 PYTHON = "/opt/edgek/venv/bin/python"
@@ -97,11 +98,13 @@ def test_the_helpers_work(host):
     host.run("edgek volume snapshot data")
     assert host.run("edgek volume export data - | tar -xO --wildcards '*note'") == "kept\n"
     host.run("systemd-run -q -u forward edgek port-forward deploy/hello 8099:8080")
-    eventually(lambda: host.attempt("curl -f localhost:8099").returncode == 0, "port-forward")
+    until(
+        lambda: host.attempt("curl -f localhost:8099").returncode == 0, "port-forward", PATIENCE_S
+    )
     host.run("systemctl stop forward; mkdir /srv/built")
     made = 'services: {web: {image: "localhost/edgek-hello:1", restart: always}}'
     host.run("cat > /srv/built/compose.yaml; ln -s /srv/built /etc/edgek", made)
-    eventually(lambda: "web" in host.run("edgek get deploy -A"), "the Compose project")
+    until(lambda: "web" in host.run("edgek get deploy -A"), "the Compose project", PATIENCE_S)
     host.settle()
     host.run("mkdir own; echo 'from edgek import manifests as m' > own/mine.py")
     host.run("cat > app.py", APPLICATION)

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 from tests.support.storage import disks
 
 pytestmark = pytest.mark.long
@@ -28,7 +29,7 @@ def test_an_installation_its_grants_and_its_pods_stay_and_unsynced_files_do_not(
 
     assert host.run("cat /{etc,home,var}/synced") == "kept\n" * 3
     assert host.attempt("cat /{etc,home,var}/unsynced /run/synced").stdout == ""
-    eventually(lambda: not host.attempt("edgek exec deploy/hello -- ls").returncode, "a pod")
+    until(lambda: not host.attempt("edgek exec deploy/hello -- ls").returncode, "a pod", PATIENCE_S)
     host.settle()
     assert host.run("edgek host list") == grants
 

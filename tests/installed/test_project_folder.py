@@ -13,7 +13,8 @@ from itertools import pairwise
 import pytest
 
 from tests.installed import cache, environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -68,7 +69,9 @@ def deploy(host: Host, command: list[str]) -> str:
 
 def sql(host: Host, query: str) -> str:
     ask, done = f"edgek exec -n shop deploy/db -- psql -AtU postgres -c '{query}'", []
-    eventually(lambda: done.append(host.attempt(ask)) or not done[-1].returncode, "PostgreSQL")
+    until(
+        lambda: done.append(host.attempt(ask)) or not done[-1].returncode, "PostgreSQL", PATIENCE_S
+    )
     return done[-1].stdout
 
 
@@ -81,7 +84,7 @@ def acknowledged(host: Host) -> dict[int, int]:
 def lost(host: Host) -> list[int]:
     """Wait until the writer gets through, and return the rows that the database lacks."""
     count = len(acknowledged(host))
-    eventually(lambda: len(acknowledged(host)) > count + 3, "the writer")
+    until(lambda: len(acknowledged(host)) > count + 3, "the writer", PATIENCE_S)
     rows = acknowledged(host)
     return sorted(rows.keys() - set(map(int, sql(host, "select n from t").split())))
 
@@ -100,7 +103,7 @@ def site(boot):
             cache.sh(*host.command("edgek", "image", "import", "-"), stdin=archive)
     pi.run("mkdir /srv/shop; cd /srv/shop; echo hi > motd.txt; touch compose.yaml")
     pi.run("chown -R 1000:1000 /srv/shop; edgek host folder /srv/shop --keep-owners --trust-edgek")
-    eventually(lambda: "folder-data" in deploy(pi, ["postgres"]), "the grant")
+    until(lambda: "folder-data" in deploy(pi, ["postgres"]), "the grant", PATIENCE_S)
     pi.run("edgek apply -f -", POLICY)
     sql(pi, "create table t (n int, written timestamptz default now())")
     pi.run("cd /srv/shop/data; head -c 200M /dev/urandom > ballast; chown 999:999 ballast")
@@ -119,7 +122,7 @@ def test_a_damaging_update_is_undone_in_place_across_a_power_cut(site):
     assert not lost(attic)
     data, began = pi.path("/srv/shop/data"), time.time()
     deploy(pi, ["sh", "-c", DAMAGE])
-    eventually((data / "damaged").exists, "the damage")
+    until((data / "damaged").exists, "the damage", PATIENCE_S)
     while (data / "damaged").exists():
         assert time.time() < began + 200, "no restore has begun"
         time.sleep(0.001)
@@ -144,7 +147,9 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     pi, attic, owners = site
     began = time.time()
     pi.cut_power()
-    eventually(lambda: "alive" not in attic.run("edgek members | grep ^pi"), "the loss of pi")
+    until(
+        lambda: "alive" not in attic.run("edgek members | grep ^pi"), "the loss of pi", PATIENCE_S
+    )
     for claim in CLAIMS:
         attic.run(f"edgek volume promote {claim} --force")
     missing, rows = lost(attic), acknowledged(attic)
@@ -156,12 +161,16 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
 
     pi.boot_again(attic.switch)
     attic.run("edgek dismiss pvc/folder-data pvc/folder-motd-txt -n shop")
-    eventually(lambda: "is stale" in pi.attempt("edgek data -n shop").stdout, "the warning")
+    until(lambda: "is stale" in pi.attempt("edgek data -n shop").stdout, "the warning", PATIENCE_S)
     assert pi.run(OWNERS) == owners
     assert 'command: ["postgres"]' in pi.run("cat /srv/shop/compose.yaml")
     # An edit before pi has examined its stale folders is reported then, and not by the move.
     mark = "edgek.dev/written-at"
-    eventually(lambda: pi.run("edgek get pv -o json").count(mark) >= len(CLAIMS), "the examination")
+    until(
+        lambda: pi.run("edgek get pv -o json").count(mark) >= len(CLAIMS),
+        "the examination",
+        PATIENCE_S,
+    )
     began = time.time()
     pi.run("echo edited > /srv/shop/motd.txt")
     move = "edgek project move shop pi"

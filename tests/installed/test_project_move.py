@@ -11,7 +11,8 @@ from itertools import pairwise
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 from tests.support.storage import disks
 
 pytestmark = [
@@ -84,7 +85,7 @@ def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
     cellar.run(f"chown -R 999:999 {OLD}/data/db; chmod 700 {OLD}/data/db")
     cellar.run("mkdir /srv/music; echo la > /srv/music/song")
     cellar.run(f"edgek host folder {OLD} --keep-owners")
-    eventually(lambda: OLD in json.dumps(cellar.get("node/cellar")), "the grant")
+    until(lambda: OLD in json.dumps(cellar.get("node/cellar")), "the grant", PATIENCE_S)
     as_pi(cellar, "cd blog; edgek compose up -d --wait; edgek project snapshot")
     before = cellar.run(CONTENT.format(OLD))
 
@@ -100,7 +101,7 @@ def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
     print("longest pause:", max(b - a for a, b in pairwise(map(int, log.split()))), "s")
 
     why = "edgek status || true"
-    eventually(lambda: "without the files of /srv/music" in attic.run(why), "the reason")
+    until(lambda: "without the files of /srv/music" in attic.run(why), "the reason", PATIENCE_S)
     attic.run("mkdir /srv/music; echo la > /srv/music/song")
     attic.run("edgek wait --settled --timeout 3m")
     running = pods(attic)

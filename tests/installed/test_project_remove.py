@@ -9,7 +9,8 @@ import pytest
 
 from edgek.host.install import sample
 from tests.installed import environments
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,
@@ -73,7 +74,7 @@ def hosts(boot):
         replicas = cellar.get("volumereplicas -n photos")["items"]
         return sum("copy" in each.get("status", {}) for each in replicas)
 
-    eventually(lambda: copies() == 2, "the replicas")
+    until(lambda: copies() == 2, "the replicas", PATIENCE_S)
     return cellar, attic
 
 
@@ -88,7 +89,7 @@ def test_a_removed_project_leaves_its_folder_and_the_trash(hosts):
     assert "expires in about 6 months" in said
     assert say(cellar, "mv photos old; cat old/data/photo") == "cat\n"
     copies = {(c, kind) for c in ("cache", "folder-data") for kind in ("snapshot", "replica")}
-    eventually(lambda: trash(cellar) == {("cache", "volume"), *copies}, "the trash")
+    until(lambda: trash(cellar) == {("cache", "volume"), *copies}, "the trash", PATIENCE_S)
     left = "edgek status; edgek project list; edgek host list; edgek get ns,pv,secrets -A"
     assert "photos" not in say(cellar, left)
     for command in re.findall(r"^  (edgek .+)", said, re.M):
@@ -102,7 +103,11 @@ def test_a_host_with_a_copy_must_be_there(hosts):
     cellar, attic = hosts
     attic.run("edgek uninstall")
     dry_run = "edgek project remove blog --dry-run"
-    eventually(lambda: "edgek node remove attic" in cellar.attempt(dry_run).stderr, "the refusal")
+    until(
+        lambda: "edgek node remove attic" in cellar.attempt(dry_run).stderr,
+        "the refusal",
+        PATIENCE_S,
+    )
     say(cellar, "edgek node remove attic --yes")
     say(cellar, dry_run)
     cellar.run("edgek delete replicapolicy all; edgek delete volumereplicas --all -n blog")
@@ -144,7 +149,9 @@ def test_a_source_and_a_loss_come_first_and_an_interruption_does_no_harm(hosts):
     freed = json.dumps({"metadata": {"finalizers": None}})
     cellar.run(f"edgek patch {claim} --type merge -p '{freed}'")
     say(cellar, remove)
-    eventually(lambda: {("text", "volume"), ("text", "snapshot")} <= trash(cellar), "the trash")
+    until(
+        lambda: {("text", "volume"), ("text", "snapshot")} <= trash(cellar), "the trash", PATIENCE_S
+    )
 
 
 def test_the_next_backup_has_no_ended_project(hosts):

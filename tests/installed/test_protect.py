@@ -11,7 +11,8 @@ import pytest
 from edgek.host.install import sample
 from edgek.host.install.system import VENV
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,
@@ -146,5 +147,5 @@ def test_a_folder_that_survives_the_system_is_kept_with_its_edited_files(hosts):
     script = "cat /data/newer; echo TITLE=$TITLE"
     said = say(attic, f"cd {FOLDER}; edgek compose exec -T app sh -c '{script}'")
     assert {"later", "TITLE=three"} <= {*said.split()}
-    eventually(lambda: len({p["cluster"] for p in points(attic)}) == 3, "the next backup")
+    until(lambda: len({p["cluster"] for p in points(attic)}) == 3, "the next backup", PATIENCE_S)
     say(attic, "edgek protect --to /srv/backups --kit new.txt --yes")

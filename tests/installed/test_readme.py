@@ -11,7 +11,7 @@ import subprocess
 import pytest
 
 from tests.installed import cache, differences, environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.installed.tours import (
     BEYOND_KUBERNETES,
     CLUSTER,
@@ -30,6 +30,7 @@ from tests.installed.tours import (
 )
 from tests.support.objects.storagekit import claim_yaml, manifest, pod_spec
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 KIT = "/home/pi/edgek-kit-offsite.txt"
 
@@ -139,7 +140,9 @@ def test_ten_minutes(first):
             assert "9Mi" in first.run("edgek get deployment hello -o yaml")
         for words, count in replicas.items():
             if words in step.command:
-                eventually(lambda n=count: len(ready(first)) == n, f"{count} pods: {step.line}")
+                until(
+                    lambda n=count: len(ready(first)) == n, f"{count} pods: {step.line}", PATIENCE_S
+                )
     first.settle()
 
 
@@ -188,14 +191,16 @@ def test_a_shutdown_by_systemd_leaves_a_final_replica(first, third):
     replica = manifest("VolumeReplica", "notes", "edgek.dev/v1", spec=copied)
     docs = claim_yaml("notes", size="10Mi"), manifest("Pod", "notes", spec=spec), replica
     first.run("edgek apply -f -", "---\n".join(docs))
-    eventually(lambda: rows() == "start\n", "the pod runs")
-    eventually(lambda: first.get("vr notes").get("status", {}).get("copy"), "the first pass")
+    until(lambda: rows() == "start\n", "the pod runs", PATIENCE_S)
+    until(lambda: first.get("vr notes").get("status", {}).get("copy"), "the first pass", PATIENCE_S)
     third.attempt("systemctl poweroff")
-    eventually(
-        lambda: "the copy is final" in first.attempt("edgek why vr/notes").stdout, "it is off"
+    until(
+        lambda: "the copy is final" in first.attempt("edgek why vr/notes").stdout,
+        "it is off",
+        PATIENCE_S,
     )
     assert "Nothing is lost" in first.run("edgek volume promote notes")
-    eventually(lambda: rows().startswith("start\nend\n"), "the last write is in the claim")
+    until(lambda: rows().startswith("start\nend\n"), "the last write is in the claim", PATIENCE_S)
 
 
 @pytest.mark.long
@@ -211,7 +216,11 @@ def test_an_owner_upgrades_undoes_protects_and_recovers_a_project(boot):
 
     def assert_has_the_notes(host: Host) -> None:
         assert host.run("cat /home/pi/notes/data/index.html") == "Buy milk.\n"
-        eventually(lambda: host.attempt("curl localhost:8080").stdout == "Buy milk.\n", "the page")
+        until(
+            lambda: host.attempt("curl localhost:8080").stdout == "Buy milk.\n",
+            "the page",
+            PATIENCE_S,
+        )
 
     *on_the_first_host, emptying, restoring, protecting, failing_over = tours()[OWNER]
     lost = new_host("lost", "--sample")
@@ -238,15 +247,23 @@ def test_an_owner_upgrades_undoes_protects_and_recovers_a_project(boot):
     on_a_terminal(hosts[protecting.prompt], protecting)
     cellar.down()
     attic = hosts[failing_over.prompt]
-    eventually(lambda: re.search(r"^cellar +dead", attic.run("edgek members"), re.M), "its death")
+    until(
+        lambda: re.search(r"^cellar +dead", attic.run("edgek members"), re.M),
+        "its death",
+        PATIENCE_S,
+    )
     on_a_terminal(attic, failing_over)
     assert_has_the_notes(attic)
 
 
 def assert_shares_the_sample(host: Host) -> None:
-    eventually(lambda: host.attempt("edgek get service hello").returncode == 0, "the Service")
+    until(
+        lambda: host.attempt("edgek get service hello").returncode == 0, "the Service", PATIENCE_S
+    )
     curl = f"curl -fsS -m 5 http://{host.service_address('hello')}/"
-    eventually(lambda: host.attempt(curl).stdout.endswith(" first\n"), "an answer from first")
+    until(
+        lambda: host.attempt(curl).stdout.endswith(" first\n"), "an answer from first", PATIENCE_S
+    )
 
 
 @pytest.fixture(scope="module")
@@ -265,10 +282,10 @@ def test_the_three_ways(checkout):
     follow(checkout, restarting)
     follow(checkout, scaling)
     assert "hello-" in follow(checkout, listing)
-    eventually(lambda: len(ready(checkout)) == 3, "a third pod")
+    until(lambda: len(ready(checkout)) == 3, "a third pod", PATIENCE_S)
     assert [each in json.dumps(ready(checkout)) for each in before] == [True, True]
     follow(checkout, dropping)
-    eventually(lambda: len(ready(checkout)) == 2, "the number of pods that the file has")
+    until(lambda: len(ready(checkout)) == 2, "the number of pods that the file has", PATIENCE_S)
 
 
 @pytest.mark.long
@@ -283,7 +300,9 @@ def test_what_kubernetes_lacks(checkout):
         for line in step.shown:
             assert re.search(".*".join(map(re.escape, line.split("…"))), said), said
         if "ten workers start" in step.line:
-            eventually(lambda: checkout.get("deploy workers")["spec"]["replicas"] == 10, "ten")
+            until(
+                lambda: checkout.get("deploy workers")["spec"]["replicas"] == 10, "ten", PATIENCE_S
+            )
     assert "appendonly" in said
     checkout.run("edgek delete -f /srv/edgek/fixtures/apps/workers.yaml")
     checkout.settle()
@@ -318,5 +337,5 @@ def test_three_hosts_on_one_machine(checkout):
     for step in tours()[CLUSTER]:
         follow(checkout, step, "/srv/edgek")
         if effect := effects.pop(step.command.partition("scripts/cluster ")[2], None):
-            eventually(effect, step.line)
+            until(effect, step.line, PATIENCE_S)
     assert not effects

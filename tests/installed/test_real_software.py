@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.installed.cache import IMAGES, PYTHON
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -30,7 +31,7 @@ def host(boot) -> Host:
     host.run(f"cat /opt/images/{piped} | edgek image import -")
     for manifest in MANIFESTS:
         host.run(f"cat > /etc/edgek/{manifest.name}", manifest.read_text())
-    eventually(lambda: len(host.get("deployments")["items"]) == len(APPS), "the Deployments")
+    until(lambda: len(host.get("deployments")["items"]) == len(APPS), "the Deployments", PATIENCE_S)
     host.settle()
     host.run("edgek create secret generic applied --from-literal=word=sesame")
     host.run("mv /root/away /root/v")
@@ -59,7 +60,11 @@ def test_nginx_runs_as_the_user_of_its_image_and_its_log_can_be_read(host):
     for app, user in (("nginx", "root"), ("nginx-www", "www-data")):
         assert host.run(f"edgek exec deploy/{app} -- id -un") == f"{user}\n"
         host.run(f"curl -sS http://{host.service_address(app)}/seen")
-        eventually(lambda app=app: "GET /seen" in host.run(f"edgek logs deploy/{app}"), "the log")
+        until(
+            lambda app=app: "GET /seen" in host.run(f"edgek logs deploy/{app}"),
+            "the log",
+            PATIENCE_S,
+        )
 
 
 def test_doctor_finds_the_installation_sound_with_and_without_the_agent(host):

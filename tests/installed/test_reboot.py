@@ -5,7 +5,8 @@ import time
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -48,12 +49,12 @@ def test_services_stop_in_their_own_time_and_start_in_order(boot):
     host = boot("reboot")
     environments.install(host, "--sample")
     host.run("mkdir /srv/shop; cd /srv/shop; cat > compose.yaml; edgek apply -f .", COMPOSE)
-    eventually(lambda: lines(host) == START, "the first start")
+    until(lambda: lines(host) == START, "the first start", PATIENCE_S)
 
     host.attempt("systemctl poweroff")
     time.sleep(STOP_S / 2)  # One wait for the shutdown would be too short.
     host.reboot()
 
-    eventually(lambda: lines(host).count("app starts") > 1, "the second start")
+    until(lambda: lines(host).count("app starts") > 1, "the second start", PATIENCE_S)
     host.settle()
     assert lines(host) == [*START, *STOP, *START]

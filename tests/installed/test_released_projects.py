@@ -22,9 +22,10 @@ from edgek.api.stored import update_record
 from edgek.host.install import sample
 from tests.installed import cache
 from tests.installed.conftest import RUNNING
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.support import release
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,
@@ -132,7 +133,7 @@ def start_project(host: Host, name: str) -> None:
     write_project(host, name, SERVE)
     host.run(f"cd /srv/{name}; echo A=b > .env; echo first > data/rows; chown -R 1000:1000 .")
     host.run(f"edgek host folder /srv/{name} --keep-owners --trust-edgek")
-    eventually(lambda: "folder-data" in host.run(f"edgek apply -f /srv/{name}"), "the grant")
+    until(lambda: "folder-data" in host.run(f"edgek apply -f /srv/{name}"), "the grant", PATIENCE_S)
 
 
 def inside(host: Host, project: str, script: str) -> str:
@@ -140,14 +141,20 @@ def inside(host: Host, project: str, script: str) -> str:
 
 
 def await_rows(host: Host, project: str, rows: str) -> None:
-    eventually(lambda: inside(host, project, "cat /data/rows") == rows, f"{rows!r} in {project}")
+    until(
+        lambda: inside(host, project, "cat /data/rows") == rows,
+        f"{rows!r} in {project}",
+        PATIENCE_S,
+    )
 
 
 def write_album(host: Host, name: str, *folders: str) -> None:
     """Have album make a private file in each folder, which the login must then own."""
     for folder in folders:
         script = f"umask 077; echo pod > /{folder}/{name} && echo written"
-        eventually(lambda script=script: inside(host, "album", script), f"a write to {folder}")
+        until(
+            lambda script=script: inside(host, "album", script), f"a write to {folder}", PATIENCE_S
+        )
         file = f"/home/pi/{folder}/{name}"
         assert host.run(f"stat -c %U:%G {file}; cat {file}") == "pi:pi\npod\n"
 
@@ -165,7 +172,7 @@ def go_back_as_advised(host: Host, project: str) -> None:
     def why() -> str:
         return " ".join(host.attempt(f"edgek why -n {project} deploy/app").stdout.split())
 
-    eventually(lambda: "edgek on node pi restarted" in why(), "the reason for no rollback")
+    until(lambda: "edgek on node pi restarted" in why(), "the reason for no rollback", PATIENCE_S)
     assert host.run(f"cat /srv/{project}/data/rows") == "migrated\n"
     said = host.attempt(f"edgek status {project}").stdout
     step = re.search(rf"edgek project restore {project} [\w-]+", said)
@@ -178,14 +185,14 @@ def await_backup(host: Host, request: str | None) -> None:
         status = host.get("backupschedule/offsite").get("status", {})
         return (status.get("request"), status.get("phase")) == (request, "Succeeded")
 
-    eventually(has_run, "the off-site backup")
+    until(has_run, "the off-site backup", PATIENCE_S)
 
 
 def replicate(site: ReleasedProjects, word: str) -> None:
     """Have shop write a file, and wait until its replica has it."""
     inside(site.pi, "shop", f"touch /data/{word}")
     search = f"find /var/lib/edgek -name {word}"
-    eventually(lambda: site.attic.attempt(search).stdout, "a pass of the replica")
+    until(lambda: site.attic.attempt(search).stdout, "a pass of the replica", PATIENCE_S)
 
 
 def lasting(pi: Host) -> dict[str, object]:
@@ -313,11 +320,17 @@ def test_the_next_off_site_backup_takes_no_more_than_that_of_the_release(site):
 def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site, commit):
     pi = site.pi
     pi.run("touch /srv/{good,bad}/data/go")
-    eventually(lambda: update_state(pi, "good") == update_record.PASSED, "the end of the probation")
+    until(
+        lambda: update_state(pi, "good") == update_record.PASSED,
+        "the end of the probation",
+        PATIENCE_S,
+    )
     if commit == release.LEVEL_5:
         go_back_as_advised(pi, "bad")
     else:
-        eventually(lambda: update_state(pi, "bad") == update_record.ROLLED_BACK, "the rollback")
+        until(
+            lambda: update_state(pi, "bad") == update_record.ROLLED_BACK, "the rollback", PATIENCE_S
+        )
     await_rows(pi, "bad", "first\n")
     assert pi.run("cd /srv; cat {good,bad}/data/rows; ls bad/data") == "migrated\nfirst\nrows\n"
     assert_nothing_is_newer_than_the_release(pi, commit)
@@ -361,7 +374,11 @@ def test_the_granted_folders_serve_old_pods_new_pods_and_those_after_a_reboot(si
 def test_the_replica_is_promoted(site):
     replicate(site, "before-promotion")
     site.pi.cut_power()
-    eventually(lambda: "alive" not in site.attic.run("edgek members | grep ^pi"), "the loss of pi")
+    until(
+        lambda: "alive" not in site.attic.run("edgek members | grep ^pi"),
+        "the loss of pi",
+        PATIENCE_S,
+    )
     site.attic.run(f"edgek volume promote {CLAIM} --force")
     await_rows(site.attic, "shop", "first\n")
 

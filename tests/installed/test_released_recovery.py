@@ -17,9 +17,10 @@ from edgek.api import levels
 from edgek.api.registry import KINDS
 from edgek.host.install import sample
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.support import release
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,
@@ -86,7 +87,7 @@ def points_in(host: Host, project: str, store: str) -> list[dict]:
         found.extend(item for item in listed if item["store"] == store)
         return bool(found)
 
-    eventually(are_listed, f"the {store} of {project}")
+    until(are_listed, f"the {store} of {project}", PATIENCE_S)
     return found
 
 
@@ -94,9 +95,17 @@ def replicate(site: ReleasedPair, project: str, word: str) -> None:
     """Have the service write a file, and wait until a pass of the replica has had it."""
     compose(site.home(project), project, f"exec -T app touch /data/{word}")
     keeper = site.other(project)
-    eventually(lambda: keeper.attempt(f"find /var/lib/edgek -name {word}").stdout, "the replica")
+    until(
+        lambda: keeper.attempt(f"find /var/lib/edgek -name {word}").stdout,
+        "the replica",
+        PATIENCE_S,
+    )
     seen = points_in(keeper, project, "replica")[-1]["takenAt"]
-    eventually(lambda: points_in(keeper, project, "replica")[-1]["takenAt"] > seen, "its next pass")
+    until(
+        lambda: points_in(keeper, project, "replica")[-1]["takenAt"] > seen,
+        "its next pass",
+        PATIENCE_S,
+    )
 
 
 def back_up(host: Host, request: str) -> None:
@@ -105,7 +114,7 @@ def back_up(host: Host, request: str) -> None:
         return (status.get("request"), status.get("phase")) == (request, "Succeeded")
 
     host.run(f"edgek annotate backupschedule/offsite edgek.dev/run={request} --overwrite")
-    eventually(has_run, "the backup")
+    until(has_run, "the backup", PATIENCE_S)
 
 
 def protect(site: ReleasedPair) -> None:
@@ -148,12 +157,13 @@ def undo_a_second_version(host: Host, project: str) -> None:
     """Leave the file naming an image that has written a row and was undone."""
     host.run(f"sed -i 's|{FIRST}|{UNDONE}|' /srv/{project}/compose.yaml")
     compose(host, project, "up -d")
-    eventually(lambda: images(host, project) == {UNDONE}, "the second version")
+    until(lambda: images(host, project) == {UNDONE}, "the second version", PATIENCE_S)
     host.run(f"edgek wait --for=condition=Ready pods --all -n {project} --timeout=120s")
     write(host, project, "undone")
-    eventually(
+    until(
         lambda: not host.attempt(f"edgek rollout accept deploy/app -n {project}").returncode,
         "its probation",
+        PATIENCE_S,
     )
     host.run(f"edgek project restore {project} --before-update --yes")
     host.run(f"edgek project dismiss {project}")
@@ -272,11 +282,11 @@ def test_the_replica_that_the_release_began_takes_over(site):
     replicate(site, "blog", "upgraded")
     site.cellar.cut_power()
     plan = "edgek node failover cellar --dry-run"
-    eventually(lambda: not attic.attempt(plan).returncode, "the loss of cellar")
+    until(lambda: not attic.attempt(plan).returncode, "the loss of cellar", PATIENCE_S)
     attic.run("edgek node failover cellar --yes")
     read = "edgek exec -n blog deploy/app -- cat /data/rows /cache/rows"
     wanted = ["first", "second", "third"] * 2
-    eventually(lambda: attic.attempt(read).stdout.split() == wanted, "blog on attic")
+    until(lambda: attic.attempt(read).stdout.split() == wanted, "blog on attic", PATIENCE_S)
 
 
 def test_the_kit_of_the_release_restores_its_repository_on_a_bare_host(site, boot):

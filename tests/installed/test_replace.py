@@ -19,8 +19,9 @@ import pytest
 
 from edgek.host.install import sample
 from tests.installed import rig
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
 from tests.soak.hosts.installed import InstalledHosts
+from tests.support.polling import until
 from tests.support.storage import disks
 
 pytestmark = [
@@ -79,7 +80,7 @@ class ReplaceableHosts:
     def kill(self, host: str, seen_from: str = SPARE) -> None:
         self.hosts.sync(host)
         self.hosts.cut_power(host)
-        eventually(lambda: "'dead'" in str(self.get("members", seen_from)), "the death")
+        until(lambda: "'dead'" in str(self.get("members", seen_from)), "the death", PATIENCE_S)
 
     def renew(self, host: str, name: str, *, keeps_data_disk: bool) -> str:
         """Give a dead host a new system, and return the command that replaces its node."""
@@ -107,7 +108,7 @@ class ReplaceableHosts:
             copies = [item.get("status", {}).get("copy", {}).get("node") for item in items]
             return copies == [self.nodes[SPARE]] * 4
 
-        eventually(are_there, "the replicas on the spare")
+        until(are_there, "the replicas on the spare", PATIENCE_S)
 
     def settle(self, *projects: str) -> None:
         """Accept the losses. Nothing is then left to do, and nothing names a former node."""
@@ -247,5 +248,7 @@ def test_a_removed_host_that_boots_runs_nothing_on_its_data(site):
     site.run(SPARE, f"edgek node remove {site.nodes[FIRST]} --yes")
     assert site.get("voters list")["voters"] == [site.nodes[SPARE]]
     site.hosts.boot(FIRST)
-    eventually(lambda: "join --discard" in site.attempt(FIRST, "edgek status").stdout, "advice")
+    until(
+        lambda: "join --discard" in site.attempt(FIRST, "edgek status").stdout, "advice", PATIENCE_S
+    )
     assert site.run(FIRST, f"sleep 15; cat {BLOG}/data/starts") == starts

@@ -14,7 +14,8 @@ import edgek
 from edgek.host.install import sample
 from edgek.host.install.storage_driver import CONF
 from tests.installed import cache, environments
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -127,7 +128,7 @@ def test_a_corrected_mount_names_the_volume_that_has_the_data(host):
     assert "`edgek why pg`" in " ".join(said.split())
     host.run(re.search("`(edgek volume export pg/hub-db .*?)`", host.run("edgek why pg"))[1])
     host.run("edgek project dismiss pg")
-    eventually(lambda: inside(host, "pg", "cat /db/rows") == (0, "row\n"), "the rows")
+    until(lambda: inside(host, "pg", "cat /db/rows") == (0, "row\n"), "the rows", PATIENCE_S)
     assert "taken its place" not in host.attempt("edgek status").stdout
 
 
@@ -141,7 +142,7 @@ def test_raw_sockets_work_with_a_lan_address_and_not_in_the_hosts_network(host):
     assert "not permitted" in inside(host, "home", route)[1]
     assert "raw sockets" not in up(host, "home", **keys)
     host.run("edgek host lan eth0; edgek apply -f -", example("host-access.md", "Raw sockets"))
-    eventually(lambda: inside(host, "home", arping.format("net1"))[0] == 0, "a raw socket")
+    until(lambda: inside(host, "home", arping.format("net1"))[0] == 0, "a raw socket", PATIENCE_S)
     assert inside(host, "home", route) == (0, "")
 
 
@@ -202,7 +203,7 @@ def test_only_the_file_with_a_high_uid_becomes_roots(host):
 def test_an_earlier_store_names_the_high_uid_and_the_manual_mends_it(host):
     def import_after_reboot():
         host.reboot()
-        eventually(lambda: not host.attempt("edgek image list").returncode, "the agent")
+        until(lambda: not host.attempt("edgek image list").returncode, "the agent", PATIENCE_S)
         return load(host, "localhost/high:2", with_owners(70000))
 
     host.run(f"sed -i /ignore_chown/d /var/lib/edgek/{CONF}")

@@ -8,7 +8,8 @@ import pytest
 
 from edgek.host.facts.pressure import EVICT_S, RELIEVE_S
 from tests.installed import environments
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -61,7 +62,7 @@ def told(host: Host, words: str) -> dict:
 
 
 def recovers(host: Host) -> None:
-    eventually(lambda: "disk" not in host.attempt("edgek status").stdout, "the recovery")
+    until(lambda: "disk" not in host.attempt("edgek status").stdout, "the recovery", PATIENCE_S)
     host.settle()
     assert "A disk is full" not in host.attempt("edgek doctor").stdout
 
@@ -81,7 +82,11 @@ def test_a_nearly_full_host_replaces_its_pods(host):
         host.run(f"cd /srv/shop; {change}; edgek rollout status -n shop deploy/web --timeout=60s")
         assert host.uids("pods") != before, change
     host.reboot()
-    eventually(lambda: not host.attempt("edgek exec -n shop deploy/web -- ls").returncode, "web")
+    until(
+        lambda: not host.attempt("edgek exec -n shop deploy/web -- ls").returncode,
+        "web",
+        PATIENCE_S,
+    )
     host.run("edgek create cronjob tick --image localhost/edgek-hello:1 --schedule @daily -- true")
     host.run("edgek create job once --from cronjob/tick")
     host.run("edgek wait job/once --for condition=Complete --timeout=60s")

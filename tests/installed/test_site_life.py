@@ -13,10 +13,11 @@ from pathlib import Path
 import pytest
 
 from tests.installed import rig
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.installed.visited_site import site
 from tests.site import nas
 from tests.site.site import APPS, PROJECTS, Site
+from tests.support.polling import until
 
 __all__ = ["site"]
 
@@ -56,7 +57,11 @@ def protect(site: Site) -> str:
 
 
 def await_advice(host: Host, command: str) -> None:
-    eventually(lambda: command in host.attempt("edgek status").stdout, f"status to name {command}")
+    until(
+        lambda: command in host.attempt("edgek status").stdout,
+        f"status to name {command}",
+        PATIENCE_S,
+    )
 
 
 def require_clean(host: Host, but: str = "") -> None:
@@ -67,7 +72,7 @@ def require_clean(host: Host, but: str = "") -> None:
         return all(cause["kind"] == but for cause in causes)
 
     host.settle()
-    eventually(is_clean, "a status without warnings")
+    until(is_clean, "a status without warnings", PATIENCE_S)
 
 
 def nodes_by_project(host: Host) -> dict[str, list[str]]:
@@ -111,7 +116,7 @@ def fail_over_and_move_back(site: Site) -> dict[str, set]:
     said = say(one, f"{back} --yes")
     site.await_writes()
     at_home = {project: ["one"] for project in PROJECTS}
-    eventually(lambda: nodes_by_project(one) == at_home, "all projects to be on their host")
+    until(lambda: nodes_by_project(one) == at_home, "all projects to be on their host", PATIENCE_S)
     assert {project: set(site.missing(project)) for project in site.visited()} == lost
 
     assert "`edgek status` still reports the lost writes" in said

@@ -16,12 +16,13 @@ from pathlib import Path
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
 from tests.installed.visited_site import acknowledged, missing, site
 from tests.site import nas, wording
 from tests.site.images import FIXTURES
 from tests.site.owner import Owner
 from tests.site.site import APPS
+from tests.support.polling import until
 
 __all__ = ["site"]
 
@@ -113,7 +114,7 @@ def await_end_of_probation(site):
     def has_passed():
         return not json.loads(site.one.attempt("edgek status -o json").stdout).get("probation")
 
-    eventually(has_passed, "the end of the probation")
+    until(has_passed, "the end of the probation", PATIENCE_S)
 
 
 def upgrade_that_crashes(owner, site):
@@ -191,7 +192,7 @@ def wrong_image_name(owner, site):
 
 def taken_port(owner, site):
     site.one.run("systemd-run --collect --unit other python3 -m http.server -d /srv 8080")
-    eventually(lambda: site.one.run("ss -Hltn sport = 8080"), "the other program")
+    until(lambda: site.one.run("ss -Hltn sport = 8080"), "the other program", PATIENCE_S)
     ports = re.search(r"ports: .*", site.run("proxy", "cat compose.yaml"))[0]
     owner.edit("proxy", ports, 'ports: ["80:80", "8080:80"]')
     said = owner.run(UP, "proxy", code=1)
@@ -212,7 +213,7 @@ def is_caddyfile_replicated(site):
 
 def failover(owner, site):
     # A fast machine gets here before the next pass, and the earlier edit would be one more loss.
-    eventually(lambda: is_caddyfile_replicated(site), "a replica of the edited Caddyfile")
+    until(lambda: is_caddyfile_replicated(site), "a replica of the edited Caddyfile", PATIENCE_S)
     switch = site.one.switch
     site.one.sync()
     site.one.cut_power()

@@ -8,9 +8,10 @@ import subprocess
 import pytest
 
 from tests.installed import cache
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
 from tests.support import release
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 *OLDER, NEWEST = release.COMMITS
 pytestmark = pytest.mark.skipif(
@@ -66,7 +67,7 @@ def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, com
     before = connections_opened(host)
     with subprocess.Popen(command, stdout=subprocess.PIPE) as traffic:
         try:
-            eventually(lambda: connections_opened(host) > before + 20, "the traffic")
+            until(lambda: connections_opened(host) > before + 20, "the traffic", PATIENCE_S)
             if commit == NEWEST:
                 fail_to_upgrade(host)
             host.run("/root/v/bin/edgek install")

@@ -10,8 +10,9 @@ import re
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import AS_EDGEK, Host, eventually
+from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,
@@ -72,13 +73,13 @@ def test_a_device_is_replugged_and_a_folder_is_mounted_again_after_an_upgrade(bo
     # The rig has no udev, so the test runs the program of the release's rule.
     host.run(f"rm {STICK}; ACTION=remove MAJOR=1 MINOR=5 {program}")
     assert not host.exists("/dev/edgek/ttyUSB0")
-    eventually(lambda: STICK in host.attempt("edgek status").stdout, "the missing device")
+    until(lambda: STICK in host.attempt("edgek status").stdout, "the missing device", PATIENCE_S)
     host.run(f"{PLUG_IN}; ACTION=add MAJOR=1 MINOR=5 {program}")
-    eventually(lambda: works(host, "replugged"), "the device again")
+    until(lambda: works(host, "replugged"), "the device again", PATIENCE_S)
 
     host.run("systemctl restart edgek-devices.service 'edgek-folder-*.service'")
     host.run(f"{AS_EDGEK} systemctl --user restart podman.service")
     host.run("cd /srv/radio; edgek compose restart")
-    eventually(lambda: works(host, "restarted"), "the restarted service")
+    until(lambda: works(host, "restarted"), "the restarted service", PATIENCE_S)
     host.settle()
     assert host.run("systemctl list-units --failed --plain --no-legend 'edgek*'") == ""

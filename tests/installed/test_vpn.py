@@ -17,7 +17,8 @@ from pathlib import Path
 import pytest
 
 from tests.installed import environments
-from tests.installed.host import AS_EDGEK, Host, eventually
+from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -171,7 +172,9 @@ def arrived(host: Host, counter: str) -> int:
 
 def assert_more_arrive(host: Host, counter: str) -> None:
     before = arrived(host, counter)
-    eventually(lambda: arrived(host, counter) > before + 20, f"packets that count as {counter}")
+    until(
+        lambda: arrived(host, counter) > before + 20, f"packets that count as {counter}", PATIENCE_S
+    )
 
 
 def logs(host: Host, service: str, flags: str = "") -> str:
@@ -185,7 +188,7 @@ def fetcher_id(host: Host) -> str:
 
 
 def assert_all_is_tunnelled(host: Host, earlier_fetcher: str = "") -> None:
-    eventually(lambda: fetcher_id(host) not in ("", earlier_fetcher), "a new fetcher")
+    until(lambda: fetcher_id(host) not in ("", earlier_fetcher), "a new fetcher", PATIENCE_S)
     assert_more_arrive(host, "tunnelled")
     assert_more_arrive(host, "lan")
     assert (arrived(host, "leaked"), arrived(host, "dns")) == (0, 0)
@@ -234,7 +237,7 @@ def test_when_the_client_is_killed_while_the_agent_is_down(host):
     (pid,) = host.run("pgrep -xf 'wireguard-go -f wg0'").split()
     host.run(f"systemctl stop edgek; kill -9 {pid}")
     try:
-        eventually(lambda: not host.exists(f"/proc/{pid}"), "the client's end")
+        until(lambda: not host.exists(f"/proc/{pid}"), "the client's end", PATIENCE_S)
         time.sleep(2)
         assert_more_arrive(host, "lan")  # The program still sends, and the pod is connected.
         assert (arrived(host, "leaked"), arrived(host, "dns")) == (0, 0)
@@ -269,8 +272,8 @@ def test_after_a_power_cut(host):
 
 def test_up_starts_both_again_after_the_client_was_killed(host):
     host.run("cd /srv/media; timeout 100 edgek compose restart tunnel; edgek compose kill tunnel")
-    eventually(lambda: not fetcher_id(host), "the fetcher's stop")
-    eventually(lambda: "Unsettled" in host.attempt("edgek status").stdout, "the verdict")
+    until(lambda: not fetcher_id(host), "the fetcher's stop", PATIENCE_S)
+    until(lambda: "Unsettled" in host.attempt("edgek status").stdout, "the verdict", PATIENCE_S)
     host.run("cd /srv/media; timeout 100 edgek compose up -d --wait")
     assert_all_is_tunnelled(host)
 

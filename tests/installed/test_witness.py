@@ -14,8 +14,9 @@ import pytest
 
 from tests.e2e.harness.backups import NOTES
 from tests.installed import cache
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 pytestmark = pytest.mark.long
 
@@ -60,7 +61,7 @@ def test_it_joins_and_becomes_a_voter(site):
     one, _, nas = site
     token = one.run("edgek token create").strip()
     nas.run("cat > compose.yaml; docker compose up -d", COMPOSE.replace(": TOKEN", f": {token}"))
-    eventually(lambda: len(members(nas, EDGEK)) == 3, "the witness")
+    until(lambda: len(members(nas, EDGEK)) == 3, "the witness", PATIENCE_S)
     one.run("edgek apply -f -", NOTES + REPLICA)
     assert "3 of 3 members live" in nas.run(f"{EDGEK} status || true")
     assert token not in nas.run("docker compose logs; ps -eww -o args")
@@ -88,7 +89,11 @@ def test_a_container_that_cannot_work_says_why(site, options, words):
 def test_a_new_container_with_published_ports_is_the_same_voter(site):
     one, _, nas = site
     voters = "voters list -o json"
-    eventually(lambda: len(json.loads(nas.run(f"{EDGEK} {voters}"))["voters"]) == 3, "three voters")
+    until(
+        lambda: len(json.loads(nas.run(f"{EDGEK} {voters}"))["voters"]) == 3,
+        "three voters",
+        PATIENCE_S,
+    )
     before = members(one)
     nas.run("docker compose stop")
     assert nas.run("docker inspect -f {{.State.ExitCode}} root-witness-1") == "0\n"
@@ -97,7 +102,7 @@ def test_a_new_container_with_published_ports_is_the_same_voter(site):
     bridged = COMPOSE.replace("network_mode: host", PUBLISHED)
     bridged = bridged.replace("EDGEK_TOKEN: TOKEN", f"EDGEK_NODE_IP: {nas.address}")
     nas.run("cat > compose.yaml; docker compose up -d", bridged)
-    eventually(lambda: members(nas, EDGEK) == members(one) == before, "the same members")
+    until(lambda: members(nas, EDGEK) == members(one) == before, "the same members", PATIENCE_S)
     assert json.loads(nas.run(f"{EDGEK} {voters}"))["voters"] == ["nas", "one", "two"]
 
 
@@ -107,9 +112,11 @@ def test_the_data_fails_over_unaided(site):
     (first,) = notes(hosts[0])
     lost, left = hosts if first == "one" else hosts[::-1]
     silent = f"{EDGEK} status -o json || true"  # A voter grants nothing just after its start.
-    eventually(lambda: not json.loads(nas.run(silent))["fencing"]["silentSeconds"], "its vote")
+    until(
+        lambda: not json.loads(nas.run(silent))["fencing"]["silentSeconds"], "its vote", PATIENCE_S
+    )
     lost.cut_power()
     cut = time.monotonic()
-    eventually(lambda: len(notes(left)) == 2, "the pod on the other host")
+    until(lambda: len(notes(left)) == 2, "the pod on the other host", PATIENCE_S)
     print(f"\nThe pod ran on the copy {time.monotonic() - cut:.1f} s after the power cut.")
     assert notes(left)[0] == first != notes(left)[1]

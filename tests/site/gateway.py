@@ -9,8 +9,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.installed import cache, rig
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
 from tests.support import isolation
+from tests.support.polling import until
 
 ADDRESS = f"{rig.SUBNET}.1"
 REGISTRY_NAME, REGISTRY_PORT = "registry.test", 5000
@@ -56,8 +57,8 @@ class Gateway(rig.Rig):
             f"--log-facility=- --host-record={REGISTRY_NAME},{ADDRESS}"
         )
         self.spawn("dns", "dnsmasq", *options.split())
-        eventually(lambda: self._listens(REGISTRY_PORT), "the registry")
-        eventually(lambda: self._listens(53), "the name server")
+        until(lambda: self._listens(REGISTRY_PORT), "the registry", PATIENCE_S)
+        until(lambda: self._listens(53), "the name server", PATIENCE_S)
 
     def _listens(self, port: int) -> bool:
         return bool(cache.sh("ss", "--net", self.switch, "-Hltn", f"sport = {port}"))

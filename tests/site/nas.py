@@ -20,7 +20,8 @@ from typing import NamedTuple
 
 from tests.installed import rig
 from tests.installed.cache import sh
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
+from tests.support.polling import until
 from tests.support.storage import disks
 
 USER, UID = "nas", 1900
@@ -114,7 +115,7 @@ class Nas(rig.Rig):
         sh("ip", "netns", "add", self.netns)
         sshd = "unshare", "--mount", "sh", "-ec", START, str(self.folder)
         self.spawn_in(self.netns, "sshd", *sshd)
-        eventually(lambda: sh("ss", "--net", self.netns, "-Hltn"), "the NAS's sshd")
+        until(lambda: sh("ss", "--net", self.netns, "-Hltn"), "the NAS's sshd", PATIENCE_S)
         self.plug(switch, near)
 
     def _write_settings(self) -> None:
@@ -162,7 +163,7 @@ class Nas(rig.Rig):
         return "-n", file.read_text() if file.exists() else self.netns, "link", verb, PORT
 
     def _await_port(self) -> None:
-        eventually(lambda: "state UP" in sh("ip", *self._port("show")), "the NAS's link")
+        until(lambda: "state UP" in sh("ip", *self._port("show")), "the NAS's link", PATIENCE_S)
 
     def requests(self) -> int:
         """Return the number of SFTP requests that it has served since its start."""

@@ -9,10 +9,11 @@ import sys
 import time
 from pathlib import Path
 
-from tests.installed.host import Host, eventually
+from tests.installed.host import PATIENCE_S, Host
 from tests.site import wording
 from tests.site.gateway import ADDRESS
 from tests.site.site import APPS, PROJECTS, Site
+from tests.support.polling import until
 from tests.support.services import webhook
 
 
@@ -42,7 +43,7 @@ class Owner:
     def end(self) -> None:
         """Wait until `status` has nothing to report."""
         try:
-            eventually(lambda: not self.causes(), "a status without problems and warnings")
+            until(lambda: not self.causes(), "a status without problems and warnings", PATIENCE_S)
         finally:
             self.run("edgek status", code=None)
 
@@ -80,7 +81,9 @@ class Owner:
 
     def look_into(self, project: str, words: str) -> str:
         """Wait for a notification with these words, look around, and return the `status`."""
-        eventually(lambda: words in self._read_notifications(), f"a notification of {words!r}")
+        until(
+            lambda: words in self._read_notifications(), f"a notification of {words!r}", PATIENCE_S
+        )
         status = self.run("edgek status", code=None)
         assert words in status
         assert words in self.run(f"edgek why {project}", code=None)
@@ -88,8 +91,10 @@ class Owner:
         return status
 
     def await_status(self, words: str) -> str:
-        eventually(
-            lambda: words in self.host.attempt("edgek status").stdout, f"{words!r} in status"
+        until(
+            lambda: words in self.host.attempt("edgek status").stdout,
+            f"{words!r} in status",
+            PATIENCE_S,
         )
         return self.run("edgek status", code=None)
 

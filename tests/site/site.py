@@ -15,13 +15,14 @@ from pathlib import Path
 
 from tests.installed import rig
 from tests.installed.cache import RigError, sh
-from tests.installed.host import TIMEOUT_S, Host, eventually
+from tests.installed.host import PATIENCE_S, TIMEOUT_S, Host
 from tests.site import images, photos, typical_host
 from tests.site.applications import BY_PROJECT, CLIENTS, FAILURES, WordPress
 from tests.site.gateway import ADDRESS, REGISTRY_NAME, REGISTRY_PORT, Gateway
 from tests.site.nas import Nas, Switch
 from tests.site.registry import Registry
 from tests.site.visitor import Log, Write
+from tests.support.polling import until
 
 APPS = "/home/owner/apps"
 PROJECTS = (*BY_PROJECT, "proxy")
@@ -209,7 +210,9 @@ class Site:
         """Wait until these applications, or all, have acknowledged a write that was sent later."""
         now = time.time()
         for project in projects or self.visited():
-            eventually(lambda p=project: self.log(p).acknowledged(now), f"a write to {project}")
+            until(
+                lambda p=project: self.log(p).acknowledged(now), f"a write to {project}", PATIENCE_S
+            )
 
     def missing(self, project: str) -> list[Write]:
         """Return the acknowledged writes that the application lacks. It must be serving."""

@@ -11,6 +11,7 @@ from tests.soak.ledger.images import CRASHING, DEAD
 from tests.soak.observations import Answer
 from tests.soak.owner import APP, Owner
 from tests.soak.terminal import Status, seconds
+from tests.support.polling import poll
 
 PATIENCE_S = 180.0
 POLL_S = 0.2
@@ -31,12 +32,7 @@ class View:
 
 def until(get: Callable[[], T], limit_s: float = PATIENCE_S) -> T:
     """Return the first true result, or the last one within the limit."""
-    deadline = time.monotonic() + limit_s
-    while True:
-        result = get()
-        if result or time.monotonic() > deadline:
-            return result
-        time.sleep(POLL_S)
+    return poll(get, limit_s)
 
 
 def at_rest(owner: Owner) -> View:

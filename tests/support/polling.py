@@ -1,18 +1,59 @@
-"""The pause between two questions to a real host."""
+"""Waits for a real host by asking it again and again."""
 
 import time
 from collections.abc import Callable
+from typing import TypeVar
+
+TIMEOUT_S = 60
+PAUSE_S_MIN = 0.1
+PAUSE_S_MAX = 1.5
+T = TypeVar("T")
 
 
-def pause(waiting_since: float) -> None:
-    """Each question starts a command, which takes processor time from the hosts that are to
-    answer. So the pause grows with the wait, from 0.4 to 1.5 seconds."""
-    time.sleep(min(1.5, max(0.4, (time.monotonic() - waiting_since) / 5)))
-
-
-def until(condition: Callable[[], object], what: str, timeout_s: float = 60) -> None:
-    """Ask until the condition holds, and fail with `what` after the time."""
+def poll(question: Callable[[], T], timeout_s: float) -> T:
+    """Return the first true answer, or the last answer when the time is over."""
     began = time.monotonic()
-    while not condition():
-        assert time.monotonic() < began + timeout_s, f"not in {timeout_s} s: {what}"
-        pause(began)
+    while True:
+        asked = time.monotonic()
+        answer = question()
+        now = time.monotonic()
+        left_s = began + timeout_s - now
+        if answer or left_s <= 0:
+            return answer
+        time.sleep(min(left_s, pause_s(now - asked, now - began)))
+
+
+def pause_s(question_s: float, waited_s: float) -> float:
+    """Return the pause before the next question.
+
+    A question that starts a program takes processor time from the hosts that are to answer. So
+    the pause grows with the wait, up to ten times as long as the question took.
+    """
+    return max(PAUSE_S_MIN, min(10 * question_s, max(0.4, waited_s / 5), PAUSE_S_MAX))
+
+
+def until(
+    condition: Callable[[], T],
+    what: str | Callable[[], str] = "the condition holds",
+    timeout_s: float = TIMEOUT_S,
+) -> T:
+    """Return the first true answer, or fail with `what`, which may be a function that reports."""
+    __tracebackhide__ = True
+    if answer := poll(condition, timeout_s):
+        return answer
+    raise AssertionError(f"not in {timeout_s} s: {what() if callable(what) else what}")
+
+
+def until_equal(
+    question: Callable[[], object], wanted: object, timeout_s: float = TIMEOUT_S
+) -> None:
+    """Wait for this answer, or fail with the last one."""
+    __tracebackhide__ = True
+    found = None
+
+    def is_wanted() -> bool:
+        nonlocal found
+        found = question()
+        return found == wanted
+
+    until(is_wanted, lambda: f"{wanted!r}; the last answer was {found!r}", timeout_s)

@@ -16,9 +16,9 @@ from edgek.config import Config
 from edgek.host.install.sample import IMAGE, root_tar
 from edgek.storage.backup import periodic
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.volumes import TAKE_OVER, inside, manifest
 from tests.support.pods import archives
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(600)
 OWN_IMAGE = "localhost/ledger:1"
@@ -66,9 +66,9 @@ def test_backup_and_restore(apart) -> None:
     kubeconfig = first.edgek("user", "create", "ada", "--role", "admin")
     first.edgek("wait", "--for=condition=Complete", "job/once", "--timeout=120s")
     first.edgek("wait", "--for=condition=Ready", "pod/db", "--timeout=120s")
-    until(lambda: inside(first, "db", "cat /data/rows"), "row\n")
+    until_equal(lambda: inside(first, "db", "cat /data/rows"), "row\n")
     first.apply(json.dumps(REPLICA))
-    until(lambda: bool(first.json("get", "vr", "spare").get("status", {}).get("copy")), True)
+    until_equal(lambda: bool(first.json("get", "vr", "spare").get("status", {}).get("copy")), True)
     taint = {"key": "lab", "effect": "PreferNoSchedule"}
     first.edgek("patch", "node", second.name, "-p", json.dumps({"spec": {"taints": [taint]}}))
 
@@ -90,7 +90,7 @@ def test_backup_and_restore(apart) -> None:
     assert "even if revoked since the backup: ada\n" in restored.stdout
     assert restored.stderr == ""
     bare.edgek("wait", "--for=condition=Ready", "pod/db", "--timeout=120s")
-    until(lambda: inside(bare, "db", "cat /data/rows; stat -c %u /data"), "row\nrow\n999\n")
+    until_equal(lambda: inside(bare, "db", "cat /data/rows; stat -c %u /data"), "row\nrow\n999\n")
     bare.edgek("wait", "--for=condition=Complete", "job/once", "--timeout=120s")
     bare.edgek("wait", "--settled", "--timeout=60s")
     assert [p["metadata"]["name"] for p in bare.json("get", "pods")["items"]] == ["db"]
@@ -99,24 +99,24 @@ def test_backup_and_restore(apart) -> None:
     assert "already has objects" in bare.run("edgek", "restore", *file, check=False).stderr
     (folder / "ada").write_text(kubeconfig.replace(first.address, bare.address))
     remote = ("edgek", "--kubeconfig", str(folder / "ada"), "get", "secrets", "-o", "name")
-    until(lambda: first.run(*remote, check=False).stdout, "secret/pin\n")
+    until_equal(lambda: first.run(*remote, check=False).stdout, "secret/pin\n")
 
     join(second, bare, "--discard")
-    until(lambda: node_settings(bare, second.name), ("ssd", [taint]))
+    until_equal(lambda: node_settings(bare, second.name), ("ssd", [taint]))
     assert "Secret default/pin exists" in second.edgek("restore", *file, "-n", "default")
     assert inside(bare, "db", "cat /data/rows") == "row\nrow\n"
     bare.edgek("delete", "pod,pvc", "db")
     bare.edgek("delete", "vr", "spare")
-    until(lambda: second.json("get", "pod,pvc")["items"], [])
+    until_equal(lambda: second.json("get", "pod,pvc")["items"], [])
     assert "and 1 volume" in second.edgek("restore", *file, "-n", "default")
     second.edgek("wait", "--for=condition=Ready", "pod/db", "--timeout=120s")
-    until(lambda: inside(second, "db", "cat /data/rows"), "row\nrow\n")
+    until_equal(lambda: inside(second, "db", "cat /data/rows"), "row\nrow\n")
 
     def replica_node() -> str | None:
         return bare.json("get", "vr", "spare").get("status", {}).get("copy", {}).get("node")
 
     # The volume's directory is lost, and then its host, so the next backups read the replica.
-    until(replica_node, bare.name)
+    until_equal(replica_node, bare.name)
     volume = second.json("get", "pv", second.json("get", "pvc", "db")["spec"]["volumeName"])
     directory = Path(volume["spec"]["hostPath"]["path"])
     directory.rename(directory.with_name("lost"))
@@ -124,16 +124,16 @@ def test_backup_and_restore(apart) -> None:
     gap = f"the backup has its replica from node {bare.name}, and lacks any writes from 20"
     assert gap in second.run("edgek", "backup", *file, "--volumes").stderr
     cluster("kill", second.name, name=f"{NAME}b")
-    until(lambda: "dead" in bare.edgek("members"), True)
+    until_equal(lambda: "dead" in bare.edgek("members"), True)
     file = (str(folder / "host-down.age"), *file[1:])
     assert gap in bare.run("edgek", "backup", *file, "--volumes").stderr
     removed = bare.edgek("node", "remove", second.name)
     assert f"left: the replica spare on node {bare.name}, with the data of 20" in removed
     assert "edgek volume recover default/db" in removed
     bare.edgek("delete", "pvc", "db")  # The removal deletes the pod.
-    until(lambda: bare.json("get", "pod,pvc")["items"], [])
+    until_equal(lambda: bare.json("get", "pod,pvc")["items"], [])
     assert gap in bare.run("edgek", "restore", *file, "-n", "default").stderr
-    until(lambda: inside(bare, "db", "head -1 /data/rows; stat -c %u /data"), "row\n999\n")
+    until_equal(lambda: inside(bare, "db", "head -1 /data/rows; stat -c %u /data"), "row\n999\n")
 
 
 @pytest.mark.long
@@ -147,7 +147,7 @@ def test_a_restore_continues_after_a_power_cut() -> None:
         old.edgek("image", "import", str(image))
         for pod in "ab":
             old.apply(manifest(pod, f"{fill}; exec sleep 1000", image=OWN_IMAGE))
-        until(lambda: all(inside(old, pod, check) for pod in "ab"), True)
+        until_equal(lambda: all(inside(old, pod, check) for pod in "ab"), True)
         (passphrase := old.manifests_dir / "pass").write_text("correct horse\n")
         file = (str(old.manifests_dir / "all.age"), "--passphrase-file", str(passphrase))
         old.edgek("backup", *file, "--volumes")
@@ -156,7 +156,7 @@ def test_a_restore_continues_after_a_power_cut() -> None:
             return len([*new.state_dir.glob("volumes/.edgek/.restoring-*/data/a")])
 
         with subprocess.Popen([*new.prefix, "edgek", "restore", *file, "--bandwidth=2M"]) as first:
-            until(begun, 2)
+            until_equal(begun, 2)
             first.send_signal(signal.SIGSTOP)  # On a busy machine it would finish before the cut.
             try:
                 # The cut loses what is not on the disk, and there would be nothing to continue.
@@ -173,5 +173,5 @@ def test_a_restore_continues_after_a_power_cut() -> None:
         )
         assert "1 image and 2 volumes" in restored.stdout
         for pod in "ab":
-            until(partial(inside, new, pod, check), inside(old, pod, check))
+            until_equal(partial(inside, new, pod, check), inside(old, pod, check))
         assert not [*new.state_dir.glob("volumes/.edgek/.restoring-*")]

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.projects import COMPOSE, found
 from tests.support.pods import archives
+from tests.support.polling import until_equal
 from tests.support.storage.offsitekit import backup_schedule
 
 pytestmark = [
@@ -31,7 +31,7 @@ def apply(node: Node, version: str, tmp_path: Path) -> None:
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "compose.yaml").write_text(COMPOSE.replace("diary:1", f"diary:{version}"))
     node.edgek("apply", "-f", str(folder))
-    until(lambda: found(node)[:1], [version], 180)
+    until_equal(lambda: found(node)[:1], [version], 180)
 
 
 def test_a_backup_on_probation_runs_the_new_version_on_data_of_one_instant(tmp_path: Path) -> None:
@@ -71,7 +71,7 @@ def test_a_backup_on_probation_runs_the_new_version_on_data_of_one_instant(tmp_p
         source = f"--repository={copied}/repository", f"--credentials={copied}/credentials"
         restored = bare.run("edgek", "restore", *source)
         assert "during an update of the project diary" in restored.stdout + restored.stderr
-        until(lambda: len(found(bare)), 3, 180)
+        until_equal(lambda: len(found(bare)), 3, 180)
         version, rows, uploads = map(int, found(bare))
         assert version == 2
         assert 0 < rows <= uploads <= rows + 1

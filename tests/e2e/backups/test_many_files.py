@@ -10,9 +10,9 @@ import pytest
 
 from edgek.storage.offsite import layout, restic, sizes
 from tests.e2e.conftest import NAME, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.projects import Project
 from tests.site import photos
+from tests.support.polling import until_equal
 from tests.support.storage.offsitekit import backup_schedule
 
 pytestmark = [
@@ -51,9 +51,9 @@ def test_the_second_backup_of_a_library_needs_no_draft(tmp_path):
         node.edgek(
             "apply", "-f", "-", input=json.dumps(backup_schedule(repository=str(repository)))
         )
-        until(outcome, (None, "Succeeded", None), 180)
+        until_equal(outcome, (None, "Succeeded", None), 180)
         node.edgek("annotate", "backupschedule/nightly", "edgek.dev/run=again")
-        until(outcome, ("again", "Succeeded", None), 180)
+        until_equal(outcome, ("again", "Succeeded", None), 180)
 
         with restic.opened(str(repository), {"RESTIC_PASSWORD": "sesame"}) as program:
             saved = layout.parse(program.run("snapshots", "--json", "--no-lock"))

@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.harness.apps import until
 from tests.support.pods import archives
+from tests.support.polling import until_equal
 from tests.support.storage.offsitekit import backup_schedule
 
 pytestmark = [
@@ -193,7 +193,7 @@ def test_a_replica_gives_back_a_file_and_the_project(pair, outside: Path, tmp_pa
         for claim in ("db", "folder-data")
     ]
     first.apply("\n---\n".join(map(json.dumps, replicas)))
-    until(
+    until_equal(
         lambda: [each["claims"] for each in diary.others("replica")], [["db", "folder-data"]], 120
     )
     first.edgek("wait", "--settled", "vr/db", "vr/folder-data", "-n", "diary")
@@ -223,7 +223,7 @@ def test_every_store_gives_back_links_and_a_name_that_is_not_utf_8(
         "spec": {"claimName": "folder-data", "interval": "1h"},
     }
     first.apply(json.dumps(replica))
-    until(lambda: len(diary.others("replica")), 1, 120)
+    until_equal(lambda: len(diary.others("replica")), 1, 120)
 
     path = os.fsdecode(b"data/up/caf\xe9")
     for point in (local["name"], f"replica-{second.name}", backup):
@@ -251,9 +251,9 @@ def test_a_lost_and_a_deleted_project_come_back(pair, outside: Path, tmp_path: P
     def has_image() -> bool:
         return "diary:1" in second.edgek("image", "ls")
 
-    until(has_image, True, 60)
+    until_equal(has_image, True, 60)
     cluster("kill", first.name, name=CLUSTER)
-    until(lambda: "Unreachable" in second.edgek("project", "list"), True, 60)
+    until_equal(lambda: "Unreachable" in second.edgek("project", "list"), True, 60)
     diary = Diary(second, tmp_path)
     words = "--at", "now", "--to", str(diary.folder), "--yes"
     assert "may still run diary" in diary.restore(*words, check=False)
@@ -299,7 +299,7 @@ def test_a_mounted_file_and_a_lost_claim_beside_an_intact_one(pair, outside, tmp
     diary.write("wednesday")
     volume = first.json("get", "pvc/db", "-n", "diary")["spec"]["volumeName"]
     first.run("rm", "-r", first.json("get", "pv", volume)["spec"]["hostPath"]["path"])
-    until(lambda: "is intact" in diary.restore(backup, "--dry-run"), True, 120)
+    until_equal(lambda: "is intact" in diary.restore(backup, "--dry-run"), True, 120)
     assert f"run this on {first.name}" in Diary(pair[1], tmp_path).restore(backup, check=False)
     said = diary.restore(backup, "--yes")
     assert diary.state()[2:] == ["wednesday", "monday"]

@@ -13,7 +13,7 @@ import pytest
 
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.harness.links import BLACKOUTS_S, Cable, start_work, watching_pods
-from tests.e2e.harness.three_hosts import until
+from tests.support.polling import until
 
 MINUTES = int(os.environ.get("EDGEK_WIFI_MINUTES", "10"))
 pytestmark = [pytest.mark.long, pytest.mark.timeout(60 * MINUTES + 300)]

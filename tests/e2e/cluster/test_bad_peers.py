@@ -21,12 +21,14 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, missing
-from tests.e2e.harness.three_hosts import Trio, config, data, everywhere, members, until
+from tests.e2e.harness.three_hosts import Trio, config, data, everywhere, members
 from tests.support.paths import ROOT
 from tests.support.storage.disks import mount_disk
 
 sys.path.insert(0, str(ROOT / "scripts" / "lib"))
 import hostkit
+
+from tests.support.polling import until
 
 NAME = "peers"
 HOME = Path("/var/lib/edgek-clusters") / NAME

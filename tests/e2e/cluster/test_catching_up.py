@@ -11,7 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.three_hosts import config, until
+from tests.e2e.harness.three_hosts import config
+from tests.support.polling import until
 
 NAME = "catchup"
 SLOW = "tc qdisc add dev eth0 root tbf rate 256kbit burst 8kb latency 100ms"

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.fencing import POD, POLICY, _containers, alive, once, running, token, until
+from tests.e2e.harness.fencing import POD, POLICY, _containers, alive, once, running, token
+from tests.support.polling import until
 
 NAME = "fence"
 LEASE_S = 10.0  # An agent has to restart within about half of it, which a busy machine prevents.

@@ -21,8 +21,8 @@ from tests.e2e.harness.three_hosts import (
     data,
     everywhere,
     ready,
-    until,
 )
+from tests.support.polling import until
 from tests.support.storage.disks import mount_disk
 
 NAME = "full"

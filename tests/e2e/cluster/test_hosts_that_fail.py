@@ -28,9 +28,9 @@ from tests.e2e.harness.three_hosts import (
     members,
     ready,
     supervisor_of,
-    until,
     vip,
 )
+from tests.support.polling import until
 
 NAME = "failing"
 pytestmark = [pytest.mark.long, pytest.mark.timeout(420)]

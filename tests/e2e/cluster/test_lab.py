@@ -10,8 +10,9 @@ import pytest
 from edgek.api.quantity import Quantity
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.harness.backups import KEYS, s3_server
-from tests.e2e.harness.three_hosts import HELLO, everywhere, members, pods, ready, until
+from tests.e2e.harness.three_hosts import HELLO, everywhere, members, pods, ready
 from tests.support import clients
+from tests.support.polling import until
 
 NAME = "lab"
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1200)]

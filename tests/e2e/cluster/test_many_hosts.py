@@ -30,11 +30,11 @@ from tests.e2e.harness.three_hosts import (
     members,
     pods,
     ready,
-    until,
 )
 from tests.support.clients import PROMETHEUS, needs
 from tests.support.network.laptop import EDGEK, KUBECTL, Laptop, plugged_into
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 NAME = "many"
 GUESTBOOK = str(ROOT / "fixtures" / "apps" / "guestbook.yaml")

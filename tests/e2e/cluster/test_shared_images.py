@@ -10,8 +10,8 @@ import pytest
 
 from edgek.images.architectures import OWN
 from tests.e2e.conftest import NAME, cluster, hosts
-from tests.e2e.harness.waiting import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 APP = "docker.io/library/app:1"
@@ -39,7 +39,7 @@ def start(node, name, image, **spec):
 
 def mark(node, pod):
     ask = ("edgek", "exec", pod, "--", "/bin/sh", "-c", "echo $MARK")
-    return until(lambda: node.run(*ask, check=False).stdout.strip(), node)
+    return until(lambda: node.run(*ask, check=False).stdout.strip(), node.seen, 120)
 
 
 def add_nat_interface(node):
@@ -61,11 +61,12 @@ def check_that_the_lan_is_used(first, second, pod):
             lambda n=node: (
                 {(m["address"], m["state"]) for m in n.json("members")["members"]} == wanted
             ),
-            node,
+            node.seen,
+            120,
         )
-    address = until(lambda: first.json("get", "pod", pod)["status"].get("podIP"), first)
+    address = until(lambda: first.json("get", "pod", pod)["status"].get("podIP"), first.seen, 120)
     knock = ("curl", "-sv", "-m3", f"http://{address}:9/")
-    until(lambda: "Connection refused" in first.run(*knock, check=False).stderr, first)
+    until(lambda: "Connection refused" in first.run(*knock, check=False).stderr, first.seen, 120)
 
 
 def test_an_image_imported_on_one_host_runs_on_a_host_that_joins_later():
@@ -77,13 +78,17 @@ def test_an_image_imported_on_one_host_runs_on_a_host_that_joins_later():
         add_nat_interface(second)
         drop(first, "app.tar", archives.docker("app:1", mark="one"))
         drop(first, "bad.tar", b"text" * 1000)
-        until(lambda: listed(first, APP), first)
-        until(lambda: "bad.tar" in first.edgek("why", f"node/{first.name}"), first)
+        until(lambda: listed(first, APP), first.seen, 120)
+        until(lambda: "bad.tar" in first.edgek("why", f"node/{first.name}"), first.seen, 120)
         shutil.rmtree(first.state_dir / "images-import")
         assert first.json("members")["featureLevelInUse"] == 1
 
         second.edgek("join", "-", input=first.edgek("token", "create").strip())
-        until(lambda: second.run("edgek", "get", "images", check=False).stdout.count("app"), second)
+        until(
+            lambda: second.run("edgek", "get", "images", check=False).stdout.count("app"),
+            second.seen,
+            120,
+        )
         start(first, "a", "app:1", nodeSelector={"kubernetes.io/hostname": second.name})
         assert mark(first, "a") == "one"
         check_that_the_lan_is_used(first, second, "a")
@@ -93,21 +98,21 @@ def test_an_image_imported_on_one_host_runs_on_a_host_that_joins_later():
         # The same tag for another architecture leaves this one's image alone.
         drop(second, "other.tar", archives.oci("app:1", "foreign:1", architecture=OTHER))
         both = [first.name, second.name]
-        until(lambda: list(listed(first, APP).values()) == [both, both], first)
+        until(lambda: list(listed(first, APP).values()) == [both, both], first.seen, 120)
         assert {architecture for architecture, _ in listed(first, APP)} == {OWN, OTHER}
         start(first, "b", "foreign:1")
-        until(lambda: f"is only for {OTHER}" in first.edgek("why", "pod/b"), first)
+        until(lambda: f"is only for {OTHER}" in first.edgek("why", "pod/b"), first.seen, 120)
         start(first, "c", "foreign:1", nodeName=first.name)
-        until(lambda: f"is for {OTHER}, but" in first.edgek("why", "pod/c"), first)
+        until(lambda: f"is for {OTHER}, but" in first.edgek("why", "pod/c"), first.seen, 120)
 
         before = listed(first, APP)
         drop(second, "app.tar", archives.docker("app:1", mark="two"))
-        until(lambda: listed(first, APP).keys() - before.keys(), first)
+        until(lambda: listed(first, APP).keys() - before.keys(), first.seen, 120)
         start(first, "d", "app:1", nodeName=first.name)
         assert (mark(first, "d"), mark(first, "a")) == ("two", "one")
 
         assert "used by default/a" in first.run("edgek", "image", "rm", "app:1", check=False).stderr
         first.edgek("delete", "pods", "--all", "--wait=true")
         first.edgek("image", "rm", "app:1")
-        until(lambda: not listed(first, APP) and not listed(second, APP), second)
+        until(lambda: not listed(first, APP) and not listed(second, APP), second.seen, 120)
         first.settled()

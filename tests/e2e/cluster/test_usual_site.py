@@ -18,8 +18,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.three_hosts import everywhere, members, until
+from tests.e2e.harness.three_hosts import everywhere, members
 from tests.support.objects.ingresses import ingress_yaml
+from tests.support.polling import until
 
 NAME = "vpn"
 SIZE = 300_000

@@ -15,8 +15,9 @@ from edgek.api.grant import Grant
 from edgek.host.facts import grant_file
 from edgek.network.links.host import host_end
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.fencing import POD, POLICY, TOKEN, alive, once, running, token, until
+from tests.e2e.harness.fencing import POD, POLICY, TOKEN, alive, once, running, token
 from tests.e2e.harness.three_hosts import supervisor_of
+from tests.support.polling import until
 
 NAME = "witn"
 LEASE_S = 6.0

@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.postgres import import_image
 from tests.installed import cache
 from tests.support import clients
 from tests.support.paths import ROOT
+from tests.support.polling import until_equal
 from tests.support.services import gitserver
 
 NAME = "compose"
@@ -91,10 +91,10 @@ def test_only_the_services_of_a_network_reach_each_other(two: tuple[Node, ...]) 
 
     two[0].apply(NETWORKS)
     for client, server in (("web", "my_db"), ("web", "guest"), ("my-db", "web")):
-        until(partial(reaches, client, server), "yes", 240)
-    until(partial(reaches, "guest", "my_db"), "refused", 120)
-    until(partial(reaches, "my-db", "guest"), "refused", 120)
-    until(published, True, 120)
+        until_equal(partial(reaches, client, server), "yes", 240)
+    until_equal(partial(reaches, "guest", "my_db"), "refused", 120)
+    until_equal(partial(reaches, "my-db", "guest"), "refused", 120)
+    until_equal(published, True, 120)
 
     def addresses() -> set[tuple[str, str]]:
         pods = two[0].json("get", "pods", "-n", "rooms")["items"]
@@ -124,22 +124,22 @@ services:
   local: {<<: *hello, ports: ["127.0.0.1:8090:8080"]}
 """)
     first.edgek("compose", "-f", str(file), "up", "-d", "--wait", timeout=180)
-    until(lambda: answers(first, 8089) and answers(first, 8090), True, 120)
+    until_equal(lambda: answers(first, 8089) and answers(first, 8090), True, 120)
     cluster("kill", first.name, name=NAME)
-    until(partial(answers, second, 8089), True, 120)
+    until_equal(partial(answers, second, 8089), True, 120)
     assert not answers(second, 8090)
     second.edgek("rollout", "status", "deploy/web", "-n", "home", timeout=120)
     cluster("restart", first.name, name=NAME)
-    until(lambda: answers(first, 8089) and answers(first, 8090), True, 240)
-    until(partial(answers, second, 8089), False, 120)
+    until_equal(lambda: answers(first, 8089) and answers(first, 8090), True, 240)
+    until_equal(partial(answers, second, 8089), False, 120)
 
     # Once its pod on that host is gone, the manual's command brings it back.
     first.edgek("cordon", first.name)
     first.edgek("rollout", "restart", "deploy/web", "-n", "home")
-    until(partial(answers, second, 8089), True, 120)
+    until_equal(partial(answers, second, 8089), True, 120)
     first.edgek("uncordon", first.name)
     first.edgek("compose", "-f", str(file), "up", "-d", "--force-recreate", "web", timeout=180)
-    until(lambda: (answers(first, 8089), answers(second, 8089)), (True, False), 120)
+    until_equal(lambda: (answers(first, 8089), answers(second, 8089)), (True, False), 120)
     first.edgek("delete", "namespace", "home", timeout=300)
 
 
@@ -148,9 +148,9 @@ def test_a_project_keeps_its_rows(two: tuple[Node, ...], shop: Path) -> None:
     file = str(shop / "compose.yaml")
     first.edgek("cordon", first.name)  # So only nginx, whose file is here, runs on this host.
     first.edgek("apply", "-f", file)
-    until(lambda: services_on(second), {"app", "schema", "db", "cache"}, 240)
+    until_equal(lambda: services_on(second), {"app", "schema", "db", "cache"}, 240)
     first.edgek("uncordon", first.name)
-    until(lambda: rows(second, first), [], 240)
+    until_equal(lambda: rows(second, first), [], 240)
     assert services_on(first) == {"web"}
     assert rows(second, first, "?apple") == ["apple"]
 
@@ -163,12 +163,12 @@ def test_a_project_keeps_its_rows(two: tuple[Node, ...], shop: Path) -> None:
     for verb in ("kill", "restart"):
         for node in two:
             cluster(verb, node.name, name=NAME)
-    until(lambda: rows(second, first), ["apple", "pear"], 240)
+    until_equal(lambda: rows(second, first), ["apple", "pear"], 240)
 
     first.edgek("delete", "-f", file)
-    until(lambda: first.json("get", "pods", "-n", "shop")["items"], [], 240)
+    until_equal(lambda: first.json("get", "pods", "-n", "shop")["items"], [], 240)
     first.edgek("apply", "-f", file)
-    until(lambda: rows(second, first), ["apple", "pear"], 240)
+    until_equal(lambda: rows(second, first), ["apple", "pear"], 240)
 
 
 SOURCE = """\
@@ -220,27 +220,27 @@ def test_the_project_and_a_kustomization_follow_git(
     compose = (SHOP / "compose.yaml").read_text()
     commit = push({"sign/kustomization.yaml": KUSTOMIZATION, "sign/sign.yaml": SIGN % "open"})
     first.apply(SOURCE % (f"{server}{bare}", signer))
-    until(lambda: [*map(applied, two)], [commit, commit], 120)
-    until(shop, [[]], 240)
+    until_equal(lambda: [*map(applied, two)], [commit, commit], 120)
+    until_equal(shop, [[]], 240)
     assert (shop("?plum"), sign()) == ([["plum"]], "open")
 
     good = push({"sign/sign.yaml": SIGN % "busy"})
-    until(lambda: (applied(first), sign()), (good, "busy"), 120)
+    until_equal(lambda: (applied(first), sign()), (good, "busy"), 120)
     assert f"sign/sign.yaml in commit {good[:12]}" in first.edgek("why", "configmap/site-sign")
 
     push({"sign/sign.yaml": SIGN % "closed", "store/compose.yaml": compose + "servics: {}\n"})
     refused = first.run("edgek", "sync", "site", "--wait", check=False)
     line = compose.count("\n") + 1
     assert (refused.returncode, f"store/compose.yaml:{line}:" in refused.stderr) == (1, True)
-    until(lambda: ("GitSource", "Unsettled") in causes(), True)
+    until_equal(lambda: ("GitSource", "Unsettled") in causes(), True)
     assert (applied(first), sign()) == (good, "busy")
 
     work.git("revert", "--no-commit", "HEAD")
     push({}, ())
     assert "is not signed" in first.run("edgek", "sync", "site", "--wait", check=False).stderr
     healed = push({})
-    until(lambda: applied(first), healed, 120)
+    until_equal(lambda: applied(first), healed, 120)
     first.edgek("wait", "gitsource/site", "--for=condition=Ready", "--timeout=60s")
-    until(lambda: (shop(), sign()), ([["plum"]], "busy"))
+    until_equal(lambda: (shop(), sign()), ([["plum"]], "busy"))
     key = (tmp_path / "identity").read_text().splitlines()[2]
     assert not any(key in node.log.read_text() for node in two)

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.harness.three_hosts import until
 from tests.e2e.harness.updates import REGISTRY, push, running
 from tests.support.pods import archives
+from tests.support.polling import until
 
 # Each start adds the image's mark to the data. An image with the mark "bad" then exits.
 PROJECT = """

@@ -9,8 +9,8 @@ import subprocess
 import pytest
 
 from tests.e2e.conftest import NAME, cluster, hosts
-from tests.e2e.harness.waiting import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 CLUSTER = f"{NAME[:7]}x"
@@ -96,7 +96,7 @@ def test_options_count_and_variables_stay_out_of_logs(host, shop, verb):
     for user in ("stranger", "99999999"):
         shop.compose(f"{verb} -u {user} my_app true", code=1)
         assert user.encode() in shop.errors
-    until(lambda: len(host.json("get", "secrets", "-n", "shop")["items"]) == 1, shop.host)
+    until(lambda: len(host.json("get", "secrets", "-n", "shop")["items"]) == 1, shop.host.seen, 120)
 
 
 def test_a_named_user_gets_its_groups_and_home_but_no_capabilities(shop):
@@ -131,7 +131,7 @@ def test_programs_outlive_their_clients(shop):
             assert client.stdout.readline() == b"up\n"
             client.kill()
     shop.compose("exec my_app touch /data/log /data/go")
-    until(lambda: shop.log() == ["done"] * 3 and not shop.one_offs(), shop.host)
+    until(lambda: shop.log() == ["done"] * 3 and not shop.one_offs(), shop.host.seen, 120)
 
 
 def test_a_lost_exec_has_no_input_and_may_write_any_amount(shop):
@@ -140,7 +140,7 @@ def test_a_lost_exec_has_no_input_and_may_write_any_amount(shop):
     with shop.start("exec -u 33 my_app", script) as client:
         assert client.stdout.readline() == b"up\n"
         client.kill()
-    until(lambda: shop.compose("exec my_app ls /lost") == b"done\n", shop.host)
+    until(lambda: shop.compose("exec my_app ls /lost") == b"done\n", shop.host.seen, 120)
 
 
 @pytest.mark.parametrize("program", ["sh", "sh /dev/tty"], ids=["keys", "lines"])
@@ -155,7 +155,7 @@ def test_a_lost_shell_finishes_its_command_and_drops_a_half_typed_one(shop, prog
         with open(ours, "rb") as screen:
             assert any(b"456" in line for line in screen)
             client.kill()
-    until(lambda: b"exited" in shop.compose(f"exec my_app ls {folder}"), shop.host)
+    until(lambda: b"exited" in shop.compose(f"exec my_app ls {folder}"), shop.host.seen, 120)
     assert shop.compose(f"exec my_app ls {folder}").split() == [b"done", b"exited"]
 
 
@@ -236,7 +236,7 @@ def test_a_restore_ends_a_copy_into_the_service(host):
     with news.start("cp - my_app:/data") as client:
         client.stdin.write(archive[: 2 << 20])
         client.stdin.flush()
-        until(lambda: b"whole" in news.compose("exec my_app ls /data"), host)
+        until(lambda: b"whole" in news.compose("exec my_app ls /data"), host.seen, 120)
         host.edgek("project", "restore", "news", point, "--yes")
         _, errors = client.communicate(archive[2 << 20 :], timeout=60)
     assert client.returncode == 1
@@ -254,6 +254,6 @@ def test_a_one_off_does_not_run_again_after_a_power_cut(host, shop):
         cluster("kill", "node1", name=CLUSTER)
         assert client.wait(60) != 0
     cluster("restart", "node1", name=CLUSTER)
-    until(lambda: shop.one_offs() == ["Failed"], shop.host)
+    until(lambda: shop.one_offs() == ["Failed"], shop.host.seen, 120)
     host.settled()
     assert shop.log() == ["once"]

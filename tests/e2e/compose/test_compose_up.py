@@ -12,7 +12,7 @@ import pytest
 from edgek.api.codec import structure_lenient
 from tests.e2e.conftest import Node, hosts
 from tests.e2e.harness.projects import RUN, Project, shell
-from tests.e2e.harness.three_hosts import until
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 from tests.e2e.conftest import Node
 from tests.support.paths import ROOT
-from tests.support.polling import pause
 
 APPS = ROOT / "fixtures" / "apps"
 
@@ -28,10 +26,3 @@ def fetch(node: Node, service: str, path: str = "/", *more: str) -> str:
     name, _, namespace = service.partition(".")
     url = f"http://{name}.{namespace or 'default'}.svc.cluster.local{path}"
     return node.run("curl", "-sSf", "-m5", url, *more).stdout
-
-
-def until(told: Callable[[], object], wanted: object, timeout_s: float = 60) -> None:
-    deadline = time.monotonic() + timeout_s
-    while (found := told()) != wanted:
-        assert time.monotonic() < deadline, f"{found!r}, not {wanted!r}"
-        pause(deadline - timeout_s)

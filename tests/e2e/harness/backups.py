@@ -9,8 +9,8 @@ from datetime import datetime
 from pathlib import Path
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.three_hosts import until
 from tests.support import clients
+from tests.support.polling import until
 
 CLAIM = "data-postgres-0"
 SLOW_S = 150

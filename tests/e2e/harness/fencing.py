@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
-from collections.abc import Callable
 
 from tests.e2e.conftest import Node
 
@@ -33,13 +31,6 @@ spec:
     imagePullPolicy: Never
     command: [sleep, "{SLEEP_S}"]
 """
-
-
-def until(condition: Callable[[], object], what: str, timeout_s: float = 60) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not in {timeout_s} s: {what}"
-        time.sleep(0.1)
 
 
 def once(node: Node) -> dict:

@@ -6,8 +6,9 @@ import sys
 import time
 from contextlib import contextmanager
 
-from tests.e2e.harness.three_hosts import APP, ready, until
+from tests.e2e.harness.three_hosts import APP, ready
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 BLACKOUTS_S = (4, 8, 3, 6, 5, 7)
 JOB = """\

@@ -6,8 +6,8 @@ import json
 
 from tests.e2e.conftest import Node
 from tests.e2e.harness.postgres import APPS, import_image, ready_on, sql
-from tests.e2e.harness.three_hosts import until
 from tests.installed import cache
+from tests.support.polling import until
 
 ROWS = 1000
 WAIT_S = 180

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import time
 from collections import Counter
 from collections.abc import Callable
 
 from tests.e2e.conftest import Node
 from tests.support.paths import ROOT
-from tests.support.polling import pause
+from tests.support.polling import until
 
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
 FAILOVER_S = 60  # a bound, not a figure: scripts/bench/failover measures
@@ -50,13 +49,6 @@ def answers(node: Node, times: int = 12) -> Counter[str]:
         node.run("curl", "-sS", "-m2", f"http://{address}/", check=False) for _ in range(times)
     ]
     return Counter("nobody" if done.returncode else done.stdout.split()[1] for done in asked)
-
-
-def until(condition: Callable[[], object], what: str, timeout_s: float = FAILOVER_S) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not in {timeout_s} s: {what}"
-        pause(deadline - timeout_s)
 
 
 def everywhere(nodes: tuple[Node, ...], condition: Callable[[Node], object]) -> None:

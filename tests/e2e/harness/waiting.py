@@ -1,13 +1,11 @@
-"""Waits for a real host, and reports its state if the wait fails."""
+"""The end of a load on a real host, and the return of its agent."""
 
 from __future__ import annotations
 
 import json
 import subprocess
-import time
 
 from tests.e2e.conftest import Node
-from tests.support.polling import pause
 
 
 def report(load: subprocess.Popen[str]) -> dict:
@@ -22,18 +20,3 @@ def agent_answers(node: Node, old_pid: int) -> bool:
     except (OSError, ValueError):
         return False
     return node.run("edgek", "version", check=False).returncode == 0
-
-
-def wait_until(condition, timeout_s: float = 30) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, "did not happen in time"
-        pause(deadline - timeout_s)
-
-
-def until(condition, node):
-    deadline = time.monotonic() + 120
-    while not (found := condition()):
-        assert time.monotonic() < deadline, node.seen()
-        time.sleep(0.3)
-    return found

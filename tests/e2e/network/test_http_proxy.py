@@ -11,10 +11,10 @@ import pytest
 
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.harness.backups import KEYS
-from tests.e2e.harness.three_hosts import until
 from tests.support import clients
 from tests.support.network import netns
 from tests.support.pods import archives
+from tests.support.polling import until
 from tests.support.services import acmekit, gitserver, tinyproxy, webhook
 from tests.support.services.tinyproxy import PASSWORD
 

@@ -16,8 +16,8 @@ import pytest
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.backups import explained
 from tests.e2e.harness.postgres import import_image
-from tests.e2e.harness.three_hosts import until
 from tests.installed import cache
+from tests.support.polling import until
 from tests.support.services.acmekit import ZONE, bind, pebble
 
 NAME = "https"

@@ -15,11 +15,12 @@ from edgek.api.machinery.dualstack import ipv6_of
 from edgek.config import Config
 from edgek.network.ipam import gateway
 from tests.e2e.conftest import Node
-from tests.e2e.harness.waiting import agent_answers, report, wait_until
+from tests.e2e.harness.waiting import agent_answers, report
 from tests.support.objects import gatewaykit
 from tests.support.objects.compose import LOGIN
 from tests.support.objects.ingresses import ingress_yaml, key_pair, secret_yaml
 from tests.support.paths import ROOT
+from tests.support.polling import until
 from tests.unit.status.behaviours.delivered.cases_middlewares import ingressroute, middleware, rule
 
 SHOP = ROOT / "fixtures" / "apps" / "shop.yaml"
@@ -36,13 +37,15 @@ def shop(node: Node):
     node.edgek("apply", "-f", str(SHOP))
     node.apply(ingress_yaml("any-host", "/ Prefix shop-front:80"))
     node.settled()
-    wait_until(lambda: get(node, "/")[1] == "200")
+    until(lambda: get(node, "/")[1] == "200", timeout_s=30)
     yield node
     node.edgek("delete", "-f", str(SHOP))
     node.edgek("delete", "ingress/any-host", "secret/shop-tls")
     node.settled()
     ask = ("curl", "-sS", "-m5", f"http://{node.address}/")
-    wait_until(lambda: node.run(*ask, check=False).returncode == 7)  # refused: nobody has it
+    until(
+        lambda: node.run(*ask, check=False).returncode == 7, timeout_s=30
+    )  # refused: nobody has it
 
 
 def get(node: Node, path: str, scheme: str = "https", host: str = HOST) -> tuple[str, str]:
@@ -85,11 +88,11 @@ def test_get_says_where_it_is_served_and_what_is_wrong(shop: Node) -> None:
         rows.update({row.split()[0]: row for row in table})
         return "ServiceMissing" in rows.get("broken", "")
 
-    wait_until(told)
+    until(told, timeout_s=30)
     assert "Served" in rows["shop"]
     assert shop.address in rows["shop"]
     assert "ServiceMissing" in shop.edgek("events", "--warnings")
-    wait_until(lambda: get(shop, "/", "http", "broken.test")[1] == "503")
+    until(lambda: get(shop, "/", "http", "broken.test")[1] == "503", timeout_s=30)
     assert get(shop, "/")[1] == "200"
     shop.edgek("delete", "ingress", "broken")
 
@@ -100,8 +103,8 @@ def test_an_http_route_is_served_and_says_so(shop: Node) -> None:
     asked = f"matches: [{{path: {{value: /v2}}}}], filters: [{{type: URLRewrite, {rewrite}}}]"
     route = gatewaykit.route(f"{asked}, backendRefs: [{{name: shop-api, port: 8080}}]", hosts=HOST)
     shop.apply(f"---\n{gatewaykit.gateway(listener)}\n---\n{route}")
-    wait_until(lambda: get(shop, "/v2/") == ('["apples", "pears"]', "200"))
-    wait_until(lambda: shop.edgek("get", "gateway,httproute").count("Accepted") == 2)
+    until(lambda: get(shop, "/v2/") == ('["apples", "pears"]', "200"), timeout_s=30)
+    until(lambda: shop.edgek("get", "gateway,httproute").count("Accepted") == 2, timeout_s=30)
     shop.settled()
     shop.edgek("delete", "httproute/web", "gateway/web")
 
@@ -111,12 +114,12 @@ def test_an_ingressroute_is_served(shop: Node) -> None:
     to_api = rule("Host(`route.test`)", "api", to={"name": "shop-api", "port": 8080})
     shop.apply(middleware("api", addPrefix={"prefix": "/api"}))
     shop.apply(ingressroute(to_api, entryPoints=["websecure"]))
-    wait_until(lambda: get(shop, "/", host="route.test") == ('["apples", "pears"]', "200"))
+    until(lambda: get(shop, "/", host="route.test") == ('["apples", "pears"]', "200"), timeout_s=30)
     assert get(shop, "/", "http", "route.test")[1] == "308"
     assert "route.test" in shop.edgek("get", "ingressroute")
     assert "Settled" in shop.edgek("why", "ingressroute/web")
     shop.edgek("delete", "ingressroute/web", "middleware/api")
-    wait_until(lambda: get(shop, "/", "http", "route.test")[1] == "200")
+    until(lambda: get(shop, "/", "http", "route.test")[1] == "200", timeout_s=30)
 
 
 def test_a_compose_project_is_served_with_its_logins(shop: Node, tmp_path) -> None:
@@ -135,11 +138,11 @@ def test_a_compose_project_is_served_with_its_logins(shop: Node, tmp_path) -> No
     )
     shop.edgek("apply", "-f", str(file))
     ask = ("curl", "-s", "-m5", "-uann:password", "-HHost: a.test", f"http://{shop.address}/")
-    wait_until(lambda: shop.run(*ask, check=False).stdout.startswith("web-"), 120)
-    wait_until(lambda: get(shop, "/", "http", "b.test")[0].startswith("web-"), 120)
-    wait_until(lambda: get(shop, "/", "https", "sso.test")[0].startswith("my-sso-"), 120)
-    wait_until(lambda: get(shop, "/", "http", "sso.test")[1] == "308", 120)
-    wait_until(lambda: get(shop, "/", "http", "a.test")[1] == "401", 120)
+    until(lambda: shop.run(*ask, check=False).stdout.startswith("web-"), timeout_s=120)
+    until(lambda: get(shop, "/", "http", "b.test")[0].startswith("web-"), timeout_s=120)
+    until(lambda: get(shop, "/", "https", "sso.test")[0].startswith("my-sso-"), timeout_s=120)
+    until(lambda: get(shop, "/", "http", "sso.test")[1] == "308", timeout_s=120)
+    until(lambda: get(shop, "/", "http", "a.test")[1] == "401", timeout_s=120)
     shop.settled()
     shop.edgek("delete", "namespace", "lab")
     shop.settled()
@@ -154,7 +157,7 @@ def test_no_request_is_lost_to_an_update_a_certificate_or_the_agents_death(shop:
     shop.edgek("rollout", "status", "deployment/shop-front", "--timeout=60s")
     pid = shop.agent_pid
     os.kill(pid, signal.SIGKILL)
-    wait_until(lambda: agent_answers(shop, pid))
+    until(lambda: agent_answers(shop, pid), timeout_s=30)
     result = report(load)
     assert result["failed"] == 0, json.dumps(result)
     assert len(result["bodies"]) >= 4, "pods of before and after"

@@ -9,9 +9,10 @@ from contextlib import contextmanager
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.harness.three_hosts import members, until
+from tests.e2e.harness.three_hosts import members
 from tests.installed import cache
 from tests.support.objects.ingresses import ingress_yaml
+from tests.support.polling import until
 from tests.unit.status.behaviours.delivered.cases_routes import policy
 
 NAME = "kept"

@@ -6,9 +6,10 @@ import time
 import pytest
 
 from tests.e2e.conftest import hosts
-from tests.e2e.harness.three_hosts import HELLO, until
+from tests.e2e.harness.three_hosts import HELLO
 from tests.e2e.harness.waiting import report
 from tests.support.objects.ingresses import ingress_yaml, key_pair, secret_yaml
+from tests.support.polling import until
 from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
 
 pytestmark = [

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.projects import import_image
 from tests.e2e.harness.volumes import shell
+from tests.support.polling import until_equal
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -78,22 +78,22 @@ def test_the_address_follows_a_failover_and_the_move_back() -> None:
         move_back(one, two, page, back)
 
         up(one, top / "shop", SHOP, OTHER)
-        until(lambda: (visit(OTHER, 8080), bool(visit(OTHER, 8081))), (page, True))
-        until(lambda: visit(ADDRESS, 8080), "")
+        until_equal(lambda: (visit(OTHER, 8080), bool(visit(OTHER, 8081))), (page, True))
+        until_equal(lambda: visit(ADDRESS, 8080), "")
         up(one, top / "shop", SHOP)
-        until(lambda: visit(OTHER, 8080), "")
+        until_equal(lambda: visit(OTHER, 8080), "")
 
 
 def give_the_address(one: Node, two: Node, top: Path) -> str:
     up(one, top / "shop", SHOP)
     up(one, top / "plain", PLAIN)
-    until(lambda: bool(visit(one.address, 8080)), True)
+    until_equal(lambda: bool(visit(one.address, 8080)), True)
     page, before = visit(one.address, 8080), pods(one)
     assert "the address of the host node2" in up(one, top / "shop", SHOP, two.address, code=1)
     up(one, top / "shop", SHOP, ADDRESS)
     assert "belongs to the project shop" in up(one, top / "plain", PLAIN, ADDRESS, code=1)
-    until(lambda: (visit(ADDRESS, 8080), carries(one), carries(two)), (page, True, False))
-    until(lambda: bool(visit(ADDRESS, 8081)), True)
+    until_equal(lambda: (visit(ADDRESS, 8080), carries(one), carries(two)), (page, True, False))
+    until_equal(lambda: bool(visit(ADDRESS, 8081)), True)
     assert VISITOR in say(one, "edgek compose -p shop logs side"), "it sees its client's address"
     assert not visit(ADDRESS, 8082)
     assert not visit(ADDRESS, 9090)
@@ -107,11 +107,11 @@ def give_the_address(one: Node, two: Node, top: Path) -> str:
 def fail_over(one: Node, two: Node, page: str) -> str:
     """Return the command that moves back."""
     cluster("kill", one.name, name=NAME)
-    until(lambda: bool(visit(two.address, 9090)), True, 180)
+    until_equal(lambda: bool(visit(two.address, 9090)), True, 180)
     said = say(two, "edgek node failover node1 --yes")
     assert f"plain/web (port 9090) has changed from {one.address} to {two.address}" in said
     assert "The address of shop" not in said
-    until(lambda: (visit(ADDRESS, 8080), bool(visit(ADDRESS, 8081))), (page, True))
+    until_equal(lambda: (visit(ADDRESS, 8080), bool(visit(ADDRESS, 8081))), (page, True))
     assert "When node1 has returned, `edgek status` says how to move back." in said
     back = "edgek project move --back node1"
     assert "node1 has not returned" in say(two, back, code=1)
@@ -120,14 +120,14 @@ def fail_over(one: Node, two: Node, page: str) -> str:
 
 def move_back(one: Node, two: Node, page: str, back: str) -> None:
     cluster("restart", one.name, name=NAME)
-    until(lambda: back in one.edgek("status", check=False), True, 120)
+    until_equal(lambda: back in one.edgek("status", check=False), True, 120)
     assert "run on another host: plain, shop" in say(one, "edgek status", code=None)
     assert visit(ADDRESS, 8080) == page
     assert "add --yes" in say(one, back, code=1)
     said = say(one, f"{back} --yes")
     assert f"plain/web (port 9090) has changed from {two.address} to {one.address}" in said
-    until(lambda: set(pods(one).values()), {one.name})
-    until(lambda: (visit(ADDRESS, 8080), carries(one), carries(two)), (page, True, False))
+    until_equal(lambda: set(pods(one).values()), {one.name})
+    until_equal(lambda: (visit(ADDRESS, 8080), carries(one), carries(two)), (page, True, False))
     assert visit(one.address, 9090)
     assert "`edgek status` still reports the lost writes" in said
     status = say(one, "edgek status", code=None)

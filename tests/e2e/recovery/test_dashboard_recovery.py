@@ -29,9 +29,9 @@ from tests.e2e.harness.dashboard import (
     region,
     visit,
 )
-from tests.e2e.harness.three_hosts import until
 from tests.support.browser import CHROMIUM, chromium
 from tests.support.pods import archives
+from tests.support.polling import until
 
 NAME = "dashphon"
 COMPOSE = f"""\

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.projects import WIKI, import_image
 from tests.e2e.harness.volumes import shell
+from tests.support.polling import until_equal
 from tests.support.storage.offsitekit import backup_schedule
 
 pytestmark = [
@@ -104,12 +104,12 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
     with tempfile.TemporaryDirectory(dir="/var/tmp") as name, hosts(2, NAME) as (one, two):
         top = Path(name)
         set_up(one, top)
-        until(lambda: is_prepared(two), True, 240)
+        until_equal(lambda: is_prepared(two), True, 240)
         backed_up = last_backup(two)
 
         cluster("kill", one.name, name=NAME)
         (top / "apps/blog").rename(top / "dead-blog")  # Light hosts share their folders.
-        until(lambda: has_restarted(two), True, 180)
+        until_equal(lambda: has_restarted(two), True, 180)
         status = two.run("edgek", "status", check=False).stdout
         assert "Unsettled: 1 problem" in status
         assert "It has the data of blog, wiki" in status
@@ -123,7 +123,7 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
         assert "unreachable" not in compose(two, top / "apps/blog", "ps").stderr
         assert (top / "apps/blog/db.conf").read_text() == "a\n"
         read = "exec", "-n", "blog", "deploy/app", "--", "cat", "/row"
-        until(lambda: two.edgek(*read, check=False), "row\n")
+        until_equal(lambda: two.edgek(*read, check=False), "row\n")
 
         (top / "apps/wiki").rename(top / "dead-wiki")
         said = two.edgek("node", "failover", one.name, "--yes", timeout=300)
@@ -134,13 +134,13 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
         two.edgek("sync", "site", "--wait")
         two.edgek("get", "configmap/second")
         two.edgek("delete", "secret/web")
-        until(lambda: two.run("edgek", "get", "secret/web", check=False).returncode, 0)
+        until_equal(lambda: two.run("edgek", "get", "secret/web", check=False).returncode, 0)
         two.edgek("annotate", "backupschedule/nightly", "edgek.dev/run=1", "--overwrite")
-        until(lambda: last_backup(two) > backed_up, True, 180)
+        until_equal(lambda: last_backup(two) > backed_up, True, 180)
 
         import_image(two, top, "2")
         compose(two, top / "apps/wiki", "pull")
         compose(two, top / "apps/wiki", "up", "-d")
         mark = "exec", "-n", "wiki", "deploy/web", "--", "sh", "-c", "echo $MARK"
-        until(lambda: two.edgek(*mark, check=False), "2\n", 120)
+        until_equal(lambda: two.edgek(*mark, check=False), "2\n", 120)
         two.edgek("node", "remove", one.name)

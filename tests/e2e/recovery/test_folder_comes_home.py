@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.volumes import shell
+from tests.support.polling import until_equal
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -34,7 +34,7 @@ def test_a_repository_comes_home_whole_and_is_restored_whole() -> None:
 
         def pod_reads(*words: str) -> None:
             command = ("exec", "-n", "wiki", "deploy/web", "--", "cat", "/data/.env", "/app.env")
-            until(lambda: one.edgek(*command, check=False).split(), [*words])
+            until_equal(lambda: one.edgek(*command, check=False).split(), [*words])
 
         def history() -> list[str]:
             assert shell(one, data, "git fsck --strict; git status --short") == ""

@@ -21,11 +21,11 @@ import yaml
 
 from edgek.cli import manual
 from tests.e2e.conftest import missing
-from tests.e2e.harness.three_hosts import until
 from tests.soak.hosts.base import DATA, run
 from tests.soak.hosts.light import LightHosts
 from tests.soak.laptop import Laptop
 from tests.soak.ledger.images import CRASHING, GOOD
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,

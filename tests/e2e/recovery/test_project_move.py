@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.projects import WIKI, import_image
 from tests.e2e.harness.volumes import shell
+from tests.support.polling import until_equal
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -59,7 +59,7 @@ def move(node: Node, place: str) -> str:
 
 
 def assert_is_home(node: Node, name: str, folder: Path) -> None:
-    until(lambda: [*pods(node).values()], [name] * 3)
+    until_equal(lambda: [*pods(node).values()], [name] * 3)
     before = pods(node)
     said = up(node, folder)
     assert "warning" not in said.lower(), said
@@ -82,7 +82,7 @@ def test_a_project_moves_away_to_another_path_and_back() -> None:
         (first / "compose.yaml").write_text(COMPOSE)
         up(one, first)
         write = ("exec", "-n", "wiki", "deploy/db", "--", "sh", "-c", "echo row > /rows/1; echo ok")
-        until(lambda: one.edgek(*write, check=False), "ok\n")
+        until_equal(lambda: one.edgek(*write, check=False), "ok\n")
         one.edgek("project", "snapshot", "wiki")
 
         said = refused(one, "project", "move", "wiki", f"node2:{third}", "--yes")
@@ -125,7 +125,7 @@ def test_a_move_can_be_cancelled_and_a_project_that_is_down_stays_so() -> None:
         (first / "compose.yaml").write_text(COMPOSE)
         up(one, first)
         write = ("exec", "-n", "wiki", "deploy/db", "--", "sh", "-c", "echo row > /rows/1; echo ok")
-        until(lambda: one.edgek(*write, check=False), "ok\n")
+        until_equal(lambda: one.edgek(*write, check=False), "ok\n")
         running = pods(one)
 
         slowly = ("--yes", "--bandwidth", "50Ki", "--timeout", "3s")
@@ -154,7 +154,7 @@ def test_the_target_has_the_image_before_the_services_stop() -> None:
             statuses = {n.name: one.json("get", "node", n.name)["status"] for n in others}
             return [n for n, status in statuses.items() if image["spec"]["id"] not in str(status)]
 
-        until(lambda: len(lacking()), 1)
+        until_equal(lambda: len(lacking()), 1)
         (target,) = lacking()
         move(one, f"{target}:{top}/b/wiki")
         assert [*pods(one).values()] == [target]

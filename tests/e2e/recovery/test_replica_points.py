@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.projects import COMPOSE, found
 from tests.support.pods import archives
+from tests.support.polling import until_equal
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 SLOW = {
@@ -49,7 +49,7 @@ def apply(node: Node, text: str, version: str, interval: str, tmp_path: Path) ->
     text = text.replace("diary:1", f"diary:{version}").replace("\nvolumes:", extension)
     (folder / "compose.yaml").write_text(text)
     node.edgek("apply", "-f", str(folder))
-    until(lambda: found(node)[:1], [version], 180)
+    until_equal(lambda: found(node)[:1], [version], 180)
 
 
 def points(node: Node) -> set[str | None]:
@@ -58,7 +58,7 @@ def points(node: Node) -> set[str | None]:
 
 
 def next_point(node: Node, before: set[str | None]) -> set[str | None]:
-    until(lambda: bool(points(node) - before - {None}) and len(points(node)) == 1, True, 120)
+    until_equal(lambda: bool(points(node) - before - {None}) and len(points(node)) == 1, True, 120)
     return points(node)
 
 
@@ -69,7 +69,7 @@ def await_passes(node: Node, count: int) -> None:
 
     for _ in range(count):
         before = taken()
-        until(lambda before=before: taken() != before, True, 120)
+        until_equal(lambda before=before: taken() != before, True, 120)
 
 
 def test_a_failover_on_probation_finds_the_instant_before_the_update(tmp_path: Path) -> None:
@@ -93,11 +93,11 @@ def test_a_failover_on_probation_finds_the_instant_before_the_update(tmp_path: P
         assert "until the update has passed" in first.edgek("why", "vr/db", "-n", "diary")
 
         cluster("kill", first.name, name=f"{NAME}r")
-        until(
+        until_equal(
             lambda: "node failover" in second.run("edgek", "status", check=False).stdout, True, 60
         )
         second.edgek("node", "failover", first.name, "--yes")
-        until(lambda: len(found(second)), 3, 180)
+        until_equal(lambda: len(found(second)), 3, 180)
         version, rows, uploads = map(int, found(second))
         assert version == 1
         assert 0 < rows <= uploads <= rows + 1
@@ -120,7 +120,7 @@ def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: P
         in_web("echo page >/consume/scan")  # Only the replica gets this.
         await_passes(first, 2)
         in_web("rm /consume/scan")
-        until(lambda: "was removed between" in status(), True, 90)
+        until_equal(lambda: "was removed between" in status(), True, 90)
         fetch = "--at=now", "--file=consume:scan", f"--to={first.projects_dir}"
         first.edgek("project", "restore", "diary", *fetch)
         assert (first.projects_dir / "scan").read_text() == "page\n"
@@ -149,7 +149,7 @@ def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> N
         apply(first, INBOX, "1", "1s", tmp_path)
         first.edgek("uncordon", second.name)
         fill_and_empty()
-        until(lambda: "was removed between" in status(), True, 90)
+        until_equal(lambda: "was removed between" in status(), True, 90)
         said = first.edgek("why", "diary", check=False) + first.edgek(
             "volume", "recover", "diary/consume"
         )
@@ -181,7 +181,7 @@ def test_passes_without_a_change_write_nothing_and_their_time_counts(tmp_path: P
 
         (replica,) = second.json("get", "vr", "-n", "diary")["items"]
         cluster("kill", first.name, name=f"{NAME}r")
-        until(
+        until_equal(
             lambda: "node failover" in second.run("edgek", "status", check=False).stdout, True, 60
         )
         said = second.edgek("volume", "promote", "consume", "-n", "diary", "--force")

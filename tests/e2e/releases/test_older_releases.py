@@ -21,7 +21,6 @@ from edgek.api.presentation import present
 from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.fencing import until
 from tests.e2e.harness.releases import (
     HELLO,
     IMPORTED,
@@ -42,6 +41,7 @@ from tests.e2e.harness.volumes import inside, manifest
 from tests.support import release
 from tests.support.paths import ROOT
 from tests.support.pods import archives
+from tests.support.polling import until
 from tests.support.release import LEVEL_1, LEVEL_2
 
 NAME = f"o{E2E}"[:8]

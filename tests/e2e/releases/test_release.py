@@ -38,11 +38,11 @@ from tests.e2e.harness.releases import (
     together,
     tour,
 )
-from tests.e2e.harness.three_hosts import until
 from tests.e2e.harness.volumes import inside, manifest
 from tests.support import release
 from tests.support.paths import ROOT
 from tests.support.pods import archives
+from tests.support.polling import until
 
 NAME = f"r{E2E}"[:8]
 WAIT_S = 100

@@ -16,10 +16,10 @@ from edgek.storage.layout import on_disk
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.releases import SCHEDULE, checked_out, command, has_run
-from tests.e2e.harness.three_hosts import until
 from tests.e2e.harness.volumes import manifest
 from tests.support import release
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 NAME = f"c{E2E}"[:8]
 CLAIMS = "db", "uploads"

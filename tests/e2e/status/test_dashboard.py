@@ -21,17 +21,9 @@ from playwright.sync_api import Locator, Page, expect
 from edgek.controllers.access.principal import SESSION_PREFIX
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.dashboard import MARKUP, Observer, region, visit
-from tests.e2e.harness.three_hosts import (
-    HELLO,
-    Trio,
-    config,
-    members,
-    pods,
-    ready,
-    supervisor_of,
-    until,
-)
+from tests.e2e.harness.three_hosts import HELLO, Trio, config, members, pods, ready, supervisor_of
 from tests.support.browser import CHROMIUM, chromium, login_link
+from tests.support.polling import until
 from tests.support.services.webhook import certificate
 
 NAME = "browser"

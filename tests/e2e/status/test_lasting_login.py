@@ -5,8 +5,8 @@ from playwright.sync_api import expect
 
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.harness.dashboard import Observer
-from tests.e2e.harness.three_hosts import until
 from tests.support.browser import CHROMIUM, chromium, login_link
+from tests.support.polling import until
 
 NAME = "lasting"
 PHONE = {"viewport": {"width": 390, "height": 800}, "ignore_https_errors": True}

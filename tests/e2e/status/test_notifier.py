@@ -8,7 +8,8 @@ from contextlib import ExitStack
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.harness.three_hosts import everywhere, until
+from tests.e2e.harness.three_hosts import everywhere
+from tests.support.polling import until
 from tests.support.services.webhook import PATH, RECEIVER, notifier, secret
 
 pytestmark = pytest.mark.long

@@ -3,7 +3,7 @@
 import json
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.fencing import until
+from tests.support.polling import until
 
 BLINKS = """
 apiVersion: v1

@@ -16,8 +16,8 @@ from datetime import datetime
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.harness.three_hosts import until
 from tests.support.objects.ingresses import ingress_yaml, key_pair, secret_yaml
+from tests.support.polling import until
 from tests.support.services.webhook import PATH, RECEIVER, notifier, secret
 from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
 

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.fencing import until
+from tests.support.polling import until
 
 pytestmark = [
     pytest.mark.long,

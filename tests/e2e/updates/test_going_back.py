@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, hosts
-from tests.e2e.harness.three_hosts import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

@@ -6,8 +6,8 @@ import shutil
 import pytest
 
 from tests.e2e.conftest import NAME, hosts
-from tests.e2e.harness.waiting import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 SCRIPT = "echo $$MARK-$$WORD >> /data/log; test $$MARK != bad && exec sleep 9999"
@@ -63,10 +63,10 @@ class Project:
 
     def has_run(self, log):
         read = ("exec", "deploy/app", "--", "cat", "/data/log")
-        until(lambda: self.output(*read).split() == log.split(), self.host)
+        until(lambda: self.output(*read).split() == log.split(), self.host.seen, 120)
 
     def says(self, words):
-        until(lambda: words in self.output("why", "deploy/app"), self.host)
+        until(lambda: words in self.output("why", "deploy/app"), self.host.seen, 120)
 
     def points(self):
         return [p["name"] for p in self.host.json("project", "history", self.name)["items"]]
@@ -160,4 +160,4 @@ def test_the_manifests_folder_keeps_an_image_undone_and_begins_a_new_history(hos
         (host.manifests_dir / name).symlink_to(copy)
     project.has_run("one-a one-a one-a")
     project.says("its file names app:bad, which was undone")
-    until(lambda: host.json("get", "projecthistories", "-n", "fresh")["items"], host)
+    until(lambda: host.json("get", "projecthistories", "-n", "fresh")["items"], host.seen, 120)

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from tests.e2e.conftest import NAME, hosts
-from tests.e2e.harness.waiting import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 LOG = "echo $MARK >> /data/log"
@@ -74,7 +74,7 @@ class Project:
 
     def has_run(self, *marks):
         expected = [f"{self.name}-{mark}" for mark in marks]
-        until(lambda: self.log() == expected, self.host)
+        until(lambda: self.log() == expected, self.host.seen, 120)
 
     def points(self):
         return [p["name"] for p in self.host.json("project", "history", self.name)["items"]]
@@ -117,7 +117,7 @@ def test_a_crashing_import_is_rolled_back_and_the_next_comes_with_up(host):
     host.edgek("delete", "-f", str(project.folder))
     project.build("app", "three")
     project.apply("app")
-    until(lambda: "crash-three" in project.log(), host)
+    until(lambda: "crash-three" in project.log(), host.seen, 120)
 
 
 def test_an_undone_image_does_not_return_under_another_name(host):
@@ -139,7 +139,7 @@ def test_a_stopped_project_gets_its_point_before_it_starts(host):
     project.build("app", "two")
     project.edgek("rollout", "restart", "deploy/app")
     project.edgek("start", "--all")
-    until(lambda: "stopped-two" in project.log(), host)
+    until(lambda: "stopped-two" in project.log(), host.seen, 120)
     assert len(project.points()) == 1
 
 
@@ -180,4 +180,4 @@ def test_a_cron_job_needs_one_point_for_each_image_and_goes_back_with_the_data(h
     assert saved in host.run("edgek", "image", "rm", "cron-tool:1").stderr
     assert project.has_image(new_id)
     host.edgek("project", "delete-point", "cron", saved, "--yes")
-    until(lambda: not project.has_image(new_id), host)
+    until(lambda: not project.has_image(new_id), host.seen, 120)

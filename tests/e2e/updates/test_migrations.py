@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import hosts
-from tests.e2e.harness.three_hosts import until
 from tests.e2e.harness.updates import REGISTRY, application, push, running
+from tests.support.polling import until
 
 PROJECT = f"""
 name: wiki

@@ -15,8 +15,8 @@ import pytest
 
 from tests.e2e.conftest import NAME, Node, cluster, missing
 from tests.e2e.harness.updates import REGISTRY, push, running
-from tests.e2e.harness.waiting import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
 CLUSTER = f"{NAME[:7]}q"
@@ -70,7 +70,7 @@ class Project:
         give_to_agent(host, self.folder, *self.outside)
         host.edgek(*self.edit(image))
         host.edgek("wait", "--for=condition=Available", "deploy", "--all", "-n", name)
-        until((self.folder / "data/log").exists, host)
+        until((self.folder / "data/log").exists, host.seen, 120)
 
     def edit(self, image):
         """Write the file, and return the command that applies it."""
@@ -117,7 +117,7 @@ class Project:
         return [tag for tag, _ in groupby((self.folder / "data/log").read_text().split())]
 
     def passes(self, *log):
-        until(lambda: self.log() == list(log), self.host)
+        until(lambda: self.log() == list(log), self.host.seen, 120)
         self.host.run("edgek", "rollout", "accept", "deploy/app", "-n", self.name, check=False)
         self.says("the phase is Passed")
 
@@ -128,7 +128,7 @@ class Project:
             shown = self.host.run("edgek", *command, check=False).stdout
             return shown if words in shown else ""
 
-        shown = until(text, self.host)
+        shown = until(text, self.host.seen, 120)
         print(shown)
         return shown
 
@@ -184,7 +184,7 @@ def test_a_library_that_does_not_fit_is_left_out_and_a_restore_spares_it(pair, n
     assert project.points()[0]["claims"][0]["leftOut"] == ["library"]
     renamed = film.rename(film.with_name("renamed"))
     pair[0].edgek("project", "restore", name, "--before-update", "--yes")
-    until(lambda: project.log() == ["one"], pair[0])
+    until(lambda: project.log() == ["one"], pair[0].seen, 120)
     assert renamed.stat().st_size == DISK_MIB << 20
 
 
@@ -219,7 +219,7 @@ def test_edgek_update_asks_about_places_and_room_at_once(pair, tmp_path):
         push(host, tmp_path / "image.tar", "moved:1")
 
     with running(host, tmp_path / "requests", "docker-registry", "serve", str(settings)):
-        until(lambda: ":5000 " in host.run("ss", "-ltn").stdout, host)
+        until(lambda: ":5000 " in host.run("ss", "-ltn").stdout, host.seen, 120)
         publish("first")
         image = f"{REGISTRY}/moved:1"
         project = Project(host, "moved", outside=("papers",), settings=POLICY, image=image)

@@ -13,8 +13,8 @@ import pytest
 from edgek.api.codec import structure_lenient
 from edgek.api.stored import digests
 from tests.e2e.conftest import Node, hosts
-from tests.e2e.harness.three_hosts import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 REGISTRY = "10.90.0.1:5000"  # on the first host
 IMAGE = f"{REGISTRY}/app:latest"

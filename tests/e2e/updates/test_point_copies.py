@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.harness.three_hosts import until
+from tests.support.polling import until
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 

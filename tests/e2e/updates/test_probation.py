@@ -19,10 +19,10 @@ import pytest
 
 from edgek.api.stored.update_record import merged
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.three_hosts import until
 from tests.e2e.harness.updates import REGISTRY, push, running
 from tests.support.pods import archives
 from tests.support.pods.podman_host import root_archive
+from tests.support.polling import until
 
 NAME = "trial"
 S6 = ("s6-svscan", "s6-supervise")

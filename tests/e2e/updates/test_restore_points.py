@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.three_hosts import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 COMPOSE = """\
 services:

@@ -10,7 +10,7 @@ import pytest
 
 from edgek.api.stored.saved_config import NAME_PREFIX, POINT, RECORD
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.harness.three_hosts import until
+from tests.support.polling import until
 
 NAME, WAIT_S = "values", 180
 PROJECT = """\

@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import hosts
-from tests.e2e.harness.three_hosts import until
 from tests.support.pods import archives
+from tests.support.polling import until
 from tests.support.services.webhook import notifier, secret
 
 REGISTRY, LOGIN = "10.90.0.1:5000", "ann:sesame"  # on the first host

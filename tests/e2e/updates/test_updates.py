@@ -31,10 +31,10 @@ from tests.e2e.harness.three_hosts import (
     members,
     pods,
     ready,
-    until,
     vip,
 )
 from tests.support.pods import archives
+from tests.support.polling import until
 
 NAME = "updates"
 pytestmark = pytest.mark.timeout(420)

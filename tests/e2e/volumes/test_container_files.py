@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness.waiting import until
 from tests.support.pods import archives
+from tests.support.polling import until
 
 pytestmark = pytest.mark.timeout(300)
 NAMESPACE = "bare"
@@ -109,7 +109,7 @@ def bare(node):
         states = node.json("get", "pod", "bare", "-n", NAMESPACE)["status"].get("containerStatuses")
         return states and all(s["ready"] or s["restartCount"] for s in states)
 
-    until(has_started, node)
+    until(has_started, node.seen, 120)
     yield it
     node.edgek("delete", "namespace", NAMESPACE)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import until
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -69,7 +69,7 @@ def test_files_are_copied_deleted_and_restored(node: Node, place: Path) -> None:
     assert shell(node, "echo pod >> /data/own/upload; cat /data/own/upload") == "person\npod\n"
 
     node.edgek("delete", "pod/files", "pvc/files")
-    until(lambda: "files" in trashed(), True)
+    until_equal(lambda: "files" in trashed(), True)
     node.edgek("volume", "undelete", "files")
     claim = node.json("get", "pvc", "files")
     assert (claim["status"]["phase"], claim["metadata"]["labels"]) == ("Bound", {"app": "files"})
@@ -91,7 +91,7 @@ def test_only_root_can_give_a_host_path_away_and_nobody_is_told_to(node: Node, p
     start(node, f"hostPath: {{path: {data}}}")
     command = f"edgek volume chown pod/files:{data} 1000:1000"
     share = f"sudo edgek host folder {data} --uid 1000"
-    until(lambda: f"`{share}`" in node.edgek("why", "pod/files"), True)
+    until_equal(lambda: f"`{share}`" in node.edgek("why", "pod/files"), True)
     agent = node.socket.stat()
     unprivileged = (
         "setpriv",

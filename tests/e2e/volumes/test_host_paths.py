@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.volumes import place
+from tests.support.polling import until_equal
 
 __all__ = ["place"]
 
@@ -57,7 +57,7 @@ def ready(node: Node, name: str) -> None:
 
 
 def waits(node: Node, name: str, words: str) -> None:
-    until(lambda: words in node.run("edgek", "why", f"pod/{name}", check=False).stdout, True)
+    until_equal(lambda: words in node.run("edgek", "why", f"pod/{name}", check=False).stdout, True)
     assert node.json("get", "pod", name)["status"]["phase"] == "Pending"
 
 
@@ -85,7 +85,7 @@ def test_parents_are_masked_and_the_rest_is_refused(node: Node, place: Path) -> 
     for path in (f"/host{state}/new", f"/host{run}/new", "/logs/new", f"/host{state}/pods/new"):
         assert "Read-only" in shell(f"touch {path} 2>&1; true")
     for logs in ("/logs", f"/host{state}/pods"):
-        until(lambda at=logs: "log of later" in shell(f"cat {at}/*/logs/main/0.log"), True)
+        until_equal(lambda at=logs: "log of later" in shell(f"cat {at}/*/logs/main/0.log"), True)
         assert shell(f"find -L {logs} -name private 2>/dev/null; true") == ""
     for proc in ("/hproc", "/host/proc"):
         assert shell(f"cat {proc}/1/comm; head -c9 {proc}/meminfo") == "sleep\nMemTotal:"

@@ -29,8 +29,9 @@ from tests.e2e.harness.postgres import (
     servers,
     sql,
 )
-from tests.e2e.harness.three_hosts import Trio, all_alive, members, until
+from tests.e2e.harness.three_hosts import Trio, all_alive, members
 from tests.installed import cache
+from tests.support.polling import until
 
 NAME = "postgres"
 CLIENT = """\

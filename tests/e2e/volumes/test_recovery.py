@@ -29,11 +29,11 @@ from edgek.cli import manual
 from edgek.host.facts.disk import SHORT_SHARE
 from tests.e2e import conftest
 from tests.e2e.conftest import Node, cluster
-from tests.e2e.harness import three_hosts
 from tests.e2e.harness.backups import CLAIM, SLOW_S, backup_arguments, copy_of, copy_time, explained
 from tests.e2e.harness.postgres import APPS, answers, import_image, numbers, servers
 from tests.e2e.harness.three_hosts import Trio, members
 from tests.installed import cache
+from tests.support import polling
 
 NAME = "recovery"
 HOME = Path("/var/lib/edgek-clusters") / NAME
@@ -50,7 +50,7 @@ metadata: {{name: postgres}}
 spec: {{claimName: {CLAIM}, interval: 4s, freezeLimit: 1m, staleAfter: 10m}}
 """
 PSQL = ("postgres-0", "--", "psql", "-U", "postgres", "-qAt", "-v", "ON_ERROR_STOP=1")
-until = partial(three_hosts.until, timeout_s=SLOW_S)
+until = partial(polling.until, timeout_s=SLOW_S)
 pytestmark = [
     pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),

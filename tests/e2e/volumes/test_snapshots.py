@@ -8,13 +8,13 @@ import tarfile
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.volumes import (
     directory,
     inside,
     manifest,
     place,  # noqa: F401
 )
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(600)
 # At any moment, `a` has as many lines as `z`, or one more. Other files are copied in between.
@@ -34,7 +34,7 @@ def test_a_live_volume_is_snapshotted_cloned_exported_and_restored(node: Node) -
     archive, marker = node.state_dir / "ledger.tar.gz", node.state_dir / "volumes/.edgek"
     node.apply(manifest("ledger", WRITER, runAsUser=999))
     try:
-        until(lambda: inside(node, "ledger", "ls /data/z"), "/data/z\n")
+        until_equal(lambda: inside(node, "ledger", "ls /data/z"), "/data/z\n")
         assert "atomic)" in node.edgek("volume", "snapshot", "ledger", "one")
         assert "NOT atomic" in node.edgek("volume", "snapshot", "ledger", "two", "--freeze-limit=0")
         node.edgek("volume", "delete-snapshot", "ledger", "two")
@@ -61,21 +61,21 @@ def test_a_live_volume_is_snapshotted_cloned_exported_and_restored(node: Node) -
         old = directory(node, "ledger").name
         first = node.edgek("volume", "restore", "ledger", "one")
         script = "ls /data/z /data/later; stat -c %u /data/z"
-        until(lambda: inside(node, "ledger", script), "/data/z\n999\n")
-        until((marker / "trash" / old / "later").exists, True)
+        until_equal(lambda: inside(node, "ledger", script), "/data/z\n999\n")
+        until_equal((marker / "trash" / old / "later").exists, True)
         (listed,) = node.json("volume", "snapshots", "ledger")["items"]
         assert (listed["name"], listed["atomic"]) == ("one", True)
 
         former = directory(node, "ledger").name
         second = node.edgek("volume", "restore", "ledger", "one")
-        until((marker / "trash" / former).exists, True)
+        until_equal((marker / "trash" / former).exists, True)
         for said in (first, second):
             node.edgek(*said.splitlines()[-1].split()[1:])
         assert node.edgek("volume", "cat", "ledger-old:later") == "later\n"
     finally:
         archive.unlink(missing_ok=True)
         node.edgek("delete", "pod,pvc", *CLAIMS, "--ignore-not-found")
-    until(lambda: [*marker.glob("copies/snapshot-*"), *marker.glob("import-*")], [])
+    until_equal(lambda: [*marker.glob("copies/snapshot-*"), *marker.glob("import-*")], [])
     own = [e for e in node.json("volume", "trash")["items"] if e["namespace"] == "default"]
     (entry,) = [e for e in own if e["kind"] == "snapshot"]
     assert (entry["claim"], entry["epoch"], entry["time"]) == ("ledger", 1, listed["takenAt"])
@@ -95,7 +95,7 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
     script = "mkdir -p /data/db; chown 999 /data/db; exec sleep 1000"
     node.apply(f"{json.dumps(volume)}\n---\n{manifest('wiki', script)}")
     try:
-        until(lambda: inside(node, "wiki", "stat -c %u /data/db"), "999\n")
+        until_equal(lambda: inside(node, "wiki", "stat -c %u /data/db"), "999\n")
         inside(node, "wiki", "cd /data; echo old > page; echo A=1 > .env")
         node.edgek("volume", "snapshot", "wiki", "one")
         inside(node, "wiki", "cd /data; echo new > page; echo A=2 > .env; touch db/later")
@@ -103,20 +103,20 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
 
         said = node.edgek("volume", "restore", "wiki", "one")
         assert [(folder / name).read_text() for name in ("page", ".env")] == ["old\n", "A=1\n"]
-        until(lambda: inside(node, "wiki", "stat -c %u /data/db; ls /data/db"), "999\n")
+        until_equal(lambda: inside(node, "wiki", "stat -c %u /data/db; ls /data/db"), "999\n")
         assert folder.stat().st_ino == inode
         assert node.json("get", "pvc", "wiki")["spec"]["volumeName"] == "wiki-folder"
 
         (entry,) = [e for e in node.json("volume", "trash")["items"] if e["claim"] == "wiki"]
         assert "edgek dismiss pvc/wiki" in entry["kept"]
         node.edgek(*said.splitlines()[-1].split()[1:])
-        until(lambda: inside(node, "wiki", "cat /data/page"), "new\n")
+        until_equal(lambda: inside(node, "wiki", "cat /data/page"), "new\n")
         marks = node.json("get", "pvc", "wiki")["metadata"]["annotations"]
         (loss,) = (json.loads(text) for key, text in marks.items() if "/loss-" in key)
         assert loss["since"] >= int(taken)
 
         assert "is now stale" in node.edgek("volume", "recover", "wiki", "--from", "empty")
-        until(lambda: inside(node, "wiki", "echo new | tee /data/page /data/more"), "new\n")
+        until_equal(lambda: inside(node, "wiki", "echo new | tee /data/page /data/more"), "new\n")
         node.edgek("volume", "move", "wiki", node.name)
         assert (folder / "more").exists()
     finally:

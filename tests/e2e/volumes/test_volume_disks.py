@@ -10,9 +10,9 @@ import pytest
 
 from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import until
 from tests.e2e.harness.volumes import TAKE_OVER, directory, inside, manifest
 from tests.support.pods import archives
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -50,7 +50,9 @@ def test_every_kind_of_user_can_take_over_a_fresh_claim(node: Node) -> None:
         )
         for name, owner in zip(cases, ("999:999", "999:0", "65534:0", "999:50"), strict=True):
             script = "cat /data/rows; stat -c %u:%g /data"
-            until(lambda name=name, script=script: inside(node, name, script), f"row\n{owner}\n")
+            until_equal(
+                lambda name=name, script=script: inside(node, name, script), f"row\n{owner}\n"
+            )
         node.edgek("delete", "pod", *cases)
         assert (directory(node, "as-group") / "db" / "rows").read_text() == "row\n"
     finally:
@@ -62,19 +64,19 @@ def test_data_outlives_its_pod_and_its_claim(node: Node) -> None:
     text = manifest("keeper", TAKE_OVER, runAsUser=999)
     node.apply(text)
     try:
-        until(lambda: inside(node, "keeper", "cat /data/rows"), "row\n")
+        until_equal(lambda: inside(node, "keeper", "cat /data/rows"), "row\n")
         node.edgek("delete", "pod", "keeper")
         path = directory(node, "keeper")
         away = path.rename(path.with_name("away"))
         node.apply(text)
-        until(
+        until_equal(
             lambda: f"{path} is missing" in node.edgek("get", "pod", "keeper", "-o", "json"), True
         )
         away.rename(path)
-        until(lambda: inside(node, "keeper", "cat /data/rows"), "row\nrow\n")
+        until_equal(lambda: inside(node, "keeper", "cat /data/rows"), "row\nrow\n")
     finally:
         node.edgek("delete", "pod,pvc", "keeper")
-    until(path.exists, False)
+    until_equal(path.exists, False)
     assert (path.parent / ".edgek" / "trash" / path.name / "rows").read_text() == "row\nrow\n"
 
 
@@ -93,7 +95,7 @@ def test_a_container_reads_what_its_volumes_support_at_its_first_start(node: Nod
     node.apply(f"{json.dumps(claim)}\n---\n{json.dumps(pod)}")
     try:
         links = "stat -c %h /data/b /scratch/b /memory/b"
-        until(lambda: inside(node, "asker", links).split(), ["2", "2", "2"])
+        until_equal(lambda: inside(node, "asker", links).split(), ["2", "2", "2"])
         told = json.loads(inside(node, "asker", "cat /scratch/first"))
         assert list(told) == ["/data", "/scratch", "/memory"]
         for path, features in told.items():
@@ -103,7 +105,7 @@ def test_a_container_reads_what_its_volumes_support_at_its_first_start(node: Nod
 
         name = directory(node, "asker").name
         words = {key: str(has) for key, has in told["/data"].items()}
-        until(lambda: node.json("get", "pv", name)["status"].get("features"), words)
+        until_equal(lambda: node.json("get", "pv", name)["status"].get("features"), words)
         (item,) = node.json("volume", "status", "asker")["items"]
         assert told["/data"].items() <= item.items()
     finally:

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.e2e.harness.apps import until
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(400)
 NAME = "e2emove"
@@ -46,7 +46,7 @@ def test_a_volume_moves_with_its_pod_and_a_drain_brings_it_back() -> None:
             script = "md5sum -c sum && grep -v tick log"
             wanted = ["blob:", "OK", *["start", "stop"] * starts][:-1]
             command = ("exec", "counter", "--", "sh", "-c", script)
-            until(lambda: two.edgek(*command, check=False).split(), wanted)
+            until_equal(lambda: two.edgek(*command, check=False).split(), wanted)
             assert two.json("get", "pod/counter")["spec"]["nodeName"] == node
 
         one.apply(MANIFEST)
@@ -55,7 +55,7 @@ def test_a_volume_moves_with_its_pod_and_a_drain_brings_it_back() -> None:
         assert "there is no node node9" in refused.stderr
 
         two.edgek("volume", "move", "data", "node2", "--bandwidth=10k", "--no-wait")
-        until(lambda: "to node node2: copying" in two.edgek("why", "pvc/data"), True)
+        until_equal(lambda: "to node node2: copying" in two.edgek("why", "pvc/data"), True)
         assert "stays on node node1" in two.edgek("volume", "move", "--cancel", "data")
         runs("node1", 1)
 
@@ -65,10 +65,12 @@ def test_a_volume_moves_with_its_pod_and_a_drain_brings_it_back() -> None:
         one.edgek("wait", "pod/counter", "--for=jsonpath={.spec.nodeName}=node2", "--timeout=100s")
         runs("node2", 2)
         moved = f"pv/{two.json('get', 'pvc/data')['spec']['volumeName']}"
-        until(lambda: one.json("get", moved)["status"].get("features", {}).get("hardLinks"), "True")
-        until(lambda: [e["node"] for e in two.json("volume", "trash")["items"]], ["node1"])
+        until_equal(
+            lambda: one.json("get", moved)["status"].get("features", {}).get("hardLinks"), "True"
+        )
+        until_equal(lambda: [e["node"] for e in two.json("volume", "trash")["items"]], ["node1"])
 
         drained = one.edgek("drain", "node2", "--move-volumes")
         assert drained.endswith("data moved to node node1\nnode/node2 drained\n")
         runs("node1", 3)
-        until(lambda: len(one.json("get", "pv")["items"]), 1)
+        until_equal(lambda: len(one.json("get", "pv")["items"]), 1)

@@ -8,7 +8,8 @@ import json
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import APPS, fetch, running, until
+from tests.e2e.harness.apps import APPS, fetch, running
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -26,13 +27,13 @@ def test_guestbook(node: Node) -> None:
 def test_greenhouse(node: Node) -> None:
     with running(node, "greenhouse"):
         reading = int(fetch(node, "greenhouse", "/now"))
-        until(lambda: int(fetch(node, "greenhouse", "/now")) > reading, True)
+        until_equal(lambda: int(fetch(node, "greenhouse", "/now")) > reading, True)
         assert fetch(node, "greenhouse", "/state") == "open\n"
         assert fetch(node, "greenhouse", "/memory") == "48\n"
         assert fetch(node, "greenhouse", "/about/cpu") == "500"
         assert 'bed="tomatoes"' in fetch(node, "greenhouse", "/about/labels")
         node.edgek("label", "pod", "greenhouse", "bed=peppers", "--overwrite")
-        until(lambda: 'bed="peppers"' in fetch(node, "greenhouse", "/about/labels"), True)
+        until_equal(lambda: 'bed="peppers"' in fetch(node, "greenhouse", "/about/labels"), True)
         mounts = node.edgek("exec", "greenhouse", "-c", "page", "--", "cat", "/proc/mounts")
         (memory,) = [line for line in mounts.splitlines() if " /readings " in line]
         assert memory.startswith("tmpfs ")
@@ -73,7 +74,7 @@ def test_noticeboard(node: Node) -> None:
         board = node.json("get", "pod", "noticeboard")
         news = (APPS / "noticeboard.yaml").read_text().replace("Soup", "Stew").replace("oak", "ash")
         node.apply(news)
-        until(lambda: fetch(node, "noticeboard", "/notices/today"), "Stew at noon")
+        until_equal(lambda: fetch(node, "noticeboard", "/notices/today"), "Stew at noon")
         assert fetch(node, "noticeboard", "/frame") == "oak"
         now = node.json("get", "pod", "noticeboard")
         assert now["status"]["containerStatuses"] == board["status"]["containerStatuses"]
@@ -97,12 +98,12 @@ def test_courier(node: Node) -> None:
         return node.json("get", "pod", pod)["status"]["phase"]
 
     with running(node, "courier"):
-        until(lambda: phase("errand"), "Succeeded")
+        until_equal(lambda: phase("errand"), "Succeeded")
         done = node.json("get", "pod", "errand")["status"]["containerStatuses"][0]
         assert done["state"]["terminated"]["message"] == "porter"
         # the porter may not have opened when the errand first knocked
         assert node.edgek("logs", "errand").splitlines()[-1] == "porter"
-        until(lambda: phase("dawdler"), "Failed")
+        until_equal(lambda: phase("dawdler"), "Failed")
         assert node.json("get", "pod", "dawdler")["status"]["reason"] == "DeadlineExceeded"
         eyes = ("exec", "porter", "-c", "eyes", "--")
         assert "httpd" in node.edgek(*eyes, "ps")
@@ -155,7 +156,7 @@ def test_replication_controller(node: Node) -> None:
         head, row = (line.split() for line in node.edgek("get", "rc").splitlines())
         assert head == ["NAME", "DESIRED", "CURRENT", "READY", "AGE"]
         assert row[:4] == ["counter", "2", "2", "2"]
-        until(lambda: node.edgek("logs", "rc/counter").count("counting"), 2)
+        until_equal(lambda: node.edgek("logs", "rc/counter").count("counting"), 2)
         lost, kept = pods()
         node.edgek("delete", "pod", lost)
         node.settled()
@@ -164,6 +165,6 @@ def test_replication_controller(node: Node) -> None:
         node.edgek("scale", "rc/counter", "--replicas=3")
         node.settled()
         assert len(pods()) == 3
-        until(budget, (3, 1))
+        until_equal(budget, (3, 1))
         assert "3 Running" in node.edgek("describe", "rc", "counter")
-    until(pods, set())
+    until_equal(pods, set())

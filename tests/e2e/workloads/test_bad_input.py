@@ -22,15 +22,14 @@ import struct
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.conftest import CLUSTER, Node, cluster, missing
 from tests.support.paths import ROOT
-from tests.support.polling import pause
+from tests.support.polling import until
 from tests.support.storage.disks import mount_disk
 
 NAME = "bad"
@@ -151,13 +150,6 @@ def agent_lives(host: SkewedHost) -> Iterator[None]:
 def clear(folder: Path) -> None:
     for path in folder.iterdir():
         path.rmdir() if path.is_dir() and not path.is_symlink() else path.unlink()
-
-
-def until(condition: Callable[[], object], what: str, timeout_s: float = 60) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline, f"not in time: {what}"
-        pause(deadline - timeout_s)
 
 
 # --- files -----------------------------------------------------------------------------------

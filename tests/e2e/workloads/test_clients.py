@@ -11,8 +11,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.harness.apps import fetch, until
+from tests.e2e.harness.apps import fetch
 from tests.support.clients import HELM, KUBECTL, needs
+from tests.support.polling import until_equal
 
 pytestmark = [pytest.mark.timeout(400), needs("kubectl")]
 NAMESPACE = "clients"
@@ -66,8 +67,8 @@ def web(clients):
     clients.kubectl("run", "web", f"--image={IMAGE}", "--port=8080", "--expose")
     clients.kubectl("wait", "pod/web", "--for=condition=Ready", "--timeout=100s")
     address = clients.kubectl("get", "pod", "web", "-o=jsonpath={.status.podIP}")
-    until(lambda: f"{address}:8080" in clients.kubectl("get", "endpoints", "web"), True)
-    until(lambda: answers(clients.node, f"http://{address}:8080"), True)
+    until_equal(lambda: f"{address}:8080" in clients.kubectl("get", "endpoints", "web"), True)
+    until_equal(lambda: answers(clients.node, f"http://{address}:8080"), True)
     return address
 
 
@@ -130,8 +131,8 @@ def test_written_endpoints_get_packets_and_names(node, clients, web):
         )
     ]
     clients.kubectl("apply", "-f-", input="\n".join(map(json.dumps, items)))
-    until(lambda: answers(node, f"http://outside.{NAMESPACE}.svc.cluster.local"), True)
-    until(lambda: answers(node, f"http://headless.{NAMESPACE}.svc.cluster.local:8080"), True)
+    until_equal(lambda: answers(node, f"http://outside.{NAMESPACE}.svc.cluster.local"), True)
+    until_equal(lambda: answers(node, f"http://headless.{NAMESPACE}.svc.cluster.local:8080"), True)
 
 
 def test_debug_sees_the_target_and_makes_a_copy(node, clients, web):
@@ -140,7 +141,9 @@ def test_debug_sees_the_target_and_makes_a_copy(node, clients, web):
     kubectl(*debug, "--target=web", "-c", "look", "--", "ps")
     kubectl(*debug, "--copy-to=copy", "--share-processes", "-c", "look", "--", "sh", "-c", script)
     for pod in ("web", "copy"):
-        until(lambda pod=pod: "httpd -f" in kubectl("logs", pod, "-c", "look", check=False), True)
+        until_equal(
+            lambda pod=pod: "httpd -f" in kubectl("logs", pod, "-c", "look", check=False), True
+        )
 
 
 def test_describe_reads_every_kind_as_the_controllers_write_it(clients, web):

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import APPS, fetch, running, until
+from tests.e2e.harness.apps import APPS, fetch, running
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -27,7 +28,9 @@ def test_a_node_agent_is_updated_and_rolled_back(node: Node) -> None:
 def test_a_sidecar_ships_the_log_file(node: Node) -> None:
     with running(node, "log-shipper"):
         assert fetch(node, "orders", "/today") == "no orders\n"
-        until(lambda: "url:/today" in node.edgek("logs", "deploy/orders", "-c", "shipper"), True)
+        until_equal(
+            lambda: "url:/today" in node.edgek("logs", "deploy/orders", "-c", "shipper"), True
+        )
 
 
 def test_a_sidecar_fills_a_cache_that_outlasts_its_origin(node: Node) -> None:
@@ -35,9 +38,9 @@ def test_a_sidecar_fills_a_cache_that_outlasts_its_origin(node: Node) -> None:
         assert fetch(node, "prices", "/list") == "tea 2.50"
         dearer = (APPS / "cache-filler.yaml").read_text().replace("2.50", "2.70")
         node.apply(dearer)
-        until(lambda: fetch(node, "prices", "/list"), "tea 2.70")
+        until_equal(lambda: fetch(node, "prices", "/list"), "tea 2.70")
         node.edgek("delete", "pod", "price-origin")
-        until(
+        until_equal(
             lambda: "wget:" in node.edgek("logs", "deploy/prices", "-c", "filler", "--tail=1"), True
         )
         assert fetch(node, "prices", "/list") == "tea 2.70"

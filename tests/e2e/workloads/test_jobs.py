@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.e2e.harness.apps import until
 from tests.support.objects.jobkit import cron_doc, job_doc
+from tests.support.polling import until_equal
 
 IMAGE = "localhost/edgek-hello:1"
 pytestmark = pytest.mark.timeout(300)
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.timeout(300)
 def tidy(node):
     yield
     node.edgek("delete", "cronjobs,jobs", "--all")
-    until(lambda: node.json("get", "pods", "-l", "job-name")["items"], [])
+    until_equal(lambda: node.json("get", "pods", "-l", "job-name")["items"], [])
 
 
 def job(name, script, **spec):

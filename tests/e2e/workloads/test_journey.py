@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import CLUSTER, NAME, Node
-from tests.e2e.harness.waiting import agent_answers, report, wait_until
+from tests.e2e.harness.waiting import agent_answers, report
 from tests.support.paths import ROOT
+from tests.support.polling import until
 
 HELLO = (ROOT / "fixtures" / "hello" / "hello.yaml").read_text()
 pytestmark = pytest.mark.timeout(300)
@@ -94,7 +95,7 @@ def test_killed_agent_loses_nothing(hello: Node) -> None:
         time.sleep(2)  # kills spread over the load
         pid = hello.agent_pid
         os.kill(pid, signal.SIGKILL)
-        wait_until(lambda pid=pid: agent_answers(hello, pid))
+        until(lambda pid=pid: agent_answers(hello, pid), timeout_s=30)
     result = report(load)
     assert result["failed"] == 0, json.dumps(result)
     hello.settled()
@@ -123,7 +124,7 @@ def test_stalled_agent_is_replaced_and_no_pod_notices(hello: Node) -> None:
     load = hello.start_load(f"http://{vip(hello)}/", rate=100, seconds=15)
     began = time.monotonic()
     os.kill(pid, signal.SIGSTOP)
-    wait_until(lambda: agent_answers(hello, pid))
+    until(lambda: agent_answers(hello, pid), timeout_s=30)
     print(f"another agent answers after {time.monotonic() - began:.1f} s")
     result = report(load)
     assert result["failed"] == 0, json.dumps(result)
@@ -179,11 +180,12 @@ def test_names_resolve_through_an_agent_restart(hello: Node, server: str) -> Non
 def test_killed_container_is_restarted(hello: Node) -> None:
     name = next(iter(pods(hello)))
     os.kill(container_pid(hello, name), signal.SIGKILL)
-    wait_until(
+    until(
         lambda: (
             pods(hello)[name]["status"]["containerStatuses"][0]["restartCount"] == 1
             and pods(hello)[name]["status"]["containerStatuses"][0]["ready"]
-        )
+        ),
+        timeout_s=30,
     )
     last = pods(hello)[name]["status"]["containerStatuses"][0]["lastState"]["terminated"]
     assert last["exitCode"] == 137
@@ -217,15 +219,15 @@ def test_dropped_file_is_applied_edited_and_removed(node: Node) -> None:
     path.write_text(
         HELLO.replace("name: hello", "name: dropped").replace("app: hello", "app: drop")
     )
-    wait_until(lambda: len(pods(node, "drop")) == 2)
+    until(lambda: len(pods(node, "drop")) == 2, timeout_s=30)
     node.settled()
     path.write_text(path.read_text().replace("replicas: 2", "replicas: 1"))
-    wait_until(lambda: len(pods(node, "drop")) == 1)
+    until(lambda: len(pods(node, "drop")) == 1, timeout_s=30)
     path.write_text("apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: dropped}\nspec: {repl")
     time.sleep(1)  # the half-written file must be seen and refused, which leaves no other trace
     assert len(pods(node, "drop")) == 1
     path.unlink()
-    wait_until(lambda: not node.json("get", "pods", "-l", "app=drop")["items"])
+    until(lambda: not node.json("get", "pods", "-l", "app=drop")["items"], timeout_s=30)
 
 
 def test_reboot_brings_the_same_pods_back(hello: Node) -> None:

@@ -7,8 +7,8 @@ import pytest
 from edgek.host.install import sample
 from edgek.util import atomic
 from tests.e2e.conftest import NAME, cluster, hosts
-from tests.e2e.harness.three_hosts import until
 from tests.support.objects.jobkit import job_doc
+from tests.support.polling import until
 from tests.support.storage import disks
 
 POD = f"""\

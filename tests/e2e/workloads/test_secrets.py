@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.three_hosts import until
+from tests.support.polling import until
 
 pytestmark = pytest.mark.timeout(180)
 PLAIN = "open-canary"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import until
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -81,9 +81,9 @@ def test_a_pod_has_the_rights_of_its_account_until_it_is_deleted(node: Node) -> 
             node.edgek(
                 "wait", "-n", "robots", "pod/client", "--for=condition=Ready", "--timeout=90s"
             )
-            until(lambda: '"system:serviceaccount:robots:reader" cannot list' in pods(), True)
+            until_equal(lambda: '"system:serviceaccount:robots:reader" cannot list' in pods(), True)
             node.apply(ROLE)
-            until(pods, "pod/client\n")
+            until_equal(pods, "pod/client\n")
             token = inside("cat", f"{FILES}/token")
             (tools / "ca.crt").write_text(inside("cat", f"{FILES}/ca.crt"))
             (tools / "header").write_text(f"Authorization: Bearer {token}")

@@ -7,7 +7,8 @@ import shutil
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import running, until
+from tests.e2e.harness.apps import running
+from tests.support.polling import until_equal
 
 pytestmark = [
     pytest.mark.timeout(300),
@@ -20,13 +21,13 @@ def put_to_sleep(node: Node) -> None:
         node.edgek("scale", "deployment/sleeper", "--replicas=0")
         return not node.json("get", "pods", "-l", "app=sleeper")["items"]
 
-    until(is_asleep, True)
+    until_equal(is_asleep, True)
 
 
 def test_clients_of_a_service_and_of_an_ingress_wake_it(node: Node) -> None:
     with running(node, "sleeper"):
         ingress = ("-H", "Host: sleeper.example.com", f"http://{node.address}/?[1-5]")
-        until(lambda: node.run("curl", "-sf", "-m5", *ingress, check=False).returncode, 0)
+        until_equal(lambda: node.run("curl", "-sf", "-m5", *ingress, check=False).returncode, 0)
         for way in (("http://sleeper.default.svc.cluster.local/?[1-5]",), ingress):
             put_to_sleep(node)
             at_once = ("--parallel", "--parallel-immediate", "-w", "%{stderr}%{http_code} ")

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.e2e.conftest import Node
-from tests.e2e.harness.apps import until
+from tests.support.polling import until_equal
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -56,14 +56,14 @@ def test_pods_keep_their_names_and_data_through_a_broken_rollout(node: Node) -> 
         node.settled()
         assert starts("notes-1") == ["notes-1 v1"]
         node.apply(MANIFEST.replace("COMMAND", "exit 1"))
-        until(lambda: "CrashLoopBackOff" in node.edgek("why", "sts/notes"), True)
+        until_equal(lambda: "CrashLoopBackOff" in node.edgek("why", "sts/notes"), True)
         node.apply(version(2))
         node.edgek("rollout", "status", "sts/notes", "--timeout=90s")
         for pod in ("notes-0", "notes-1"):
             assert starts(pod) == [f"{pod} v1", f"{pod} v2"]
         assert "notes-1 v2" in node.edgek("logs", "sts/notes")
         node.edgek("scale", "sts/notes", "--replicas=1")
-        until(claims, ["data-notes-0"])
+        until_equal(claims, ["data-notes-0"])
     finally:
         node.edgek("delete", "sts/notes", "service/notes", "--timeout=60s")
-    until(claims, [])
+    until_equal(claims, [])

@@ -14,10 +14,10 @@ from edgek.controllers.runtime.writes import edit
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.registry import Registries
 from edgek.util.http_client import fetch
-from tests.e2e.harness.three_hosts import until
 from tests.support.benches.tagkit import digest
 from tests.support.isolation import free_port
 from tests.support.pods.registry import CONFIG, MANIFEST
+from tests.support.polling import until
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 

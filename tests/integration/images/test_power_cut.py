@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,7 +16,7 @@ from tests.integration.pods.real_pods import Node
 from tests.support.pods import archives
 from tests.support.pods.podman_host import IMAGE, LAUNCHER, USER, PodmanHost, root_archive
 from tests.support.pods.registry import Registry
-from tests.support.polling import pause
+from tests.support.polling import until
 from tests.support.storage import disks
 
 pytestmark = [pytest.mark.podman, pytest.mark.timeout(400)]
@@ -68,13 +67,6 @@ class Machine(Node):
         return self.run("exec", pod, "--", "cat", "/content").stdout.decode() == CONTENT
 
 
-def eventually(condition) -> None:
-    began = time.monotonic()
-    while not condition():
-        assert time.monotonic() < began + 90
-        pause(began)
-
-
 @pytest.fixture
 def machine(tmp_path) -> Iterator[Machine]:
     host, netns = PodmanHost("cut"), f"edgek-test-cut-{os.getpid()}"
@@ -101,7 +93,7 @@ def test_an_acknowledged_import_and_its_pod_survive(machine):
         machine.cut_power_and_boot()
     assert [f.read_text() for f in machine.store.glob("overlay/*/diff/content")] == [CONTENT]
     with machine.agent():
-        eventually(lambda: machine.reads_content("web"))
+        until(lambda: machine.reads_content("web"), timeout_s=90)
 
 
 def test_a_ruined_import_is_named_and_mended_by_importing_it_again(machine):
@@ -110,13 +102,13 @@ def test_a_ruined_import_is_named_and_mended_by_importing_it_again(machine):
     file.write_bytes(b"")  # The cut did that, unless something else synced all disks before it.
     with machine.agent():
         machine.pod("web", APP)
-        eventually(lambda: f"damaged and kept: {APP}" in machine.status())
+        until(lambda: f"damaged and kept: {APP}" in machine.status(), timeout_s=90)
         assert APP in machine.edgek("image", "ls")
         assert IMAGE in machine.edgek("image", "ls")
         machine.import_app()
-        eventually(lambda: machine.reads_content("web"))
-        eventually(lambda: "ImagesDamaged" not in machine.status())
-        eventually(lambda: not os.listdir(machine.store / "edgek-damaged-images"))
+        until(lambda: machine.reads_content("web"), timeout_s=90)
+        until(lambda: "ImagesDamaged" not in machine.status(), timeout_s=90)
+        until(lambda: not os.listdir(machine.store / "edgek-damaged-images"), timeout_s=90)
 
 
 @pytest.mark.long
@@ -147,7 +139,7 @@ def test_a_damaged_layer_gets_no_new_image_and_its_images_keep_their_files(machi
 
         machine.import_app()
         machine.edgek("image", "import", "-", data=archive)
-        eventually(lambda: machine.reads_content("web"))
+        until(lambda: machine.reads_content("web"), timeout_s=90)
         machine.pod("lost", sibling)
         assert "edgek image import FILE` again" in machine.outcome("lost")
         remains = machine.store / "edgek-damaged-images"
@@ -170,7 +162,7 @@ def test_a_layer_of_an_interrupted_pull_is_not_used_again(machine, lost):
     with machine.agent():
         machine.import_app()
         machine.pod("web", APP)
-        eventually(lambda: machine.reads_content("web"))
+        until(lambda: machine.reads_content("web"), timeout_s=90)
 
 
 @pytest.mark.long
@@ -185,11 +177,11 @@ def test_a_container_on_a_damaged_image_runs_until_the_image_is_imported_again(m
     file.write_bytes(b"")
     shutil.rmtree(machine.store / "overlay-layers/edgek-intact-layers")  # as before an upgrade
     with machine.agent():
-        eventually(lambda: f"damaged and kept: {APP}" in machine.status())
+        until(lambda: f"damaged and kept: {APP}" in machine.status(), timeout_s=90)
         assert machine.container("web")["containerID"] == before
         machine.import_app()
-        eventually(lambda: machine.reads_content("web"))
-        eventually(lambda: "ImagesDamaged" not in machine.status())
+        until(lambda: machine.reads_content("web"), timeout_s=90)
+        until(lambda: "ImagesDamaged" not in machine.status(), timeout_s=90)
 
 
 @pytest.mark.long
@@ -205,7 +197,7 @@ def test_a_pull_survives_and_a_ruined_one_is_pulled_again(machine):
         file.write_bytes(b"")
         shutil.rmtree(machine.store / "overlay-layers/edgek-intact-layers")  # as before an upgrade
         with machine.agent(**settings):
-            eventually(lambda: machine.reads_content("web"))
+            until(lambda: machine.reads_content("web"), timeout_s=90)
         assert registry.pulls("app") == 2
 
 
@@ -216,6 +208,6 @@ def test_leaked_volumes_give_back_their_locks_and_keep_their_files(machine):
     podman("run", "--name=old", "--network=none", "--user=1000", *volumes, IMAGE, *write)
     podman("rm", "old")
     with machine.agent():
-        eventually(lambda: podman("volume", "ls", "-q") == "named\n")
+        until(lambda: podman("volume", "ls", "-q") == "named\n", timeout_s=90)
     (kept,) = (machine.store / "edgek-leftover-volumes").iterdir()
     assert (kept / "_data/table").read_text() == "rows\n"

@@ -7,11 +7,11 @@ import pytest
 import trio
 
 from edgek.api.registry import KINDS
-from tests.e2e.harness.apps import until
 from tests.reference import exchanges
 from tests.support.benches.controllerkit import Bench
 from tests.support.benches.exportkit import apply_apps, export_of
 from tests.support.objects import quotakit
+from tests.support.polling import until_equal
 from tests.support.server import kubernetes, scraping
 
 pytestmark = pytest.mark.skipif(bool(kubernetes.why_not()), reason=kubernetes.why_not())
@@ -106,7 +106,7 @@ def test_it_describes_itself_as_recorded():
     """EDGEK_REWRITE=1 renews the recording."""
     with kubernetes.control_plane(controllers=False, endpoints=True) as own:
         paths = {kind: scraping.api_path(kind) for kind in scraping.THREE}
-        until(lambda: all(own.request("GET", path).ok for path in paths.values()), True)
+        until_equal(lambda: all(own.request("GET", path).ok for path in paths.values()), True)
         found = {kind: exchanges.flatten(own.call("GET", path)) for kind, path in paths.items()}
     if os.environ.get("EDGEK_REWRITE"):
         scraping.RECORDING.write_text(json.dumps(found, indent=1) + "\n")

@@ -12,7 +12,6 @@ import re
 import signal
 import subprocess
 import threading
-import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -22,6 +21,7 @@ from typing import Self
 from tests.installed import cache
 from tests.soak.hosts import point_files
 from tests.soak.hosts.usage import Usage, measure
+from tests.support.polling import poll
 from tests.support.storage import disks
 
 NODES = ("node1", "node2")
@@ -46,11 +46,8 @@ def run(*argv: str | Path, stdin: str = "") -> str:
 
 
 def wait_for(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        if time.monotonic() > deadline:
-            raise HostsError(f"waited {TIMEOUT_S} s in vain for {what}")
-        time.sleep(0.2)
+    if not poll(condition, TIMEOUT_S):
+        raise HostsError(f"waited {TIMEOUT_S} s in vain for {what}")
 
 
 @contextmanager

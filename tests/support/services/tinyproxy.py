@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.harness.three_hosts import until
+from tests.support.polling import until
 
 PASSWORD = "s3cret-of-the-proxy"
 needed = pytest.mark.skipif(

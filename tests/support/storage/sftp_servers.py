@@ -11,7 +11,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.installed.host import eventually
+from tests.installed.host import PATIENCE_S
+from tests.support.polling import until
 
 PORTS = {"openssh": 2200, "dropbear": 2201, "no-sftp": 2202, "chroot": 2203, "distant": 2204}
 _SETTINGS = {
@@ -73,7 +74,7 @@ def running(netns: str, folder: Path) -> Iterator[None]:
             sockets = subprocess.check_output([*inside, "ss", "-Hltn"], text=True)
             return all(f":{port} " in sockets for port in PORTS.values())
 
-        eventually(all_listen, "the SSH servers")
+        until(all_listen, "the SSH servers", PATIENCE_S)
         yield
 
 

@@ -4,7 +4,6 @@ import contextlib
 import os
 import random
 import socket
-import time
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,7 @@ from edgek.api.kinds.gitsource import GitSourceSpec
 from edgek.sources.gitsource import git, program
 from edgek.sources.gitsource.errors import Refused, Unreachable
 from tests.support.network import netns
-from tests.support.polling import pause
+from tests.support.polling import until
 from tests.support.services import gitserver
 from tests.support.services.gitserver import PASSWORD, USER, Http, needs_sshd, serving
 
@@ -170,10 +169,7 @@ def running(sessions):
 
 
 def assert_nothing_is_left(sessions):
-    began = time.monotonic()
-    while any(running(sessions)):
-        assert time.monotonic() < began + 60
-        pause(began)
+    until(lambda: not any(running(sessions)), "no process of git is left")
     files = [os.path.realpath(path) for path in Path("/proc/self/fd").iterdir()]
     assert not [file for file in files if "memfd:git" in file]
 
