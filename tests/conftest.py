@@ -27,7 +27,7 @@ REWRITTEN = ("support", "unit", "shell", "integration", "reference", "e2e", "ins
 pytest.register_assert_rewrite(*(f"tests.{folder}" for folder in REWRITTEN))
 pytest.register_assert_rewrite("tests.simulation.replication.clients")
 
-from tests.support import isolation  # noqa: E402
+from tests.support import fresh_machine, isolation  # noqa: E402
 from tests.support.durations import Recorder, Remainder  # noqa: E402
 
 EXAMPLES = int(os.environ.get("EDGEK_EXAMPLES", "100"))
@@ -94,10 +94,22 @@ def pytest_sessionstart(session):
         isolation.isolate_network()
 
 
+def hide_installation(path: Path) -> None:
+    """Hide the machine's user edgek if the file only computes, and show it otherwise."""
+    folders = (*COMPUTING_TIERS, "shell")
+    fresh_machine.pretend(any(path.is_relative_to(TESTS / folder) for folder in folders))
+
+
+def pytest_collectstart(collector):
+    if isinstance(collector, pytest.Module):
+        hide_installation(collector.path)
+
+
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_protocol(item, nextitem):
     """Hold a file's locks from its first test to its last. The wait is outside their timeouts."""
     parts = item.path.relative_to(TESTS).parts if item.path.is_relative_to(TESTS) else ("",)
+    hide_installation(item.path)
     if parts[0] not in COMPUTING_TIERS:
         isolation.lock_network()
     if parts[0] in ("integration", "e2e", "machine"):  # Some have fixed paths in /run and /var.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import pwd
 from pathlib import Path
 
 import pytest
@@ -199,6 +200,9 @@ def test_an_adoption_without_profiles_changes_only_an_env_file_that_has_some(tmp
 def test_the_directories_above_the_data_get_the_owner_of_the_folder(tmp_path, monkeypatch):
     monkeypatch.setattr(project_home, "gives_grants", lambda: True)
     monkeypatch.setattr(project_home, "why_not_granted", lambda _: "")
+    agent = pwd.struct_passwd(("edgek", "x", 999, 998, "", "/", "/bin/false"))
+    monkeypatch.setattr(folder_grant, "_agent", lambda: agent)
+    monkeypatch.setattr(folder_grant, "subordinate_ids", lambda _: [(100000, 65536)])
     path, outside = tmp_path / "blog", tmp_path / "outside"
     (path / "old").mkdir(parents=True)
     outside.mkdir()
