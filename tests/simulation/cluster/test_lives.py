@@ -1,8 +1,6 @@
 """Lives of whole clusters. Each runs in a process of its own, as `scripts/sim` runs it, since the
-order of sets is part of a history. EDGEK_SIM_SEEDS=200 runs more of them; a failure names its seed
-and the command that replays it."""
+order of sets is part of a history. A failure names its seed and the command that replays it."""
 
-import os
 import subprocess
 import sys
 
@@ -11,19 +9,19 @@ import pytest
 from tests.simulation.cluster import trials
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.running import sim
-from tests.simulation.seeds import seeds, share
+from tests.simulation.seeds import seeds
 from tests.support.paths import ROOT
 
-SEEDS = int(os.environ.get("EDGEK_SIM_SEEDS", share(100)))
+SEEDS = seeds(100)
 HOURS = "0.02"  # a storm of 70 s and its calm; many short lives meet more than a few long ones
 BLOCK = 5  # seeds of one test: what fits into its time on a busy machine
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, BLOCK))
+@pytest.mark.parametrize("first", SEEDS[::BLOCK])
 def test_clusters_keep_their_promises_through_storms(first, record_property):
     """Every other block has volumes, StatefulSets and Jobs too."""
     kinds = [] if first // BLOCK % 2 else ["--stateless"]
-    last = min(first + BLOCK, SEEDS) - 1
+    last = min(first + BLOCK, SEEDS.stop) - 1
     told = sim(*kinds, "--nodes", "3..5", "--seeds", f"{first}..{last}", "--hours", HOURS)
     record_property("simulated_hours", told["simulated_hours"])
     assert told["violations"] == []

@@ -1,14 +1,12 @@
 """Simulated moves of a whole project. See `storage/project_moves.py`."""
 
-from random import Random
-
 import pytest
 import trio
 
 from edgek.storage import obstacles
 from edgek.storage.operations import move
 from tests.simulation.running import name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps
 from tests.simulation.storage import drive, project_moves, restores, workers
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
 
@@ -41,8 +39,7 @@ def test_a_move_survives_an_accident_at_any_step(trial, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..199 tries them all."""
     counts = []
     assert restores.run(0, "folder", lambda world: counts.append(trial(world))) == ""
-    order, chosen = Random(0).sample(range(counts[0]), counts[0]), seeds(3)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 3):
         assert restores.run(0, "folder", trial, accident, step) == "", step
 
 

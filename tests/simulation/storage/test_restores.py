@@ -1,12 +1,10 @@
 """Simulated recoveries from a backup, and restores into a folder. See `storage/data.py`."""
 
-from random import Random
-
 import pytest
 
 from tests.simulation.mutants.restores import BUGS
 from tests.simulation.running import name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.storage import restores
 from tests.simulation.storage.tasks import Patched
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
@@ -39,8 +37,7 @@ def test_a_restore_survives_an_accident_at_any_step(place, trial, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..149 tries them all."""
     counts = []
     assert restores.run(0, place, lambda world: counts.append(trial(world))) == ""
-    order, chosen = Random(0).sample(range(counts[0]), counts[0]), seeds(3)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 3):
         assert restores.run(0, place, trial, accident, step) == "", step
 
 

@@ -1,11 +1,9 @@
 """Simulated failovers of a whole project. `updates/failovers.py` lists the checks."""
 
-from random import Random
-
 import pytest
 
 from tests.simulation.running import long, name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.updates import failovers, trials
 from tests.simulation.updates.failovers import FENCED, THREE, TWO
 
@@ -48,7 +46,5 @@ def test_a_failover_survives_an_accident_at_any_step(site, accident, trial):
     """Each seed picks another step, so EDGEK_SEEDS=0..99 tries them all."""
     counts = []
     assert failovers.run(0, site, lambda world: counts.append(trial(world))) == ""
-    order = Random(0).sample(range(counts[0]), counts[0])
-    chosen = seeds(5)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 5):
         assert failovers.run(0, site, trial, accident, step) == "", step

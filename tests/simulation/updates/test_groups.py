@@ -1,13 +1,11 @@
 """Simulated updates of a project that updates as one. `updates/group.py` lists the checks."""
 
-from random import Random
-
 import pytest
 
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.mutants.groups import BUGS
 from tests.simulation.running import long, name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.updates import group, trials
 from tests.simulation.updates.group import FILES, TAGS
 
@@ -28,8 +26,7 @@ def test_a_group_survives_an_accident_at_any_step(shape, program, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..399 tries them all."""
     counts = []
     assert group.run(0, shape, lambda world: counts.append(trials.steps(world, program))) == ""
-    order, chosen = Random(0).sample(range(counts[0]), counts[0]), seeds(5)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 5):
         assert group.run(0, shape, trials.steps, program, accident, step) == "", step
 
 

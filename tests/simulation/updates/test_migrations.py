@@ -5,8 +5,6 @@ Its checks count the Job as a member that runs its digest's version, and one is 
     migrated    a new version starts only after its own migration, and none of another since
 """
 
-from random import Random
-
 import pytest
 
 from edgek.api.podspec.options import DEPENDS_ON
@@ -17,7 +15,7 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.projects.updates.attempts import migrations
 from tests.simulation.cluster import manifests, pods
 from tests.simulation.controllers.host import Broken
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps
 from tests.simulation.updates import group, trials
 from tests.simulation.updates.world import APP, FIRST
 
@@ -65,6 +63,5 @@ def test_a_migration_survives_an_accident_at_any_step(program, accident, monkeyp
     monkeypatch.setattr(pods, "JOB_S", (3.0,))
     counts = []
     assert group.run(0, group.TAGS, lambda world: counts.append(trials.steps(world, program))) == ""
-    order, chosen = Random(0).sample(range(counts[0]), counts[0]), seeds(3)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 3):
         assert group.run(0, group.TAGS, trials.steps, program, accident, step) == "", step

@@ -1,13 +1,11 @@
 """Simulated snapshots and restores of a project. `updates/points.py` lists the checks."""
 
-from random import Random
-
 import pytest
 
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.mutants.points import BUGS
 from tests.simulation.running import long, name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.updates import points, trials
 from tests.simulation.updates.group import FILES, TAGS
 from tests.simulation.updates.points import COMPOSE, ONE_HOST
@@ -36,9 +34,7 @@ def test_a_project_survives_an_accident_at_any_step(shape, trial, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..399 tries them all."""
     counts = []
     assert points.run(0, shape, lambda world: counts.append(trial(world))) == ""
-    order = Random(0).sample(range(counts[0]), counts[0])
-    chosen = seeds(5)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 5):
         assert points.run(0, shape, trial, accident, step) == "", step
 
 

@@ -1,11 +1,9 @@
 """Simulated replacements of a dead host. `updates/failovers.py` lists the checks."""
 
-from random import Random
-
 import pytest
 
 from tests.simulation.running import long, name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.updates import replacements, stores, trials
 from tests.simulation.updates.failovers import THREE, TWO
 
@@ -54,7 +52,5 @@ def test_a_replacement_survives_an_accident_at_any_step(trial, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..99 tries them all."""
     counts = []
     assert stores.run(0, TWO, lambda world: counts.append(trial(world, False))) == ""
-    order = Random(0).sample(range(counts[0]), counts[0])
-    chosen = seeds(3)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 3):
         assert stores.run(0, TWO, trial, False, accident, step) == "", step

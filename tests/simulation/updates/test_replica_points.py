@@ -1,12 +1,10 @@
 """Simulated passes of a project's replicas. See `updates/replica_points.py`."""
 
-from random import Random
-
 import pytest
 
 from edgek.storage.copies import staged
 from tests.simulation.running import name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.updates import replica_points as trials
 from tests.simulation.updates.failovers import TWO, run
 from tests.simulation.updates.trials import blackout, crash, partition, power_cut
@@ -37,9 +35,7 @@ def test_a_failover_finds_one_instant_after_an_accident_at_any_step_of_a_pass(ac
     """Each seed picks another step, so EDGEK_SEEDS=0..49 tries them all."""
     counts = []
     assert run(0, TWO, lambda world: counts.append(trials.during_a_pass(world))) == ""
-    order = Random(accident.__name__).sample(range(counts[0]), counts[0])
-    chosen = seeds(4)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 4, accident.__name__):
         assert run(0, TWO, trials.during_a_pass, accident, step) == "", step
 
 

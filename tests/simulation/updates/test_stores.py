@@ -1,11 +1,9 @@
 """Simulated restores of a project from a replica or a backup. See `updates/stores.py`."""
 
-from random import Random
-
 import pytest
 
 from tests.simulation.running import long, name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.updates import failovers, stores, trials
 from tests.simulation.updates.failovers import THREE, TWO
 
@@ -45,7 +43,5 @@ def test_a_restore_survives_an_accident_at_any_step(site, trial, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..199 tries them all."""
     counts = []
     assert stores.run(0, site, lambda world: counts.append(trial(world))) == ""
-    order = Random(0).sample(range(counts[0]), counts[0])
-    chosen = seeds(3)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 3):
         assert stores.run(0, site, trial, accident, step) == "", step

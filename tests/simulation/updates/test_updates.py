@@ -1,13 +1,11 @@
 """Simulated updates to healthy and broken versions. `updates/world.py` lists the checks."""
 
-from random import Random
-
 import pytest
 
 from tests.simulation.mutants.cluster import planted
 from tests.simulation.mutants.updates import BUGS
 from tests.simulation.running import name_of
-from tests.simulation.seeds import seeds
+from tests.simulation.seeds import drawn_steps, seeds
 from tests.simulation.updates import trials
 from tests.simulation.updates.world import FOLDERS, SHAPES
 
@@ -29,9 +27,7 @@ def test_an_update_survives_an_accident_at_any_step(shape, program, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..299 tries them all."""
     counts = []
     assert trials.run(0, shape, lambda world: counts.append(trials.steps(world, program))) == ""
-    order = Random(0).sample(range(counts[0]), counts[0])
-    chosen = seeds(1)
-    for step in order[chosen.start : chosen.stop]:
+    for step in drawn_steps(counts[0], 1):
         assert trials.run(0, shape, trials.steps, program, accident, step) == "", step
 
 
