@@ -1,8 +1,8 @@
-"""Settings for all tests: isolation, Hypothesis, lanes, durations, and a virtual clock.
+"""Settings for all tests: isolation, Hypothesis, tiers, durations, and a virtual clock.
 
 Hypothesis' 200 ms for each example is a timed assertion, and a loaded machine breaks it.
 EDGEK_EXAMPLES=N gives every property test N percent of its examples; a large N needs
-`-o timeout=0`. EDGEK_LANE=I/N collects only the I-th of N shares of the test files."""
+`-o timeout=0`. The examples are the same in every run, unless EDGEK_FIRST_SEED picks others."""
 
 import gc
 import math
@@ -11,8 +11,6 @@ import shutil
 import signal
 import subprocess
 import traceback
-import zlib
-from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -27,18 +25,21 @@ REWRITTEN = ("support", "unit", "shell", "integration", "reference", "e2e", "ins
 pytest.register_assert_rewrite(*(f"tests.{folder}" for folder in REWRITTEN))
 pytest.register_assert_rewrite("tests.simulation.replication.clients")
 
+from scripts.lib import tiers  # noqa: E402
 from tests.support import fresh_machine, isolation  # noqa: E402
-from tests.support.durations import Recorder, Remainder  # noqa: E402
+from tests.support.durations import Recorder  # noqa: E402
 
 EXAMPLES = int(os.environ.get("EDGEK_EXAMPLES", "100"))
-settings.register_profile("edgek", deadline=None, max_examples=EXAMPLES, derandomize=True)
+SEED = os.environ.get("EDGEK_FIRST_SEED")
+settings.register_profile(
+    "edgek", deadline=None, max_examples=EXAMPLES, derandomize=not SEED, database=None
+)
 settings.load_profile("edgek")
 # Hypothesis also draws the constants of the modules imported so far, which differ from run to run.
 providers._get_local_constants = lambda: providers._local_constants
 TESTS = Path(__file__).parent
-SLOW_S = 1.0
 LONG_RUN_SLOWDOWN = 3
-COMPUTING_TIERS = ("unit", "reference", "simulation")
+WITHOUT_NETWORK = ("unit", "reference", "simulation")
 
 # At the default of 700, a quarter of collection's time and a tenth of the tests' goes to this.
 gc.set_threshold(20_000)
@@ -74,14 +75,14 @@ def autojump_clock(monkeypatch: pytest.MonkeyPatch) -> MockClock:
 
 def pytest_addoption(parser):
     parser.addoption("--record", type=Path, help="append each test's result and duration to it")
-    parser.addoption("--skip-recorded", action="store_true", help="continue the run of --record")
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_configure(config):
     # A shell starts a background job with SIGINT ignored, which the tests' commands would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    if config.option.skip_recorded:
-        config.pluginmanager.register(Remainder(config.option.record, ("tests/simulation/",)))
+    if SEED:
+        config.option.hypothesis_seed = SEED
     if hasattr(config, "workerinput"):
         # The kernel shares the processors among sessions first, and each container has its own.
         os.setsid()
@@ -96,8 +97,7 @@ def pytest_sessionstart(session):
 
 def hide_installation(path: Path) -> None:
     """Hide the machine's user edgek if the file only computes, and show it otherwise."""
-    folders = (*COMPUTING_TIERS, "shell")
-    fresh_machine.pretend(any(path.is_relative_to(TESTS / folder) for folder in folders))
+    fresh_machine.pretend(any(path.is_relative_to(TESTS / each) for each in tiers.COMPUTING))
 
 
 def pytest_collectstart(collector):
@@ -110,7 +110,7 @@ def pytest_runtest_protocol(item, nextitem):
     """Hold a file's locks from its first test to its last. The wait is outside their timeouts."""
     parts = item.path.relative_to(TESTS).parts if item.path.is_relative_to(TESTS) else ("",)
     hide_installation(item.path)
-    if parts[0] not in COMPUTING_TIERS:
+    if parts[0] not in WITHOUT_NETWORK:
         isolation.lock_network()
     if parts[0] in ("integration", "e2e", "machine"):  # Some have fixed paths in /run and /var.
         isolation.lock_name(".".join(parts))
@@ -146,32 +146,21 @@ def pytest_runtest_makereport(item, call):
     return report
 
 
-def listed_as_long() -> set[str]:
-    """Return the files and tests that long.txt names."""
-    lines = (TESTS / "long.txt").read_text().splitlines()
-    return {line.partition("#")[0].strip() for line in lines} - {""}
-
-
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    listed = listed_as_long()
-    for item in items:
-        file, function = item.nodeid.partition("::")[0], item.nodeid.partition("[")[0]
-        if listed & {file, function}:
-            item.add_marker(pytest.mark.long)
+    """Refuse a mark that would keep a test out of every tier, or a story out of CI."""
+    marked = [item for item in items if item.get_closest_marker("long")]
+    for file in {item.path for item in marked}:
+        if not tiers.has_long_work(file):
+            raise pytest.UsageError(f"the long tier would miss {file}: write mark.long in it")
+    for item in marked:
+        if item.get_closest_marker("story"):
+            raise pytest.UsageError(f"{item.nodeid} is a story, so it cannot be marked long")
 
 
 def pytest_keyboard_interrupt():
     """The terminal's signal does not reach the workers' sessions, which have hosts to remove."""
     subprocess.run(["pkill", "-INT", "-P", str(os.getpid())], check=False)
-
-
-def pytest_ignore_collect(collection_path):
-    lane, lanes = map(int, os.environ.get("EDGEK_LANE", "1/1").split("/"))
-    if collection_path.match("test_*.py"):
-        share = zlib.crc32(bytes(collection_path.relative_to(TESTS))) % lanes + 1
-        return share != lane or None  # False would overrule --ignore.
-    return None
 
 
 def extend_timeout(item: pytest.Item) -> None:
@@ -185,17 +174,3 @@ def pytest_collection_finish(session):
         for item in session.items:
             extend_timeout(item)
     gc.freeze()  # Modules and test items live to the end, so no collection needs to visit them.
-
-
-def pytest_terminal_summary(terminalreporter, config):
-    """A quick run names the tests that make it slow. It fails none: the machine may be busy."""
-    if not config.option.markexpr.startswith("not slow"):
-        return
-    spent = Counter()
-    for kind in ("", "passed"):  # Set-up and tear-down have no kind.
-        for report in terminalreporter.getreports(kind):
-            spent[report.nodeid] += report.duration
-    if slow := [(test, seconds) for test, seconds in spent.most_common(10) if seconds > SLOW_S]:
-        terminalreporter.section("make these faster, or give them @pytest.mark.slow")
-        for test, seconds in slow:
-            terminalreporter.line(f"{seconds:.1f} s {test}")

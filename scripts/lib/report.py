@@ -15,6 +15,29 @@ SLOWEST = 20
 SLOW_S = 3
 
 
+def read_tests(record: Path) -> list[dict]:
+    lines = record.read_text().splitlines() if record.exists() else []
+    return [json.loads(line) for line in lines]
+
+
+def read_stages(folder: Path) -> dict[str, list[dict]]:
+    """Return the tests of each stage. All second tries count as one stage."""
+    stages = defaultdict(list)
+    for file in sorted(folder.glob("*.jsonl")):
+        stages[SECOND if file.name.startswith(SECOND) else file.stem] += read_tests(file)
+    return stages
+
+
+def failures(tests: list[dict]) -> list[dict]:
+    return [test for test in tests if test["failed"]]
+
+
+def earns_second_try(tests: list[dict]) -> bool:
+    """Whether some tests failed, and a host was starved in each of them."""
+    failed = failures(tests)
+    return bool(failed) and all(test["starved"] for test in failed)
+
+
 def file_of(test: dict) -> str:
     return test["test"].partition("::")[0]
 
@@ -50,15 +73,12 @@ def print_skipped(tests: list[dict]) -> None:
 
 
 def main(folder: Path, option: str = "") -> int:
-    stages = {
-        file.stem: [json.loads(line) for line in file.read_text().splitlines()]
-        for file in sorted(folder.glob("*.jsonl"))
-    }
+    stages = read_stages(folder)
     second = {test["test"]: test for test in stages.pop(SECOND, ())}
     tests = [test for stage in stages.values() for test in stage]
-    failed = [test for test in tests if test["failed"]]
+    failed = failures(tests)
     if option == "--again":
-        if not failed or not all(test["starved"] for test in failed):
+        if not earns_second_try(tests):
             return 1
         print(*(test["test"] for test in failed), sep="\n")
         return 0

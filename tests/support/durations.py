@@ -8,33 +8,6 @@ import json
 from collections import defaultdict
 from pathlib import Path
 
-import pytest
-
-
-def recorded(path: Path) -> set[str]:
-    """Return the tests that a record has a result for."""
-    lines = path.read_text().splitlines() if path.exists() else []
-    return {json.loads(line)["test"] for line in lines}
-
-
-class Remainder:
-    """Leaves out the tests that an interrupted run has recorded. A file that was not finished
-    begins again, because its tests may build on each other, unless `independent` says they do not.
-    """
-
-    def __init__(self, path: Path, independent: tuple[str, ...]) -> None:
-        self.done, self.independent = recorded(path), independent
-
-    @pytest.hookimpl(trylast=True)
-    def pytest_collection_modifyitems(self, items):
-        files = {item.path for item in items if item.nodeid not in self.done}
-        items[:] = [
-            item
-            for item in items
-            if item.nodeid not in self.done
-            or (item.path in files and not item.nodeid.startswith(self.independent))
-        ]
-
 
 class Recorder:
     def __init__(self, path: Path) -> None:

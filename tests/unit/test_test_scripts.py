@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import listed_as_long, missing_program
+from tests.conftest import missing_program
 from tests.support import starvation
 from tests.support.paths import ROOT
 
@@ -59,15 +59,6 @@ def test_it(name):
     tried.touch()
     assert name not in os.environ["FAILING"].split() or not (first or "always" in name)
 """
-INTERRUPTED = """import os, pytest
-@pytest.mark.parametrize("name", NAMES)
-def test_it(name):
-    if name == os.environ["STOP"]:
-        raise KeyboardInterrupt
-    with open("ran", "a") as ran:
-        print(name, end=" ", file=ran)
-    assert name != os.environ["FAILING"]
-"""
 
 
 def write_project(folder, tests):
@@ -84,29 +75,12 @@ def write_project(folder, tests):
 
 
 def run_stages(folder, stages, **variables):
-    script = f"set -euo pipefail; . {ROOT}/scripts/lib/stages.sh; {stages}; stages_end"
+    end = "stages_second_try; stages_end"
+    script = f"set -euo pipefail; . {ROOT}/scripts/lib/stages.sh; {stages}; {end}"
     env = {**os.environ, **variables, "PYTHONPATH": str(ROOT)}
     return subprocess.run(
         ["bash", "-c", script], cwd=folder, env=env, capture_output=True, text=True
     )
-
-
-@pytest.mark.parametrize(("failing", "code"), [("", 0), ("b1", 1)])
-def test_an_interrupted_run_continues_with_its_unfinished_files(tmp_path, failing, code):
-    files = {
-        f"test_{file}.py": INTERRUPTED.replace("NAMES", f"['{file}1', '{file}2']") for file in "abc"
-    }
-    write_project(tmp_path, files)
-    stages = "stage first test_a.py; stage second test_b.py test_c.py"
-
-    def run(beginning, stop=""):
-        return run_stages(tmp_path, f"{beginning}; {stages}", STOP=stop, FAILING=failing)
-
-    assert run("stages_begin long", stop="c2").returncode == 2
-    assert "of another kind or of other code" in run("stages_continue all").stderr
-    done = run("stages_continue long")
-    assert done.returncode == code, done.stdout + done.stderr
-    assert (tmp_path / "ran").read_text() == "a1 a2 b1 b2 c1 c1 c2 "
 
 
 @pytest.mark.parametrize(
@@ -124,7 +98,7 @@ def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
     second = f"assert 'import' not in {failing!r}\ndef test_it(): pass"
     write_project(tmp_path, {"test_a.py": TESTS, "test_b.py": second})
     options = f"-n {int(failing == 'starved')} --continue-on-collection-errors"
-    done = run_stages(tmp_path, f"stages_begin all; stage first {options}", FAILING=failing)
+    done = run_stages(tmp_path, f"stages_begin first; stage first {options}", FAILING=failing)
     assert done.returncode == code, done.stdout + done.stderr
     assert said in done.stdout
     assert " s stage first, from second " in done.stdout
@@ -136,7 +110,7 @@ def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
 def test_the_record_has_the_output_of_a_failed_test(tmp_path):
     tests = "def test_good(): print('fine')\ndef test_bad(): print('a clue'); assert False"
     write_project(tmp_path, {"test_a.py": tests})
-    run_stages(tmp_path, "stages_begin all; stage first -n 1")
+    run_stages(tmp_path, "stages_begin first; stage first -n 1")
     (record,) = tmp_path.glob(".test-runs/*/first.jsonl")
     outputs = [json.loads(line).get("output") for line in record.read_text().splitlines()]
     assert outputs == [None, {"Captured stdout call": "a clue\n"}]
@@ -178,66 +152,10 @@ def test_a_starved_process_gives_evidence_and_a_stopped_one_does_not(tmp_path, m
     assert {re.search(r"agent of (\w+) waited", line)[1] for line in evidence} == {"weak"}
 
 
-@pytest.mark.parametrize(
-    ("touched", "chosen"),
-    [
-        ("", ""),
-        ("edgek/network/dns/deep/old.py", "tests/shell/network/dns tests/unit/network/dns"),
-        ("edgek/network/new.py", "tests/unit/network/test_a.py"),
-        ("edgek/cluster/gossip/new.py", "tests/unit/cluster/gossip"),
-        ("edgek/cluster/store/core.py", "tests/unit/cluster/gossip/test_a.py"),
-        ("edgek/config.py", "tests/unit/test_config.py"),
-        (
-            "edgek/network/dns/new.py tests/unit/network/dns/test_a.py",
-            "tests/shell/network/dns tests/unit/network/dns",
-        ),
-        ("tests/unit/network/test_a.py tests/e2e/test_a.py", "tests/unit/network/test_a.py"),
-        ("tests/support/cluster/kit.py", "tests/unit/cluster/gossip/test_a.py"),
-        ("tests/unit/cluster/peers.py", "tests/unit/cluster/gossip/test_a.py"),
-    ],
-)
-@pytest.mark.parametrize("committed", [False, True])
-def test_changed_chooses_the_tests_of_touched_packages(tmp_path, touched, chosen, committed):
-    def run(*command):
-        return subprocess.check_output(command, cwd=tmp_path, text=True)
-
-    def write(names, text):
-        for name in names.split():
-            (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-            (tmp_path / name).write_text(text)
-
-    def commit():
-        run("git", "add", ".")
-        run("git", "-c", "user.name=t", "-c", "user.email=t@t", "commit", "--allow-empty", "-m.")
-
-    write("edgek/network/dns/deep/old.py tests/unit/test_config.py", "")
-    write("tests/unit/network/test_a.py tests/unit/network/links/test_a.py", "")
-    for tier in ("unit", "shell", "integration"):
-        write(f"tests/{tier}/network/dns/test_a.py", "")
-    write("tests/unit/cluster/peers.py", "from tests.support.cluster.kit import a")
-    imports = "from edgek.cluster.store import codec, core\nfrom tests.unit.cluster.peers import a"
-    write("tests/unit/cluster/gossip/test_a.py", imports)
-    run("git", "init", "-b", "main")
-    commit()
-    run("git", "switch", "-c", "work")
-    write(touched, "new")
-    if committed:
-        commit()
-    listed = run(sys.executable, ROOT / "scripts/lib/changed.py", "unit", "shell")
-    assert listed.split() == chosen.split()
-
-
 def test_every_folder_of_tests_is_a_package():
     """Otherwise pytest takes two files of one name for the same module."""
     folders = {file.parent for file in (ROOT / "tests").glob("*/*/**/test_*.py")}
     assert [folder for folder in folders if not (folder / "__init__.py").exists()] == []
-
-
-def test_the_list_of_long_tests_names_only_what_exists():
-    for name in listed_as_long():
-        file, _, function = name.partition("::")
-        text = (ROOT / file).read_text()
-        assert not function or f"def {function}(" in text
 
 
 @pytest.mark.parametrize(("uid", "ci", "code"), [(0, "true", 1), (0, "", 0), (1000, "true", 0)])

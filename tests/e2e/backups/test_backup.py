@@ -50,6 +50,7 @@ def node_settings(host: Node, name: str) -> tuple | None:
     return next(found, None)
 
 
+@pytest.mark.long
 def test_backup_and_restore(apart) -> None:
     first, second, bare = apart
     join(second, first)

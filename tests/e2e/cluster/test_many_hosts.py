@@ -102,6 +102,7 @@ def test_ports_and_files_of_a_pod_of_another_host(hello: Trio, tmp_path: Path) -
 
 
 @needs("prometheus")
+@pytest.mark.long
 def test_prometheus_in_a_pod_has_every_target_up(three: Trio) -> None:
     first = three[0]
     manifest = (ROOT / "fixtures" / "prometheus" / "prometheus.yaml").read_text()
@@ -162,6 +163,7 @@ def complaint(laptop: Laptop, user: str, node: Node, *argv: str, program: str = 
     return done.stderr if done.returncode else ""
 
 
+@pytest.mark.long
 def test_the_guestbook_is_run_from_a_laptop_through_each_node(three: Trio, laptop: Laptop) -> None:
     for node in three:
         run_the_guestbook(laptop, node)
@@ -208,6 +210,7 @@ def run_the_guestbook(laptop: Laptop, node: Node) -> None:
         assert any(line.startswith("DELETED") for line in watch.stdout)
 
 
+@pytest.mark.long
 def test_every_node_refuses_bad_credentials_and_a_viewer(hello: Trio, laptop: Laptop) -> None:
     first, pod = hello[0], next(iter(pods(hello[0])))
     for name in ("viewer", "expired"):
@@ -270,6 +273,7 @@ def test_a_killed_host_is_replaced_and_its_return_restarts_nothing(hello: Trio) 
         assert kept.get(name, container) == container, "no healthy pod was restarted"
 
 
+@pytest.mark.long
 def test_both_sides_of_a_partition_work_on_and_meet_again(hello: Trio) -> None:
     first, _, third = hello
     first.edgek("scale", "deployment", "hello", "--replicas=3")
@@ -291,6 +295,7 @@ def test_both_sides_of_a_partition_work_on_and_meet_again(hello: Trio) -> None:
     first.edgek("delete", "configmap", "a", "b", "both")
 
 
+@pytest.mark.long
 def test_everything_restarted_at_once_comes_back_as_it_was(hello: Trio) -> None:
     everywhere(hello, lambda n: len(ready(n)) == 2)
     before = set(pods(hello[0]))

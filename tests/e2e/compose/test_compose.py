@@ -25,6 +25,7 @@ from tests.support.services import gitserver
 NAME = "compose"
 SHOP = ROOT / "fixtures" / "compose" / "shop"
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(
         not (shutil.which("debootstrap") and shutil.which("redis-server")),

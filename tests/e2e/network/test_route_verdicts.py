@@ -13,6 +13,7 @@ from tests.support.polling import until
 from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),
 ]

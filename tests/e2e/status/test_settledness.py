@@ -2,8 +2,12 @@
 
 import json
 
+import pytest
+
 from tests.e2e.conftest import Node
 from tests.support.polling import until
+
+pytestmark = pytest.mark.long
 
 BLINKS = """
 apiVersion: v1

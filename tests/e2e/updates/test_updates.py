@@ -37,7 +37,7 @@ from tests.support.pods import archives
 from tests.support.polling import until
 
 NAME = "updates"
-pytestmark = pytest.mark.timeout(420)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(420)]
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ import pytest
 from tests.support.pods import archives
 from tests.support.polling import until
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 NAMESPACE = "bare"
 TOOLS = "localhost/bare-tools:1"
 PODS = """

@@ -55,6 +55,7 @@ def shell(node: Node, script: str) -> str:
     return node.edgek("exec", "files", "--", "sh", "-c", script)
 
 
+@pytest.mark.long
 def test_files_are_copied_deleted_and_restored(node: Node, place: Path) -> None:
     def trashed() -> list[str]:
         return [e["claim"] for e in node.json("volume", "trash")["items"] if not e["orphaned"]]
@@ -85,6 +86,7 @@ def test_files_are_copied_deleted_and_restored(node: Node, place: Path) -> None:
     assert shell(node, "cat /data/own/file") == "pod\n"
 
 
+@pytest.mark.long
 def test_only_root_can_give_a_host_path_away_and_nobody_is_told_to(node: Node, place: Path) -> None:
     data = place / "data"
     data.mkdir(0o755)

@@ -52,6 +52,7 @@ spec: {{claimName: {CLAIM}, interval: 4s, freezeLimit: 1m, staleAfter: 10m}}
 PSQL = ("postgres-0", "--", "psql", "-U", "postgres", "-qAt", "-v", "ON_ERROR_STOP=1")
 until = partial(polling.until, timeout_s=SLOW_S)
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(not shutil.which("debootstrap"), reason="needs debootstrap for the image"),
     pytest.mark.skipif(not shutil.which("rsync"), reason="needs rsync"),

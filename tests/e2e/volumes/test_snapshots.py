@@ -16,7 +16,7 @@ from tests.e2e.harness.volumes import (
 )
 from tests.support.polling import until_equal
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 # At any moment, `a` has as many lines as `z`, or one more. Other files are copied in between.
 WRITER = (
     "trap exit TERM; cd /data; for n in $(seq 200); do echo > m$n; done; "

@@ -14,7 +14,7 @@ from tests.e2e.harness.volumes import TAKE_OVER, directory, inside, manifest
 from tests.support.pods import archives
 from tests.support.polling import until_equal
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
 def image_of_nobody(name: str) -> bytes:

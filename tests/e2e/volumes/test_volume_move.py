@@ -5,7 +5,7 @@ import pytest
 from tests.e2e.conftest import cluster, hosts
 from tests.support.polling import until_equal
 
-pytestmark = pytest.mark.timeout(400)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 NAME = "e2emove"
 
 # The pod numbers the lines of a file. When it is told to stop, it writes a last one.

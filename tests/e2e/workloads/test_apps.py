@@ -11,7 +11,7 @@ from tests.e2e.conftest import Node
 from tests.e2e.harness.apps import APPS, fetch, running
 from tests.support.polling import until_equal
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
 def test_guestbook(node: Node) -> None:

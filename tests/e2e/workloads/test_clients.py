@@ -15,7 +15,7 @@ from tests.e2e.harness.apps import fetch
 from tests.support.clients import HELM, KUBECTL, needs
 from tests.support.polling import until_equal
 
-pytestmark = [pytest.mark.timeout(400), needs("kubectl")]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(400), needs("kubectl")]
 NAMESPACE = "clients"
 IMAGE = "localhost/edgek-hello:1"
 

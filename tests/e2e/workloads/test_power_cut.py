@@ -11,6 +11,8 @@ from tests.support.objects.jobkit import job_doc
 from tests.support.polling import until
 from tests.support.storage import disks
 
+pytestmark = pytest.mark.long
+
 POD = f"""\
 apiVersion: v1
 kind: Pod

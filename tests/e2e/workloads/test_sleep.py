@@ -11,6 +11,7 @@ from tests.e2e.harness.apps import running
 from tests.support.polling import until_equal
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(not shutil.which("haproxy", path="/usr/sbin"), reason="needs haproxy"),
 ]

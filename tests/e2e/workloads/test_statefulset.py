@@ -5,7 +5,7 @@ import pytest
 from tests.e2e.conftest import Node
 from tests.support.polling import until_equal
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 MANIFEST = """\
 apiVersion: v1

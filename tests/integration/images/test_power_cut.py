@@ -19,7 +19,7 @@ from tests.support.pods.registry import Registry
 from tests.support.polling import until
 from tests.support.storage import disks
 
-pytestmark = [pytest.mark.podman, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.podman, pytest.mark.timeout(400)]
 APP = "localhost/app:1"
 CONTENT = "intact " * 1000
 

@@ -737,6 +737,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.long
 async def test_after_kill_9_at_random_points_the_next_agent_adopts_and_nothing_is_left_behind():
     """The stable Service answers throughout; the churning ones end exactly as they should."""
     import random

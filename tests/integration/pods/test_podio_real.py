@@ -119,6 +119,7 @@ def test_sessions_are_limited(host, run):
     ["exec_session_with_a_terminal", "exec_session_with_pipes", "exec_refusals", "probes_by_exec",
      "exec_ends_with_the_container", "exec_results", "exec_is_killed"],
 )  # fmt: skip
+@pytest.mark.long
 def test_scenario(host, run, scenario):
     play(host, scenario, run())
 

@@ -33,6 +33,7 @@ async def kubeconfig(world, folder):
 
 @pytest.mark.timeout(1500)  # It may have to compile client-go.
 @pytest.mark.skipif(bool(rig.lacking()), reason=f"Debian 13's client-go: {rig.lacking()}")
+@pytest.mark.long
 async def test_typed_clients_get_the_answers_that_kubernetes_gave(tmp_path):
     recorded = exchanges.load(go_client.RECORDING)
     cases = [case for case in exchanges.OBJECTS if f"{case} | create" in recorded]

@@ -18,6 +18,7 @@ BLOCK = 5  # seeds of one test: what fits into its time on a busy machine
 
 
 @pytest.mark.parametrize("first", SEEDS[::BLOCK])
+@pytest.mark.long
 def test_clusters_keep_their_promises_through_storms(first, record_property):
     """Every other block has volumes, StatefulSets and Jobs too."""
     kinds = [] if first // BLOCK % 2 else ["--stateless"]

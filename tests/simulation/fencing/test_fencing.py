@@ -8,6 +8,7 @@ from tests.simulation.mutants import fencing as mutants
 
 
 @pytest.mark.parametrize("start", range(0, 60, 10))
+@pytest.mark.long
 def test_an_identity_never_runs_twice_and_runs_again_after_heal(start: int):
     starts = sum(world.run(seed).starts for seed in range(start, start + 10))
     assert starts > 10  # a world in which nothing ever runs proves nothing

@@ -22,6 +22,7 @@ from tests.simulation.updates.group import FILES, TAGS
     ],
     ids=name_of,
 )
+@pytest.mark.long
 def test_a_group_survives_an_accident_at_any_step(shape, program, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..399 tries them all."""
     counts = []
@@ -43,6 +44,7 @@ def test_a_group_survives_an_accident_at_any_step(shape, program, accident):
     ],
     ids=name_of,
 )
+@pytest.mark.long
 def test_a_group_ends_well(shape, trial):
     for seed in seeds(1):
         assert group.run(seed, shape, trial) == "", seed

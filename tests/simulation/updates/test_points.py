@@ -30,6 +30,7 @@ from tests.simulation.updates.points import COMPOSE, ONE_HOST
     ],
     ids=name_of,
 )
+@pytest.mark.long
 def test_a_project_survives_an_accident_at_any_step(shape, trial, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..399 tries them all."""
     counts = []

@@ -23,6 +23,7 @@ from tests.simulation.updates.world import FOLDERS, SHAPES
     ],
     ids=name_of,
 )
+@pytest.mark.long
 def test_an_update_survives_an_accident_at_any_step(shape, program, accident):
     """Each seed picks another step, so EDGEK_SEEDS=0..299 tries them all."""
     counts = []

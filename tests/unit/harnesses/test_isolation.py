@@ -45,10 +45,9 @@ privileged = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.la
 
 def pass_together(folder, text, runs, prefix=()):
     (folder / "conftest.py").write_text((ROOT / "tests/conftest.py").read_text())
-    (folder / "long.txt").touch()
     for name in ("test_a.py", "test_b.py"):
         (folder / name).write_text(text)
-    options = {"cwd": folder, "env": os.environ | {"PYTHONPATH": str(ROOT), "EDGEK_LANE": "1/1"}}
+    options = {"cwd": folder, "env": os.environ | {"PYTHONPATH": str(ROOT)}}
     started = [
         subprocess.Popen([*prefix, sys.executable, "-m", "pytest", *run], **options) for run in runs
     ]

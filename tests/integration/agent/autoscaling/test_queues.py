@@ -223,6 +223,7 @@ def from_rabbit(port, secret=PASSWORD, **fields):
 
 
 @pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
+@pytest.mark.long
 async def test_a_rabbitmq_queue_counts_its_ready_messages(rabbit):
     name = "größe (1)"
     login = pika.PlainCredentials("shop", PASSWORD)
@@ -242,6 +243,7 @@ async def test_a_rabbitmq_queue_counts_its_ready_messages(rabbit):
             assert await reader.read() == Reading(6)
 
 
+@pytest.mark.long
 async def test_rabbitmq_errors_name_the_cause(rabbit):
     for _ in range(2):  # The first reading did not create the queue.
         assert "there is no queue 'jbos'" in await failure(from_rabbit(rabbit, queue="jbos"))

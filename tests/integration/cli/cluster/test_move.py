@@ -61,6 +61,7 @@ def moves(cluster):
         ("data logs n2 --dry-run", 0, "logs is to move to node n2 (dry run)"),
     ],
 )
+@pytest.mark.long
 async def test_these_start_no_move(cluster, words, code, message):
     assert message in await cluster("volume", "move", *words.split(), code=code)
     assert not moves(cluster)

@@ -23,6 +23,7 @@ from tests.support.server.serverkit import FakePodIO
 from tests.support.storage.offsitekit import writer
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.netns,
     pytest.mark.skipif(not CHROMIUM, reason="needs chromium (scripts/test installs it)"),
 ]

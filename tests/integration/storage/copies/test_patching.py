@@ -175,6 +175,7 @@ def change(top, rng):
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("EDGEK_COPY_SEEDS", 2))))
+@pytest.mark.long
 def test_random_changes_and_crashes_leave_only_complete_generations(replica, seed):
     rng, top, trashed = Random(seed), replica.source, {}
 

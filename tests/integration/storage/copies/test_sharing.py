@@ -159,6 +159,7 @@ class History:
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 12))]
 )
+@pytest.mark.long
 def test_older_points_survive_later_ones_kills_and_power_cuts(tmp_path, seed):
     ext4 = disks.Disk(tmp_path / "disk", tmp_path / "image")
     ext4.create(600 * MIB)
