@@ -40,10 +40,10 @@ class SequenceHost:
         self.host = self.site.one
         self.program = program
 
-    def up(self, wheel: Path | None = None) -> None:
+    def up(self) -> None:
         self.site.gateway.start()
         self._publish_images()
-        self.site.boot(self.host, docker=self.program == "docker", wheel=wheel)
+        self.site.boot(self.host, docker=self.program == "docker")
         self.host.unpack(layers.of_packages("jq").archive, "/")
         self.host.run(ADD_OWNER)
         if self.program == "docker":

@@ -26,6 +26,7 @@ from tests.support import isolation, privileges, release
 from tests.support.paths import FIXTURES, ROOT
 
 CACHE = Path(os.environ.get("EDGEK_RIG_CACHE", "/var/cache/edgek-rig"))
+KEPT_S = 86400
 SUITE, PYTHON = "trixie", "3.13"
 SYSTEM = (
     "systemd systemd-sysv dbus dbus-user-session libpam-systemd podman crun conmon catatonit "
@@ -389,48 +390,83 @@ def pack_working_tree(archive: Path) -> None:
                 tar.add(ROOT / name, name, recursive=False)
 
 
-def build_wheel(into: Path) -> None:
-    """Build edgek's wheel from a copy of the working tree, which therefore stays clean."""
-    with tempfile.TemporaryDirectory() as temporary:
-        archive, tree = Path(temporary, "tree.tar"), Path(temporary, "tree")
-        pack_working_tree(archive)
-        tree.mkdir()
-        sh("tar", "-C", tree, "-xf", archive)
-        offline = ["--no-index", "--find-links", dependencies()]
-        sh(_pip(), "-m", "pip", "wheel", "--no-deps", *offline, "-w", into, tree)
+def tree_digest(*paths: str) -> str:
+    """Return a hash of the working tree's files below these paths, or of all."""
+    digest = hashlib.sha256()
+    for name in sorted(name for name in _tree_files(*paths) if (ROOT / name).is_file()):
+        digest.update(name.encode() + (ROOT / name).read_bytes())
+    return digest.hexdigest()
+
+
+def remove_old(name: str) -> None:
+    """Remove the parts of this name that were built over a day ago, for earlier trees."""
+    for old in CACHE.glob(f"{name}-*"):
+        if time.time() - old.stat().st_mtime > KEPT_S:
+            shutil.rmtree(old)
+
+
+def wheel() -> Path:
+    """The working tree's wheel. It is built once for each tree, from a copy of it."""
+
+    def build(into: Path) -> None:
+        remove_old("wheel")
+        with tempfile.TemporaryDirectory() as temporary:
+            archive, tree = Path(temporary, "tree.tar"), Path(temporary, "tree")
+            pack_working_tree(archive)
+            tree.mkdir()
+            sh("tar", "-C", tree, "-xf", archive)
+            offline = ["--no-index", "--find-links", dependencies()]
+            sh(_pip(), "-m", "pip", "wheel", "--no-deps", *offline, "-w", into, tree)
+
+    return next(_cached("wheel", tree_digest(), build).glob("edgek-*.whl"))
 
 
 def one_file(arch: str = "") -> Path:
     """The working tree's one file, by default for this machine. It is built once for each tree."""
     arch = arch or sh("dpkg", "--print-architecture").strip()
-    sources = ("edgek", "systemd", "scripts/build", "scripts/lib", "pyproject.toml")
-    digest = hashlib.sha256()
-    for name in sorted(name for name in _tree_files(*sources) if (ROOT / name).is_file()):
-        digest.update(name.encode() + (ROOT / name).read_bytes())
+    digest = tree_digest("edgek", "systemd", "scripts/build", "scripts/lib", "pyproject.toml")
 
     def build(into: Path) -> None:
-        for old in CACHE.glob(f"file-{arch}-*"):
-            if time.time() - old.stat().st_mtime > 86400:
-                shutil.rmtree(old)
+        remove_old(f"file-{arch}")
         sh(ROOT / "scripts/build", arch, "--cached", "--file-only", "--into", into)
 
-    return next(_cached(f"file-{arch}", digest.hexdigest(), build).glob(f"edgek-*-{arch}"))
+    return next(_cached(f"file-{arch}", digest, build).glob(f"edgek-*-{arch}"))
 
 
-def fill() -> None:
-    """Build this run's parts, two at a time. Built by a test, one would starve other hosts."""
+def runtime(arch: str) -> Path:
+    """What scripts/build downloads for an architecture, in that script's own cache."""
+    from scripts.lib import runtime  # It imports edgek, which a rig does not need.
+
+    with isolation.machine_network():
+        return runtime.runtime(arch, cached=True)
+
+
+def parts_of(tier: str) -> list[Callable[[], object]]:
+    """Return the functions that build what the tests of a tier need."""
+    # These import this module.
+    from tests.installed import bare, environments
+    from tests.site.images import fill_cache as site
+
+    architectures = ("amd64", "arm64")
+    stories = [system, dependencies, redis, images, postgres, environments.current_environment]
+    stories += [functools.partial(runtime, arch) for arch in architectures]
+    stories += [system_with_docker, system_with_ssh, functools.partial(bare.system, 13)]
+    stories += [mariadb, wheel]
+    if release.is_available():
+        stories.append(environments.released_environment)
+    long = [go_client, haproxy, dnsmasq, site, functools.partial(bare.system, 12)]
+    long += [functools.partial(one_file, arch) for arch in architectures]
+    # The first tier's hosts run only the sample, whose image they make themselves.
+    return {"first": [], "stories": stories, "long": stories + long}[tier]
+
+
+def fill(tier: str) -> None:
+    """Build the parts of the tier "first", "stories" or "long", two at a time.
+
+    Built by a test, a part would starve the hosts of other tests."""
+    parts = parts_of(tier)
     if privileges.lacking() or not shutil.which("debootstrap"):
         return  # The tests that need them are skipped.
-    parts = [system, dependencies, redis, images, postgres]
-    if os.environ.get("EDGEK_LONG"):
-        # These import this module.
-        from tests.installed import bare, environments
-        from tests.site.images import fill_cache as site
-
-        parts += [go_client, haproxy, dnsmasq, system_with_docker, system_with_ssh, mariadb, site]
-        parts += [functools.partial(bare.system, version) for version in bare.SUITES]
-        parts += [functools.partial(one_file, arch) for arch in ("amd64", "arm64")]
-        parts += [environments.current_environment, environments.released_environment]
     with ThreadPoolExecutor(2) as pool:
         for built in [pool.submit(part) for part in parts]:
             if error := built.exception():

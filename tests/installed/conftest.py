@@ -30,7 +30,8 @@ def pytest_runtest_makereport(item):
 
 
 @pytest.fixture(scope="session")
-def wheel(tmp_path_factory) -> Path:
+def rigs() -> None:
+    """Skip a test if this machine cannot run rigs, and remove those that were left over."""
     if reason := rig.lacking():
         pytest.skip(reason)
     with cache.locked("leftovers"):  # Every worker comes here.
@@ -38,19 +39,16 @@ def wheel(tmp_path_factory) -> Path:
             pid = left.name.removeprefix("test").partition("-")[0]
             if pid.isdigit() and not Path("/proc", pid).exists():
                 Host(left.name).down()
-    folder = tmp_path_factory.mktemp("wheel")
-    cache.build_wheel(folder)
-    return next(folder.glob("edgek-*.whl"))
 
 
 @pytest.fixture(scope="module")
-def boot(wheel) -> Iterator:
+def boot(rigs) -> Iterator:
     """A function that boots a fresh Debian 13 with the given host name. All share one switch."""
     run = f"test{os.getpid()}"
 
     def boot(hostname: str, docker: bool = False, debian: int = 0, ssh: bool = False) -> Host:
         host = Host(f"{run}-{hostname}")
-        host.up(switch=run, hostname=hostname, wheel=wheel, docker=docker, debian=debian, ssh=ssh)
+        host.up(switch=run, hostname=hostname, docker=docker, debian=debian, ssh=ssh)
         RUNNING.append(host)
         return host
 

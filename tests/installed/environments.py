@@ -10,7 +10,6 @@ import functools
 import hashlib
 import shutil
 import sys
-import time
 from pathlib import Path
 
 from edgek.host.install import environment
@@ -20,7 +19,6 @@ from tests.installed.host import Host
 from tests.support import release
 from tests.support.paths import ROOT
 
-KEPT_S = 86400
 SITE = Path(f"lib/python{cache.PYTHON}/site-packages")
 
 
@@ -29,6 +27,7 @@ def unpack(host: Host) -> None:
     host.run(f"mkdir -p {VENV.parent}")
     if not host.exists(str(VENV)):
         cache.sh("cp", "-a", current_environment(), host.path(str(VENV)))
+    host.sync()  # The installer syncs only an environment that it has made.
 
 
 def install(host: Host, options: str = "", stdin: str = "") -> str:
@@ -44,12 +43,17 @@ def install_release(host: Host, options: str = "", stdin: str = "") -> str:
     return install(host, options, stdin)
 
 
-def upgrade(host: Host) -> None:
-    """Install the working tree over a release."""
+def install_a_copy(host: Host, options: str = "") -> None:
+    """Run `edgek install` from another folder, so that it puts the environment in place itself."""
     cache.sh("cp", "-aT", current_environment(), host.path("/root/new"))
     # With this list of the one file, the installer copies the environment and compiles nothing.
     host.run(f"dpkg-query --show > /root/new/{environment.CONTENTS}")
-    host.run("/root/new/bin/python /root/new/bin/edgek install", timeout_s=600)
+    host.run(f"/root/new/bin/python /root/new/bin/edgek install {options}", timeout_s=600)
+
+
+def upgrade(host: Host) -> None:
+    """Install the working tree over a release."""
+    install_a_copy(host)
 
 
 def released_checkout(commit: str) -> Path:
@@ -79,21 +83,16 @@ def released_environment(commit: str = release.LAST) -> Path:
 @functools.cache
 def current_environment() -> Path:
     """Return the working tree's /opt/edgek/venv, for a rig."""
-    digest = hashlib.sha256()
-    for name in sorted(cache._tree_files("edgek", "systemd", "pyproject.toml")):
-        if (ROOT / name).is_file():
-            digest.update(name.encode() + (ROOT / name).read_bytes())
+    digest = cache.tree_digest("edgek", "systemd", "pyproject.toml")
 
     def build(into: Path) -> None:
-        for old in cache.CACHE.glob("current-*"):
-            if time.time() - old.stat().st_mtime > KEPT_S:
-                shutil.rmtree(old)
+        cache.remove_old("current")
         into.mkdir()
         cache.sh("cp", "-a", _environment_with_libraries(), into)
         _renew_program(into / VENV.name)
-        (into / VENV.name / environment.STAMP).write_text(digest.hexdigest())
+        (into / VENV.name / environment.STAMP).write_text(digest)
 
-    return cache._cached("current", (digest.hexdigest(), cache.system()), build) / VENV.name
+    return cache._cached("current", (digest, cache.system()), build) / VENV.name
 
 
 def _environment_with_libraries() -> Path:
@@ -121,7 +120,7 @@ def _build_environment(rig_name: str, folder: Path) -> None:
     """Replace the folder's source.tar by the environment that its installer builds in a rig."""
     rig = Host(rig_name)
     rig.down()  # A killed run may have left it.
-    rig.up(with_edgek=False)
+    rig.up()
     try:
         rig.unpack(folder / "source.tar", "/root/source")
         rig.run("python3 -m venv v && v/bin/pip install --no-compile ./source")

@@ -10,9 +10,7 @@ PYTHONS = {12: "3.11", 13: "3.13"}
 
 
 def assert_serves(host: Host) -> None:
-    until(
-        lambda: host.attempt("edgek get service hello").returncode == 0, "the Service", PATIENCE_S
-    )
+    until(lambda: host.find("service hello"), "the Service", PATIENCE_S)
     ask = f"exec 3<>/dev/tcp/{host.service_address('hello')}/80"
     ask += r"; printf 'GET / HTTP/1.0\r\n\r\n' >&3; cat <&3"
     until(

@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import json
+import shlex
 import subprocess
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
 
+from edgek.client import cluster
+from edgek.client.failure import Failure
+from edgek.client.http import SOCKET_DEFAULT, Client
+from edgek.client.settling import wait_settled
 from tests.installed.cache import RigError
 from tests.installed.rig import Rig
+from tests.support import agent_socket
 from tests.support.polling import until
 
 TIMEOUT_S = 240
 PATIENCE_S = TIMEOUT_S // 2  # for what a test waits for on a rig
 AS_EDGEK = "runuser -u edgek -- env -C / XDG_RUNTIME_DIR=/run/user/$(id -u edgek)"
 UNITS = "edgek.service edgek-fencer.service user@$(id -u edgek).service"
+SILENT = SimpleNamespace(is_live=False, progress=lambda lines: None)  # a console for a wait
 
 
 class Host(Rig):
@@ -39,17 +49,41 @@ class Host(Rig):
 
     def reboot(self) -> None:
         self.shut_down()
-        self.cut_power_and_boot()
+        self.boot()
 
     def fetch_wheel(self) -> None:
         """Install the wheel into /root/v, which no other user can read."""
+        self.add_wheel()
         self.run("python3 -m venv v && v/bin/pip install --no-compile /opt/wheels/edgek-*.whl")
 
+    @property
+    def socket(self) -> Path:
+        return self.path(str(SOCKET_DEFAULT))
+
     def settle(self) -> None:
-        self.run(f"edgek wait --settled --timeout={TIMEOUT_S // 2}s")
+        """Wait as `edgek wait --settled` does."""
+        with closing(Client(str(self.socket))) as client:
+            wait_settled(client, SILENT, PATIENCE_S)
 
     def get(self, what: str) -> dict:
-        return json.loads(self.run(f"edgek get {what} -o json"))
+        """Return what `edgek get WHAT -o json` prints."""
+        return agent_socket.get(self.socket, *shlex.split(what))
+
+    def find(self, what: str) -> dict:
+        """Return the same, or nothing if the object is missing or the agent does not answer."""
+        try:
+            return self.get(what)
+        except Failure:
+            return {}
+
+    def status(self) -> dict:
+        """Return the document that `edgek status -o json` prints."""
+        return agent_socket.ask(self.socket, "/apis/edgek.dev/v1/status?all=true")
+
+    def members(self) -> dict[str, str]:
+        """Return the state of each member, such as "alive" or "dead"."""
+        rows = agent_socket.ask(self.socket, f"{cluster.BASE}/membership")["members"]
+        return {row["name"]: row["state"] for row in rows}
 
     def service_address(self, name: str) -> str:
         return self.get(f"service {name}")["spec"]["clusterIP"]

@@ -108,16 +108,13 @@ class Rig:
         self,
         switch: str = "",
         hostname: str = "",
-        wheel: Path | None = None,
         docker: bool = False,
         debian: int = 0,
-        with_edgek: bool = True,
         ssh: bool = False,
     ) -> None:
-        """Boot it, with `wheel` (by default one of the working tree) in /opt/wheels.
+        """Make it and boot it, with the wheels of edgek's dependencies in /opt/wheels.
 
-        With `debian`, 12 or 13, it is a bare system of that version, as bare.py describes.
-        Without `with_edgek`, no wheel is built."""
+        With `debian`, 12 or 13, it is a bare system of that version, as bare.py describes."""
         if reason := lacking():
             raise RigError(reason)
         if self.folder.exists():
@@ -135,18 +132,14 @@ class Rig:
             if not disks.lacking():
                 self.disk.create()
             self._write_files(system, _checked(hostname or self.name))
-            wheels = self.disk.place / "upper/opt/wheels"
-            shutil.copytree(dependencies, wheels)
-            if wheel:
-                shutil.copy(wheel, wheels)
-            elif with_edgek and not debian:
-                cache.build_wheel(wheels)
+            shutil.copytree(dependencies, self.disk.place / "upper/opt/wheels")
             if debian:
                 (self.disk.place / "upper/etc/systemd/system/haproxy.service").unlink()
                 sh("cp", "-a", system / "home", self.disk.place / "home")
             self.sync()
-            self._plug_in(_checked(switch or self.name))
-            self._boot(system, images)
+            self._take_address(switch or self.name)
+            self._plug_in()
+            self._start(system, images)
         except BaseException:
             self.down()
             raise
@@ -155,7 +148,8 @@ class Rig:
         """Make only its network namespace, in which this machine's programs can run."""
         RUNNING.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.folder.mkdir()
-        self._plug_in(_checked(switch))
+        self._take_address(switch)
+        self._plug_in()
 
     def spawn_in(self, netns: str, name: str, *argv: str) -> None:
         """Start a program of this machine that runs until `down` and writes to NAME.log."""
@@ -187,14 +181,22 @@ class Rig:
         (self.disk.place / "root").mkdir()
         sh("cp", "-a", system / "var", self.disk.place / "var")
 
-    def _plug_in(self, switch_name: str) -> None:
-        switch = f"edgek-switch.{switch_name}"
+    def _take_address(self, switch_name: str) -> None:
+        """Choose its switch and its address, which it keeps until `down`, also while it is off."""
+        switch = f"edgek-switch.{_checked(switch_name)}"
         with cache.locked("network"):
             taken = {plug["address"] for plug in _plugs() if plug["switch"] == switch}
             free = (n for n in range(11, 255) if f"{SUBNET}.{n}" not in taken)
-            number = self.number or next(free)
-            plug = {"switch": switch, "address": f"{SUBNET}.{number}"}
+            plug = {"switch": switch, "address": f"{SUBNET}.{self.number or next(free)}"}
             (self.folder / "plug.json").write_text(json.dumps(plug))
+
+    @property
+    def _port(self) -> str:
+        return f"port{self.address.rpartition('.')[2]}"
+
+    def _plug_in(self) -> None:
+        switch = self.switch
+        with cache.locked("network"):
             if not Path("/run/netns", switch).exists():
                 sh("ip", "netns", "add", switch)
                 bridge = f"link add lan up type bridge\naddress add {SUBNET}.1/24 dev lan\n"
@@ -202,15 +204,15 @@ class Rig:
                 # As a router without routes it answers "unreachable", so nobody waits in vain.
                 sh("ip", "netns", "exec", switch, "sysctl", "net.ipv4.ip_forward=1")
             sh("ip", "netns", "add", self.netns)
-            cable = f"link add port{number} up master lan type veth peer eth0 netns {self.netns}"
+            cable = f"link add {self._port} up master lan type veth peer eth0 netns {self.netns}"
             sh("ip", "-n", switch, *cable.split())
         inside = f"""link set lo up
             link set eth0 up
-            address add {plug["address"]}/24 dev eth0
+            address add {self.address}/24 dev eth0
             route add default via {SUBNET}.1\n"""
         sh("ip", "-n", self.netns, "-batch", "-", input=inside)
 
-    def _boot(self, system: Path, images: Path) -> None:
+    def _start(self, system: Path, images: Path) -> None:
         self.cgroup.mkdir()
         log = self.folder / "boot.log"
         with log.open("w") as output:
@@ -224,7 +226,7 @@ class Rig:
         deadline = time.monotonic() + BOOT_TIMEOUT_S
         while time.monotonic() < deadline:
             time.sleep(0.2)
-            if not self._populated():
+            if not self.has_processes():
                 break
             if self._init():
                 ask = self.command("systemctl", "is-system-running")
@@ -233,8 +235,9 @@ class Rig:
                     return
         raise RigError(f"the rig {self.name} did not boot:\n{log.read_text()}")
 
-    def _populated(self) -> bool:
-        return "populated 1" in (self.cgroup / "cgroup.events").read_text()
+    def has_processes(self) -> bool:
+        events = self.cgroup / "cgroup.events"
+        return events.exists() and "populated 1" in events.read_text()
 
     def _init(self) -> str:
         """The id that this machine has for the rig's systemd, or nothing."""
@@ -254,10 +257,19 @@ class Rig:
     def command(self, *argv: str) -> list[str]:
         """The command line that runs `argv` in the rig as root, in /root."""
         if not (init := self._init()):
-            raise RigError(f"the rig {self.name} is not running: scripts/rig up --name {self.name}")
+            self.require_existence()
+            raise RigError(f"the rig {self.name} is off: run scripts/rig boot --name {self.name}")
         enter = ["nsenter", "--target", init, "--all", "env", "-i", "-C", "/root", *ENVIRONMENT]
         terminal = f"TERM={os.environ.get('TERM', 'dumb')}"
         return [*_joining(self.cgroup / "init.scope"), *enter, terminal, *argv]
+
+    def require_existence(self) -> None:
+        if not (self.folder / "system").exists():
+            raise RigError(f"there is no rig {self.name}: run scripts/rig up --name {self.name}")
+
+    def add_wheel(self) -> None:
+        """Put the working tree's wheel into /opt/wheels."""
+        shutil.copy(cache.wheel(), self.path("/opt/wheels"))
 
     def unpack(self, archive: Path, folder: str) -> None:
         """Unpack a tar file of this machine into a folder of the rig."""
@@ -274,26 +286,37 @@ class Rig:
         self.disk.sync()
 
     def cut_power_and_boot(self) -> None:
-        """It keeps what was synced, and is given an address anew."""
-        switch = self.switch
         self.cut_power()
-        self.boot_again(switch)
+        self.boot()
 
-    def boot_again(self, switch: str) -> None:
-        self._plug_in(switch.removeprefix("edgek-switch."))
-        self._boot((self.folder / "system").resolve(), cache.images())
+    def boot(self) -> None:
+        """Boot it after a shutdown or a power cut, with the disk, address and switch it had."""
+        self.require_existence()
+        if self.has_processes():
+            raise RigError(f"the rig {self.name} is running, and only one that is off can boot")
+        if self.cgroup.exists():  # It has shut down by itself, and left its network as it was.
+            self.cut_power()
+        elif self.disk.image.exists() and not self.disk.is_mounted():  # This machine has booted.
+            self.disk.mount()
+        self._plug_in()
+        self._start((self.folder / "system").resolve(), cache.images())
 
     def down(self) -> None:
         """End all its processes and remove all its files. It need not be running."""
         self._kill()
         self._unplug()
+        self._give_up_address()
         self.disk.remove()
         sh("rm", "-rf", "--one-file-system", self.folder)
 
     def cut_power(self) -> None:
-        """End all its processes, unheard by other rigs. It loses all that was not synced."""
-        if self.cgroup.exists():
+        """End all its processes, unheard by other rigs, and leave it off and silent until `boot`.
+
+        It loses all that was not synced, unless it has shut down before."""
+        if self._init():
             disks.freeze(self.cgroup)
+        else:
+            self.sync()  # In a container, systemd leaves this to the machine.
         self._unplug()
         if self.disk.is_mounted():
             self.disk.cut_power()
@@ -306,21 +329,26 @@ class Rig:
     def _kill(self) -> None:
         if self.cgroup.exists():
             (self.cgroup / "cgroup.kill").write_text("1")
-            while self._populated():
+            while self.has_processes():
                 time.sleep(0.05)
             for folder, _, _ in os.walk(self.cgroup, topdown=False):
                 os.rmdir(folder)
 
     def _unplug(self) -> None:
         with cache.locked("network"):
-            unused = [self.netns]
-            if (file := self.folder / "plug.json").exists():
-                switch = json.loads(file.read_text())["switch"]
-                port = f"port{self.address.rpartition('.')[2]}"
-                subprocess.run(["ip", "-n", switch, "link", "del", port], capture_output=True)
-                file.unlink()
-                if all(plug["switch"] != switch for plug in _plugs()):
-                    unused.append(switch)
-            for netns in unused:
-                if Path("/run/netns", netns).exists():
-                    sh("ip", "netns", "del", netns)
+            if Path("/run/netns", self.netns).exists():
+                if (self.folder / "plug.json").exists():
+                    remove = ["ip", "-n", self.switch, "link", "del", self._port]
+                    subprocess.run(remove, capture_output=True)
+                sh("ip", "netns", "del", self.netns)
+
+    def _give_up_address(self) -> None:
+        """The last rig of a switch removes it."""
+        with cache.locked("network"):
+            if not (file := self.folder / "plug.json").exists():
+                return
+            switch = self.switch
+            file.unlink()
+            is_unused = all(plug["switch"] != switch for plug in _plugs())
+            if is_unused and Path("/run/netns", switch).exists():
+                sh("ip", "netns", "del", switch)

@@ -24,7 +24,7 @@ POLICIES = "docker inspect --format '{{.Id}} {{.HostConfig.RestartPolicy.Name}}'
 
 
 @pytest.fixture
-def site(wheel) -> Iterator[Site]:
+def site(rigs) -> Iterator[Site]:
     if reason := lacking():
         pytest.skip(reason)
     site = Site(f"test{os.getpid()}-adopt")
@@ -34,8 +34,8 @@ def site(wheel) -> Iterator[Site]:
     site.down()
 
 
-def test_the_site_is_adopted_and_given_back(site, wheel):
-    site.up_on_typical_host(wheel)
+def test_the_site_is_adopted_and_given_back(site):
+    site.up_on_typical_host()
     host = site.one
     before = [host.run(command) for command in (CONTAINERS, POLICIES)]
     site.install_edgek()

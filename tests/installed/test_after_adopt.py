@@ -5,8 +5,6 @@ As on a real Docker host, there is runc and no crun, and the release has adopted
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from edgek.host.install import sample
@@ -57,7 +55,7 @@ def names(host: Host, options: str = "--all") -> list[str]:
 
 
 def verdict(host: Host) -> str:
-    return json.loads(host.attempt("edgek status -o json").stdout)["settled"]["state"]
+    return host.status()["settled"]["state"]
 
 
 def runtimes(host: Host) -> set[str]:

@@ -37,7 +37,7 @@ def test_every_source_keeps_the_data(boot):
     host.run(f"mkdir -p /srv/diary/pages; echo '{COMPOSE}' > /srv/diary/compose.yaml")
     host.run("edgek host folder /srv/diary --keep-owners --trust-edgek")
     until(
-        lambda: "/srv/diary" in host.attempt("edgek get node -o json").stdout,
+        lambda: "/srv/diary" in str(host.get("node")),
         "the grant",
         PATIENCE_S,
     )
@@ -56,8 +56,8 @@ def test_every_source_keeps_the_data(boot):
     append("git")
     host.run("edgek delete gitsource diary && ln -s /srv/diary /etc/edgek/diary")
     # The folder changes no object, so it writes its record and no event.
-    records = "edgek get configmap -n kube-system -o json"
-    until(lambda: "diary/compose.yaml" in host.run(records), "the link", PATIENCE_S)
+    records = "configmap -n kube-system"
+    until(lambda: "diary/compose.yaml" in str(host.get(records)), "the link", PATIENCE_S)
     host.settle()
     append("folder")
     assert names("pod,pvc") == before

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -21,7 +20,7 @@ Plays = dict[str, Future[list[Result]]]
 
 
 @pytest.fixture(scope="module")
-def plays(request: pytest.FixtureRequest, wheel: Path) -> Iterator[Plays]:
+def plays(request: pytest.FixtureRequest, rigs: None) -> Iterator[Plays]:
     """Start the chosen sequences, and give their future results by name."""
     if reason := site.lacking():
         pytest.skip(reason)
@@ -30,7 +29,7 @@ def plays(request: pytest.FixtureRequest, wheel: Path) -> Iterator[Plays]:
     edgek = SequenceHost(f"test{os.getpid()}-commands", "edgek")
     pool = ThreadPoolExecutor(AT_ONCE)
     try:
-        edgek.up(wheel)
+        edgek.up()
         yield {name: pool.submit(edgek.play, SEQUENCES[name]) for name in names}
     finally:
         pool.shutdown(cancel_futures=True)

@@ -18,12 +18,12 @@ LIMITS = "/etc/security/limits.conf"
 
 
 @pytest.fixture
-def edgek(wheel):
+def edgek(rigs):
     if reason := site.lacking():
         pytest.skip(reason)
     edgek = SequenceHost(f"test{os.getpid()}-limits", "edgek")
     try:
-        edgek.up(wheel)
+        edgek.up()
         yield edgek
     finally:
         edgek.down()

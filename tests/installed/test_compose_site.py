@@ -14,8 +14,8 @@ IN_DB = "edgek compose exec -T db"
 MARIADB = IN_DB + " sh -c 'MYSQL_PWD=$MARIADB_PASSWORD {} -u wordpress wordpress'"
 
 
-def test_the_commands_of_the_applications_manuals(site, wheel):  # noqa: F811
-    site.up(wheel=wheel)  # Each project takes one `up`, and WordPress is installed anew.
+def test_the_commands_of_the_applications_manuals(site):  # noqa: F811
+    site.up()  # Each project takes one `up`, and WordPress is installed anew.
     assert site.run("blog/data", "edgek compose ps --services").split() == ["db", "wordpress"]
     reload_postgresql(site)
     reload_mariadb(site)
@@ -24,8 +24,8 @@ def test_the_commands_of_the_applications_manuals(site, wheel):  # noqa: F811
     site.one.settle()
 
 
-def test_a_major_upgrade_of_postgresql_and_its_way_back_by_hand(site, wheel):  # noqa: F811
-    site.prepare(wheel=wheel)
+def test_a_major_upgrade_of_postgresql_and_its_way_back_by_hand(site):  # noqa: F811
+    site.prepare()
     site.install_edgek()
     site.run("feeds", "edgek compose up -d --yes --wait")
     # This leaves miniflux with an undone attempt, whose number the database's next one gets too.

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.conftest import RUNNING
 from tests.installed.host import Host
 from tests.site import nas, photos
@@ -59,13 +60,13 @@ def offsite(host: Host) -> dict:
 
 
 @pytest.fixture(scope="module")
-def site(wheel) -> Iterator[Site]:
+def site(rigs) -> Iterator[Site]:
     if reason := lacking() or nas.lacking():
         pytest.skip(reason)
     site = Site(f"test{os.getpid()}-far")
     RUNNING.extend((site.one, site.two))
     try:
-        site.up(wheel=wheel)
+        site.up()
         site.add_photos(PHOTOS)
         site.add_nas()
         yield site
@@ -82,14 +83,13 @@ def before(site) -> set[str]:
     return found
 
 
-def test_a_bare_host_starts_again_from_the_kit(site, before, wheel):
+def test_a_bare_host_starts_again_from_the_kit(site, before):
     began = time.time()
     assert "Not protected" not in say(site.one, f"edgek protect --to {site.nas.repository()} --yes")
     kit = site.one.run(f"cat {KIT}")
     site.one.down()
-    site.boot(site.two, wheel=wheel)
-    site.two.fetch_wheel()
-    site.two.run("v/bin/edgek install")
+    site.boot(site.two)
+    environments.install(site.two)
     site.two.run(f"rm -r .ssh; umask 077; cat > {KIT}", kit)  # Only the kit lets it into the NAS.
     say(site.two, f"edgek restore --kit {KIT} --yes")
     assert_same_files(site.two, before)
@@ -135,7 +135,7 @@ def test_a_stalled_nas_is_told_while_a_second_repository_goes_on(site):
 
 
 def is_told(host: Host) -> bool:
-    entries = json.loads(host.attempt("edgek status -o json").stdout)["unsettled"]
+    entries = host.status()["unsettled"]
     return any((entry["name"], entry["state"]) == ("offsite", "Unsettled") for entry in entries)
 
 

@@ -77,7 +77,7 @@ def test_a_stopped_project_outlasts_a_power_cut_and_starts_in_order(host):
     host.run("edgek stop -n blog --all")
     assert not host.get("pods -n blog")["items"]
     host.cut_power_and_boot()
-    until(lambda: host.attempt("edgek get nodes").returncode == 0, "the agent", PATIENCE_S)
+    until(lambda: host.find("nodes"), "the agent", PATIENCE_S)
     host.settle()
     assert not host.get("pods -n blog")["items"]
     # The log is followed from before the services that wait for others have started.

@@ -33,8 +33,8 @@ TRACES = """
 def host(boot):
     host = boot("grants")
     host.traces = host.run(TRACES)
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample && edgek delete deployment/hello service/hello")
+    environments.install(host, "--sample")
+    host.run("edgek delete deployment/hello service/hello")
     return host
 
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.installed import cache
+from tests.installed import cache, environments
 from tests.installed.first_install import APT, PYTHONS, assert_serves
 from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
@@ -66,6 +66,7 @@ def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_
     assert driver(host) == "vfs"
     before, workloads = images(host), host.workloads()
 
+    host.add_wheel()
     host.run("v/bin/pip install --no-compile --no-deps --force /opt/wheels/edgek-*.whl")
     assert "sudo edgek image convert" in host.run("v/bin/edgek install")
     assert host.workloads() == workloads
@@ -88,8 +89,7 @@ def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_
 @pytest.mark.timeout(900)
 def test_podman_5_recovers_from_layers_whose_files_are_all_empty(boot):
     host = boot("ruined")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample")
+    environments.install(host, "--sample")
     host.run("systemctl stop edgek user@$(id -u edgek)")
     host.run(f"find {STORE}/overlay -mindepth 2 -type f -exec truncate -s0 {{}} +")
     host.run(f"rm -rf {STORE}/overlay-layers/edgek-intact-layers")
@@ -98,6 +98,6 @@ def test_podman_5_recovers_from_layers_whose_files_are_all_empty(boot):
         lambda: "damaged and kept" in host.attempt("edgek status").stdout, "the report", PATIENCE_S
     )
     host.run("edgek image ls")
-    host.run("v/bin/edgek install --sample")
+    host.run("edgek install --sample")
     assert_serves(host)
     host.settle()

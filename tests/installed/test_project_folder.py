@@ -147,9 +147,7 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     pi, attic, owners = site
     began = time.time()
     pi.cut_power()
-    until(
-        lambda: "alive" not in attic.run("edgek members | grep ^pi"), "the loss of pi", PATIENCE_S
-    )
+    until(lambda: attic.members()["pi"] != "alive", "the loss of pi", PATIENCE_S)
     for claim in CLAIMS:
         attic.run(f"edgek volume promote {claim} --force")
     missing, rows = lost(attic), acknowledged(attic)
@@ -159,7 +157,7 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     assert all(loss["since"] - 1 <= rows[row] <= loss["until"] for row in missing)
     assert attic.run("edgek exec -n shop deploy/db -- cat /etc/motd") == "hi\n"
 
-    pi.boot_again(attic.switch)
+    pi.boot()
     attic.run("edgek dismiss pvc/folder-data pvc/folder-motd-txt -n shop")
     until(lambda: "is stale" in pi.attempt("edgek data -n shop").stdout, "the warning", PATIENCE_S)
     assert pi.run(OWNERS) == owners
@@ -167,7 +165,7 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     # An edit before pi has examined its stale folders is reported then, and not by the move.
     mark = "edgek.dev/written-at"
     until(
-        lambda: pi.run("edgek get pv -o json").count(mark) >= len(CLAIMS),
+        lambda: str(pi.get("pv")).count(mark) >= len(CLAIMS),
         "the examination",
         PATIENCE_S,
     )

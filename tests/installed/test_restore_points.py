@@ -16,8 +16,8 @@ APPLY = "edgek apply -f . --wait"
 CATEGORIES = "edgek exec -n feeds deploy/db -- psql -U miniflux -Atc 'SELECT id FROM categories'"
 
 
-def test_a_damaging_version_is_undone_after_all_that_an_owner_does(site, wheel):  # noqa: F811
-    site.up(wheel=wheel)
+def test_a_damaging_version_is_undone_after_all_that_an_owner_does(site):  # noqa: F811
+    site.up()
     before = set(acknowledged(site, "feeds"))
     site.publish("miniflux:3", (FIXTURES / "versions/miniflux-damaging.sh").read_text())
     site.run("feeds", f"sed -i s/miniflux:2/miniflux:3/ compose.yaml; {APPLY}")

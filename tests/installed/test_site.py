@@ -31,8 +31,8 @@ EDGEK = Engine("edgek", "edgek apply -f . --wait", "edgek exec -i -n ${PWD##*/} 
 
 
 @pytest.mark.parametrize("engine", [DOCKER, EDGEK], ids=lambda engine: engine.name)
-def test_the_visitor_sees_outages_and_losses(site, engine, wheel):
-    site.up(docker=engine is DOCKER, wheel=wheel)
+def test_the_visitor_sees_outages_and_losses(site, engine):
+    site.up(docker=engine is DOCKER)
     if engine is EDGEK:
         claims = [claim["metadata"] for claim in site.one.get("pvc -A")["items"]]
         on_folders = {c["namespace"] for c in claims if c["name"].startswith("folder-data")}

@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import re
 import time
-from pathlib import Path
 
 import pytest
 
@@ -34,12 +33,12 @@ KEPT = {"blog", "feeds", "proxy"}
 COMMAND_S = 900
 
 
-def test_a_site_fails_over_moves_back_and_outlives_a_rename_and_a_removal(site, wheel):
-    start(site, wheel)
+def test_a_site_fails_over_moves_back_and_outlives_a_rename_and_a_removal(site):
+    start(site)
     lost = fail_over_and_move_back(site)
     rename_and_remove(site)
     backed_up_at = back_up(site)
-    restore_from_the_kit(site, wheel)
+    restore_from_the_kit(site)
     for project in ("blog", "feeds"):
         gone = {write for write in site.missing(project) if write.ended < backed_up_at}
         assert gone == lost[project]
@@ -68,7 +67,7 @@ def require_clean(host: Host, but: str = "") -> None:
     """Wait until `status` has neither a problem nor a warning, except one about the kind `but`."""
 
     def is_clean() -> bool:
-        causes = json.loads(host.attempt("edgek status -o json").stdout)["causes"]
+        causes = host.status()["causes"]
         return all(cause["kind"] == but for cause in causes)
 
     host.settle()
@@ -80,8 +79,8 @@ def nodes_by_project(host: Host) -> dict[str, list[str]]:
     return {item["name"]: item["nodes"] for item in items}
 
 
-def start(site: Site, wheel: Path) -> None:
-    site.up(second_host=True, wheel=wheel)
+def start(site: Site) -> None:
+    site.up(second_host=True)
     site.add_nas()
     site.nas.plug(nas.Switch.of_rig(site.gateway), near=True)
     assert "x-edgek: {address: IP}" in say(site.one, "edgek protect --replicas --dry-run")
@@ -93,7 +92,7 @@ def start(site: Site, wheel: Path) -> None:
 
 def fail_over_and_move_back(site: Site) -> dict[str, set]:
     """Take three commands, each named by edgek. Return the writes that the failover has lost."""
-    one, two, switch = site.one, site.two, site.one.switch
+    one, two = site.one, site.two
     protected_at = time.time()
     assert "x-edgek: {address: IP}" not in protect(site)
     one.sync()
@@ -109,7 +108,7 @@ def fail_over_and_move_back(site: Site) -> dict[str, set]:
         assert write.sent < died_at
 
     back = "edgek project move --back one"
-    one.boot_again(switch)
+    one.boot()
     await_advice(one, back)
     await_advice(two, back)
     site.await_writes()
@@ -158,11 +157,11 @@ def back_up(site: Site) -> float:
     return began
 
 
-def restore_from_the_kit(site: Site, wheel: Path) -> None:
+def restore_from_the_kit(site: Site) -> None:
     one, kit = site.one, site.one.run(f"cat {KIT}")
     for host in (one, site.two):
         host.down()
-    site.boot(one, wheel=wheel)
+    site.boot(one)
     one.run("useradd --create-home --uid 1000 owner")
     site.install_edgek()
     one.run(f"umask 077; cat > {KIT}", kit)

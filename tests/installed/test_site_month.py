@@ -38,12 +38,12 @@ FATAL = "FATAL: database files are incompatible with server"
 FILMS = "/home/owner/films"  # On a rig, /home and /var are two mounts of one disk.
 
 
-def test_a_month_is_told_in_the_owners_words_with_steps_that_work(site, wheel, tmp_path):
+def test_a_month_is_told_in_the_owners_words_with_steps_that_work(site, tmp_path):
     transcript = Path(os.environ.get("EDGEK_TRANSCRIPT", tmp_path / "month.txt"))
     transcript.write_text("")
     owner = Owner(site, transcript)
     try:
-        boot(site, wheel)
+        boot(site)
         for event in (first_day, *EVENTS):
             owner.begin(event.__name__.replace("_", " "))
             event(owner, site)
@@ -56,8 +56,8 @@ def test_a_month_is_told_in_the_owners_words_with_steps_that_work(site, wheel, t
     assert not faults, "\n\n".join(faults)
 
 
-def boot(site, wheel):
-    site.prepare(second_host=True, wheel=wheel)
+def boot(site):
+    site.prepare(second_host=True)
     environments.install(site.one)
     environments.install(site.two, "--join -", site.one.run("edgek token create"))
     site.add_nas()
@@ -112,7 +112,7 @@ def good_upgrade(owner, site):
 
 def await_end_of_probation(site):
     def has_passed():
-        return not json.loads(site.one.attempt("edgek status -o json").stdout).get("probation")
+        return not site.one.status().get("probation")
 
     until(has_passed, "the end of the probation", PATIENCE_S)
 
@@ -214,7 +214,6 @@ def is_caddyfile_replicated(site):
 def failover(owner, site):
     # A fast machine gets here before the next pass, and the earlier edit would be one more loss.
     until(lambda: is_caddyfile_replicated(site), "a replica of the edited Caddyfile", PATIENCE_S)
-    switch = site.one.switch
     site.one.sync()
     site.one.cut_power()
     owner.host = site.two
@@ -228,7 +227,7 @@ def failover(owner, site):
     assert "feeds: accepted" in owner.follow(said, "dismiss")
     assert "Next: bring it back" in owner.run("edgek status", code=None)
 
-    site.one.boot_again(switch)
+    site.one.boot()
     owner.host = site.one
     said = owner.follow(owner.await_status("move them back"), "move them back", answer=YES)
     owner.host = site.two

@@ -12,7 +12,7 @@ from tests.site.site import Site, lacking
 
 
 @pytest.fixture
-def site(wheel) -> Iterator[Site]:
+def site(rigs) -> Iterator[Site]:
     if reason := lacking():
         pytest.skip(reason)
     site = Site(f"test{os.getpid()}-site")

@@ -99,7 +99,7 @@ class Owner:
         return self.run("edgek status", code=None)
 
     def causes(self) -> list[dict[str, object]]:
-        return json.loads(self.host.attempt("edgek status -o json").stdout)["causes"]
+        return self.host.status()["causes"]
 
     def _notifications(self) -> list[str]:
         return self._inbox.read_text().split("\n")[:-1] if self._inbox.exists() else []

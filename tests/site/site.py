@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.installed import rig
+from tests.installed import environments, rig
 from tests.installed.cache import RigError, sh
 from tests.installed.host import PATIENCE_S, TIMEOUT_S, Host
 from tests.site import images, photos, typical_host
@@ -48,11 +48,9 @@ class Site:
     def exists(self) -> bool:
         return self.gateway.folder.exists()
 
-    def up(
-        self, docker: bool = False, second_host: bool = False, wheel: Path | None = None
-    ) -> None:
+    def up(self, docker: bool = False, second_host: bool = False) -> None:
         """Start the projects on `one`, and return when the visitor has written to each."""
-        self.prepare(docker, second_host, wheel)
+        self.prepare(docker, second_host)
         if docker:
             self.run_under_docker()
         else:
@@ -61,9 +59,9 @@ class Site:
         self.install_wordpress()
         self.start_visitor()
 
-    def up_on_typical_host(self, wheel: Path | None = None) -> None:
+    def up_on_typical_host(self) -> None:
         """Start the projects under Docker, on a host that is set up as typical_host.py says."""
-        self.prepare(docker=True, wheel=wheel)
+        self.prepare(docker=True)
         typical_host.set_up(self.one, APPS, REGISTRY)
         self.one.run("docker network create proxy")
         for project in PROJECTS:
@@ -78,9 +76,7 @@ class Site:
         for part in (self.one, self.two, self.nas, self.gateway):
             part.down()
 
-    def prepare(
-        self, docker: bool = False, second_host: bool = False, wheel: Path | None = None
-    ) -> None:
+    def prepare(self, docker: bool = False, second_host: bool = False) -> None:
         """Fill the registry, boot the hosts, and put the projects' files on `one`."""
         if reason := lacking():
             raise RigError(reason)
@@ -90,19 +86,19 @@ class Site:
         self.gateway.start()
         for name, recipe in images.RECIPES.items():
             self.publish(f"{name}:{recipe.tag}")
-        self.boot(self.one, docker, wheel)
+        self.boot(self.one, docker)
         if second_host:
-            self.boot(self.two, wheel=wheel)
+            self.boot(self.two)
         archive = self.gateway.folder / "projects.tar"
         sh("tar", "-C", images.FIXTURES / "projects", "-cf", archive, ".")
         self.one.run("useradd --create-home --uid 1000 owner")
         self.one.unpack(archive, APPS)
         self.one.run(f"chown -R owner: {APPS}")
 
-    def boot(self, host: Host, docker: bool = False, wheel: Path | None = None) -> None:
+    def boot(self, host: Host, docker: bool = False) -> None:
         """Boot an empty host on the site's network, with settings for the site's registry."""
         hostname = host.name.removeprefix(f"{self.name}-")
-        host.up(self.gateway.name, hostname, wheel, docker)
+        host.up(self.gateway.name, hostname, docker)
         self.gateway.add_host(host.address)
         if self.nas.folder.exists():
             self._prepare_for_backups(host)
@@ -137,11 +133,9 @@ class Site:
         self.start_visitor("photos")
 
     def install_edgek(self) -> None:
-        self.one.fetch_wheel()
-        self.one.run("v/bin/edgek install")
+        environments.install(self.one)
         if self.two.folder.exists():
-            self.two.fetch_wheel()
-            self.two.run("v/bin/edgek install --join -", self.one.run("edgek token create"))
+            environments.install(self.two, "--join -", self.one.run("edgek token create"))
 
     def run_under_docker(self) -> None:
         self.one.run("docker network create proxy")

@@ -95,7 +95,7 @@ class InstalledHosts(Hosts):
         else:
             environment = environments.current_environment()
         rig = self._rigs[node]
-        rig.up(switch=self._lan, hostname=node, with_edgek=False, ssh=True)
+        rig.up(switch=self._lan, hostname=node, ssh=True)
         self._run(node, f"mkdir -p {PREFIX} /etc/edgek {DATA} {BACKUPS}")
         shutil.copy(restic, rig.path("/usr/bin/restic"))
         run("cp", "-a", environment, rig.path(str(VENV)))
@@ -154,7 +154,7 @@ class InstalledHosts(Hosts):
     def _boot(self, node: str) -> None:
         if node not in self._unmounted:
             self._plug_disk(node, DATA_DEVICE, self._data[node])
-        self._rigs[node].boot_again(self._switch)
+        self._rigs[node].boot()
 
     def _plug_disk(self, node: str, device: str, disk: disks.Disk) -> None:
         os.mknod(self._in_var(node, device), stat.S_IFBLK | 0o600, disk.place.stat().st_dev)
