@@ -22,6 +22,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+from scripts.lib.runtime import runtime as build_runtime
 from tests.support import isolation, privileges, release
 from tests.support.paths import FIXTURES, ROOT
 
@@ -435,10 +436,8 @@ def one_file(arch: str = "") -> Path:
 
 def runtime(arch: str) -> Path:
     """What scripts/build downloads for an architecture, in that script's own cache."""
-    from scripts.lib import runtime  # It imports edgek, which a rig does not need.
-
     with isolation.machine_network():
-        return runtime.runtime(arch, cached=True)
+        return build_runtime(arch, cached=True)
 
 
 def parts_of(tier: str) -> list[Callable[[], object]]:

@@ -17,8 +17,6 @@ from tests.installed import cache, environments
 from tests.installed.host import PATIENCE_S, Host
 from tests.support.polling import until
 
-pytestmark = pytest.mark.long
-
 APPS = "/home/pi/apps"
 FILES = {
     "shop/compose.yaml": """
@@ -156,6 +154,7 @@ def test_the_plan_changes_nothing_and_names_what_differs(site):
     assert not pi.get("pvc -A")["items"]
 
 
+@pytest.mark.long
 def test_a_project_that_does_not_become_ready_runs_in_docker_again(site):
     pi, policies, _ = site
     before, broken = in_docker(pi), FILES["wiki/compose.yaml"].replace("select 1", "nonsense")
@@ -169,7 +168,17 @@ def test_a_project_that_does_not_become_ready_runs_in_docker_again(site):
     assert_nothing_is_lost(pi)
 
 
-def test_all_projects_are_adopted(site):
+def assert_all_run_in_docker_again(site) -> None:
+    pi, policies, owners = site
+    assert in_docker(pi) == ["front-nginx-1", "shop-db-1", "wiki-db-1", "wiki-web-1"]
+    until(lambda: not pi.get("pods,pvc,pv -A")["items"], "edgek to let go of the data", PATIENCE_S)
+    pi.settle()
+    assert_nothing_is_lost(pi)
+    assert (pi.run(POLICIES), pi.run(OWNERS)) == (policies, owners)
+
+
+@pytest.mark.story("adopt")
+def test_all_projects_are_adopted_and_go_back_with_the_data_written_since(site):
     pi, _, owners = site
     since = {project: acknowledged(pi, project)[-1] for project in CLIENTS}
     print("\n" + pi.run("edgek adopt", "y\n", timeout_s=600).rpartition("[y/N]")[2])
@@ -186,14 +195,23 @@ def test_all_projects_are_adopted(site):
     assert "folder-data" in json.dumps(places)
     pi.settle()
 
+    pi.run("edgek adopt --undo", "y\n", timeout_s=600)
+    assert_all_run_in_docker_again(site)
+    assert pi.exists("$(ls -d /var/lib/docker/volumes/wiki_db/_data.before-*/test | head -1)")
+    print(f"\n{sum(len(acknowledged(pi, project)) for project in CLIENTS)} rows, none lost")
 
+
+@pytest.mark.long
 def test_they_survive_a_reboot_and_docker_starts_none(site):
     pi = site[0]
+    pi.run("edgek adopt --yes", timeout_s=600)
+    pi.settle()
     pi.cut_power_and_boot()
     assert_nothing_is_lost(pi)
     assert not in_docker(pi)
 
 
+@pytest.mark.long
 def test_a_container_that_is_started_out_of_habit_is_found_and_stopped(site):
     pi = site[0]
     pi.run("docker start front-nginx-1-before-edgek")
@@ -203,6 +221,7 @@ def test_a_container_that_is_started_out_of_habit_is_found_and_stopped(site):
     assert_nothing_is_lost(pi)
 
 
+@pytest.mark.long
 def test_docker_mounts_no_folder_that_has_become_a_link(site):
     pi, _, _ = site
     pi.run(f"cd {APPS}/front; mv sites aside; ln -s /etc sites")
@@ -212,23 +231,21 @@ def test_docker_mounts_no_folder_that_has_become_a_link(site):
     assert not in_docker(pi)
 
 
-def test_they_go_back_with_the_data_written_since(site):
-    pi, policies, owners = site
+@pytest.mark.long
+def test_an_interrupted_undo_goes_on(site):
+    pi = site[0]
     killed_at(pi, "--undo --yes wiki", "into Docker's volume")
     assert "--undo wiki" in pi.attempt("edgek adopt --yes wiki").stdout
     assert "Docker has run front-nginx-1" in pi.run("edgek adopt --undo --yes", "y\n")
-    assert in_docker(pi) == ["front-nginx-1", "shop-db-1", "wiki-db-1", "wiki-web-1"]
-    until(lambda: not pi.get("pods,pvc,pv -A")["items"], "edgek to let go of the data", PATIENCE_S)
+    assert_all_run_in_docker_again(site)
     pi.run("docker stop wiki-web-1 wiki-db-1")
     assert "has volumes" in pi.attempt(f"edgek apply -f {APPS}/wiki").stderr
     pi.run("docker start wiki-db-1 wiki-web-1")
     pi.settle()
     assert_nothing_is_lost(pi)
-    assert (pi.run(POLICIES), pi.run(OWNERS)) == (policies, owners)
-    assert pi.exists("$(ls -d /var/lib/docker/volumes/wiki_db/_data.before-*/test | head -1)")
-    print(f"\n{sum(len(acknowledged(pi, project)) for project in CLIENTS)} rows, none lost")
 
 
+@pytest.mark.long
 def test_an_interrupted_adoption_goes_on(site):
     pi, policies, _ = site
     for words in ("stopping it in Docker", "copying the volume", "starting it in edgek"):
@@ -312,6 +329,7 @@ def door(site):
     return pi
 
 
+@pytest.mark.long
 def test_a_path_that_cannot_be_granted_is_refused_in_the_plan_and_holds_its_group(door):
     before = door.run(STARTS)
     done = door.attempt("edgek adopt --yes diary")
@@ -328,6 +346,7 @@ def test_a_path_that_cannot_be_granted_is_refused_in_the_plan_and_holds_its_grou
         docker restart porter-nginx-1""")
 
 
+@pytest.mark.long
 def test_a_write_that_fails_is_found_before_anything_stops(door):
     before = door.run(STARTS)
     assert "/var/lib/flows as uid 1000" in door.run("edgek adopt --dry-run")
@@ -339,6 +358,7 @@ def test_a_write_that_fails_is_found_before_anything_stops(door):
     door.run(f"sed -i 's,:/library,&:ro,' {APPS}/flows/compose.yaml")
 
 
+@pytest.mark.long
 def test_a_route_that_is_forbidden_afterwards_takes_the_whole_group_back(door):
     done = door.attempt("edgek adopt --yes --timeout 45s")
     assert "http://diary.test:8001 answers 403, and answered 200 before" in done.stdout, done.stdout
@@ -348,6 +368,7 @@ def test_a_route_that_is_forbidden_afterwards_takes_the_whole_group_back(door):
 
 
 @pytest.mark.parametrize("arguments", ["flows", "--undo diary"])
+@pytest.mark.long
 def test_the_group_moves_as_one_and_the_printed_downtime_is_the_visitors(door, arguments):
     if "--undo" not in arguments:
         door.run("docker exec -u 0 flows-flows-1 sh -c 'echo 2 > /notes/changed'")
@@ -365,6 +386,7 @@ def test_the_group_moves_as_one_and_the_printed_downtime_is_the_visitors(door, a
     assert abs(printed_s - seen_s) < 5
 
 
+@pytest.mark.long
 def test_a_group_that_is_killed_half_way_is_finished_by_naming_one_project(door):
     assert door.run("docker exec flows-flows-1 cat /notes/old /notes/changed") == "old\n2\n"
     killed_at(door, "--yes", "flows: starting it in edgek")
@@ -373,6 +395,7 @@ def test_a_group_that_is_killed_half_way_is_finished_by_naming_one_project(door)
     assert (in_docker(door), pages(door)) == ([], ["diary", "flows"])
 
 
+@pytest.mark.long
 def test_a_project_goes_back_alone_if_the_person_chooses_that(door):
     said = door.run("edgek adopt --undo --yes --alone flows")
     assert "will not move with flows" in said

@@ -9,6 +9,7 @@ import re
 import shlex
 import shutil
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -20,11 +21,9 @@ from tests.installed.cache import sh
 from tests.installed.first_install import APT, PYTHONS, assert_serves
 from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.installed.tours import INSTALL, QUICKSTART, SECOND_HOST, tours
-from tests.support.isolation import machine_network
 from tests.support.paths import ROOT
-from tests.support.polling import until
+from tests.support.polling import until, until_equal
 
-pytestmark = pytest.mark.long
 CLONE = "/home/pi/edgek"
 PR_CAPBSET_DROP, CAP_IPC_LOCK, CAP_SYS_NICE, CAP_SYS_RESOURCE = 24, 14, 23, 24
 FENCER = "$(systemctl show --value --property=MainPID edgek-fencer)"
@@ -34,7 +33,7 @@ LOCK = """setsid -f perl -MFcntl -e 'open F, ">/var/lib/dpkg/lock-frontend";
 
 
 @pytest.fixture(scope="module")
-def file(wheel) -> Path:
+def file(rigs) -> Path:
     return cache.one_file("amd64")
 
 
@@ -67,37 +66,62 @@ def provide_downloads(host: Host, debian: int) -> None:
     downloads = "/home/pi/.cache/edgek-build"
     host.run(f"mkdir -p {downloads}")
     for arch in runtime.MACHINES:
-        with machine_network():
-            folder = runtime.runtime(arch, cached=True)
-        sh("cp", "-a", folder, host.path(downloads))
+        sh("cp", "-a", cache.runtime(arch), host.path(downloads))
     host.run(f"touch {downloads}/*")
 
 
-@pytest.mark.parametrize("debian", bare.SUITES)
-def test_the_readme_leads_from_a_clone_to_the_sample_and_a_second_host(boot, debian):
+def on_each_debian(story: str):
+    """Run a test on Debian 13 as this story, and on Debian 12 in the long tier."""
+    versions = [
+        pytest.param(13, marks=pytest.mark.story(story)),
+        pytest.param(12, marks=pytest.mark.long),
+    ]
+    return pytest.mark.parametrize("debian", versions, indirect=True)
+
+
+@pytest.fixture(scope="module")
+def debian(request) -> int:
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def quickstart(boot, debian) -> Iterator[tuple[Host, str]]:
+    """A bare host on which pi has run the README's quickstart in a clone, and what that printed."""
     first = boot(f"clone{debian}", debian=debian)
     first.copy_working_tree(CLONE)
     provide_downloads(first, debian)
     first.run("chown -R pi: /home/pi; ! which python3 && ! which podman")
+    (step,) = tours()[QUICKSTART]
+    yield first, on_a_terminal(first, f"cd {CLONE}; {step.command}")
+    first.down()
 
-    (quickstart,) = tours()[QUICKSTART]
-    said = on_a_terminal(first, f"cd {CLONE}; {quickstart.command}")
+
+@on_each_debian("quickstart")
+@pytest.mark.timeout(1800)
+def test_the_readme_leads_from_a_clone_to_the_sample(quickstart):
+    first, said = quickstart
     url = re.search(r"The sample answers at (\S+)", said)[1]
     assert first.run(f"curl -fsS -m 30 {url}").startswith("hello-")
     if first.attempt("systemd-run --wait chrt --rr 10 true").returncode == 0:
         assert "SCHED_RR" in first.run(f"chrt --pid {FENCER}")
         assert "real-time" not in first.attempt("edgek doctor").stdout
 
-    attic = boot(f"attic{debian}", debian=debian)
+
+@on_each_debian("second host")
+@pytest.mark.timeout(1800)
+def test_the_readme_adds_a_bare_host_over_ssh(quickstart, boot, debian):
+    first, attic = quickstart[0], boot(f"attic{debian}", debian=debian)
     first.run(f"echo {attic.address} attic >> /etc/hosts")
     for step in tours()[SECOND_HOST]:
         on_a_terminal(first, f"cd {CLONE}; {step.command}")
+    both = {f"clone{debian}": "alive", f"attic{debian}": "alive"}
+    until_equal(attic.members, both, PATIENCE_S)
     assert_serves(attic)
     assert first.run(f"find {CLONE} ! -user pi") == ""
-    for host in (first, attic):
-        host.down()
+    attic.down()
 
 
+@pytest.mark.long
 def test_it_installs_where_priorities_and_higher_limits_are_denied(boot, file):
     def boot_as_lxc() -> Host:
         for capability in (CAP_IPC_LOCK, CAP_SYS_NICE, CAP_SYS_RESOURCE):
@@ -115,6 +139,7 @@ def test_it_installs_where_priorities_and_higher_limits_are_denied(boot, file):
     assert "real-time" in report["notes"][0]
 
 
+@pytest.mark.long
 def test_two_commands_give_a_cluster_that_outlives_an_upgrade_of_debian(boot, file, capsys):
     first, attic = boot("shelf", debian=12), boot("attic", debian=12)
     shutil.copy(file, first.path("/home/pi"))
@@ -149,6 +174,7 @@ def test_two_commands_give_a_cluster_that_outlives_an_upgrade_of_debian(boot, fi
     assert_serves(first)
 
 
+@pytest.mark.long
 def test_the_package_installs_upgrades_and_leaves_the_data(boot, file, package, tmp_path):
     host = boot("packaged", debian=13)
     # Zeros after the archive make it another program, as far as an installation can tell.
@@ -185,6 +211,7 @@ def test_the_package_installs_upgrades_and_leaves_the_data(boot, file, package, 
     host.run(re.search("sudo apt remove.*", host.run("edgek uninstall --purge --yes"))[0] + " -y")
 
 
+@pytest.mark.long
 def test_pods_run_again_after_an_uninstall_without_a_reboot(boot, file):
     host = boot("again", debian=12)  # Podman 4.3 cannot recover from locks that were left over.
     shutil.copy(file, host.path("/srv/edgek"))
@@ -196,6 +223,7 @@ def test_pods_run_again_after_an_uninstall_without_a_reboot(boot, file):
     assert host.uids("pods") == pods
 
 
+@pytest.mark.long
 def test_the_package_starts_nothing_in_a_chroot(package, tmp_path):
     script = f"""mkdir upper work root
         mount -t overlay overlay -o volatile,lowerdir={bare.system(12)},upperdir=upper,workdir=work root

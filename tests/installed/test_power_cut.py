@@ -2,11 +2,12 @@
 
 import pytest
 
+from tests.installed import environments
 from tests.installed.host import PATIENCE_S, Host
-from tests.support.polling import until
+from tests.support.polling import until, until_equal
 from tests.support.storage import disks
 
-pytestmark = pytest.mark.long
+PAGE = "curl -m 5 localhost:8080"
 
 
 @pytest.fixture(scope="module")
@@ -14,12 +15,15 @@ def host(boot) -> Host:
     if reason := disks.lacking():
         pytest.skip(reason)
     host = boot("cut")
-    host.fetch_wheel()
-    host.run("v/bin/edgek install --sample")
+    environments.install_a_copy(host, "--sample")
     return host
 
 
+@pytest.mark.story("power cut")
 def test_an_installation_its_grants_and_its_pods_stay_and_unsynced_files_do_not(host):
+    host.run("cp -r /opt/edgek/share/notes .; cd notes; edgek compose up -d --wait --yes")
+    write = "echo Buy candles. > /www/index.html; sync /www/index.html"
+    host.run(f"edgek compose -p notes exec -T web sh -c '{write}'")
     host.run("edgek host host-network; edgek host folder --keep-owners --trust-edgek /home/site")
     grants = host.run("edgek host list")
     host.run("echo kept | tee /{etc,home,var,run}/synced; sync /{etc,home,var,run}/synced")
@@ -32,8 +36,11 @@ def test_an_installation_its_grants_and_its_pods_stay_and_unsynced_files_do_not(
     until(lambda: not host.attempt("edgek exec deploy/hello -- ls").returncode, "a pod", PATIENCE_S)
     host.settle()
     assert host.run("edgek host list") == grants
+    until_equal(lambda: host.attempt(PAGE).stdout, "Buy candles.\n", PATIENCE_S)
+    assert host.run("cat notes/data/index.html") == "Buy candles.\n"
 
 
+@pytest.mark.long
 def test_an_uninstalled_edgek_stays_away(host):
     host.run("edgek uninstall")
 

@@ -1,4 +1,7 @@
-"""A project moves over SSH to the data disk of a host whose system disk has no room for it."""
+"""A project moves over SSH to the data disk of a host whose system disk has no room for it.
+
+Then it is removed. Another project stays as it is throughout.
+"""
 
 from __future__ import annotations
 
@@ -15,10 +18,7 @@ from tests.installed.host import PATIENCE_S, Host
 from tests.support.polling import until
 from tests.support.storage import disks
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(bool(disks.lacking()), reason="needs loop devices"),
-]
+pytestmark = pytest.mark.skipif(bool(disks.lacking()), reason="needs loop devices")
 
 OLD, NEW = "/home/pi/blog", "/mnt/ssd/blog"
 COMPOSE = """\
@@ -26,7 +26,8 @@ x-service: &service {image: localhost/edgek-hello:1, init: true, restart: unless
 services:
   web:
     <<: *service
-    entrypoint: [sh, -c, "while sleep 0.1; do date +%s >> /data/log; done"]
+    entrypoint:
+      [sh, -c, "httpd -p 8080 -h /data; while sleep 0.1; do date +%s >> /data/log; done"]
     ports: ["8080:8080"]
     volumes: ["./data:/data", "./site.conf:/site.conf:ro"]
   player:
@@ -34,6 +35,16 @@ services:
     entrypoint: [sleep, "9999"]
     volumes: ["/srv/music:/music:ro"]
 """
+WIKI = """\
+services:
+  app:
+    image: localhost/edgek-hello:1
+    init: true
+    entrypoint: [sleep, "9999"]
+    volumes: ["./data:/data", "pages:/pages"]
+volumes: {pages: {}}
+"""
+IN_WIKI = "edgek compose -p wiki exec -T app"
 FILL = """
 mkdir -p blog/data/db; cd blog; echo listen > site.conf; cd data/db
 head -c 100M /dev/urandom | split -b 100k -a 3; ln xaaa linked; ln -s xaab symbolic
@@ -78,8 +89,38 @@ def pods(host: Host) -> set[str]:
     return {pod["metadata"]["uid"] for pod in host.get("pods -n blog")["items"]}
 
 
-def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
+def state_of_wiki(host: Host) -> tuple[list[str], str]:
+    objects = [each["metadata"] for each in host.get("pods,pvc -n wiki")["items"]]
+    uids = [each["uid"] for each in objects if "deletionTimestamp" not in each]
+    return uids, host.run(f"{IN_WIKI} md5sum /data/page /pages/page")
+
+
+def served_log(visitor: Host, host: Host) -> str:
+    return visitor.attempt(f"curl -fsS -m 5 {host.address}:8080/log").stdout
+
+
+@pytest.mark.story("move and remove")
+def test_a_project_moves_to_the_data_disk_of_another_host_and_is_removed(hosts):
     cellar, attic = hosts
+    as_pi(cellar, "mkdir -p wiki/data; cd wiki; cat > compose.yaml", WIKI)
+    as_pi(cellar, "cd wiki; edgek compose up -d --wait --yes")
+    cellar.run(f"{IN_WIKI} sh -c 'head -c 9999 /dev/urandom | tee /data/page > /pages/page'")
+    wiki = state_of_wiki(cellar)
+
+    content = move(cellar, attic)
+    assert state_of_wiki(cellar) == wiki
+
+    print(as_pi(attic, "edgek project remove blog --yes"))
+    until(lambda: not attic.find("namespace blog"), "the project is gone", PATIENCE_S)
+    until(lambda: not served_log(cellar, attic), "its port is closed", PATIENCE_S)
+    cellar.settle()
+    assert attic.run(CONTENT.format(NEW)) == content
+    assert "blog" not in as_pi(attic, "edgek project list; edgek host list; edgek get pv")
+    assert state_of_wiki(cellar) == wiki
+
+
+def move(cellar: Host, attic: Host) -> str:
+    """Start the project blog, and move it. Return the description of its files."""
     as_pi(cellar, FILL)
     as_pi(cellar, "cat > blog/compose.yaml", COMPOSE)
     cellar.run(f"chown -R 999:999 {OLD}/data/db; chmod 700 {OLD}/data/db")
@@ -98,6 +139,7 @@ def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
     assert attic.run(f"ls -A {NEW}").split() == ["compose.yaml", "data", "site.conf"]
     log = attic.run(f"cat {NEW}/data/log")
     assert log.startswith(cellar.run(f"cat {OLD}/data/log"))
+    until(lambda: served_log(cellar, attic).startswith(log), "its new port serves", PATIENCE_S)
     print("longest pause:", max(b - a for a, b in pairwise(map(int, log.split()))), "s")
 
     why = "edgek status || true"
@@ -114,3 +156,4 @@ def test_a_project_moves_to_the_data_disk_of_another_host(hosts):
         as_pi(cellar, command)
     assert cellar.run(f"ls -A {OLD}").split() == ["compose.yaml"]
     assert "stale" not in cellar.run("edgek wait --settled --timeout 2m; edgek status")
+    return before

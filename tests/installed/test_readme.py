@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 import shutil
-import subprocess
 
 import pytest
 
 from tests.installed import cache, differences, environments
 from tests.installed.host import PATIENCE_S, Host
+from tests.installed.reader import follow, on_a_terminal, type_in
 from tests.installed.tours import (
     BEYOND_KUBERNETES,
     CLUSTER,
     ONE_HOST,
     OVERLAYS,
-    OWNER,
     PROJECT,
     QUICKSTART,
     README,
@@ -31,33 +29,6 @@ from tests.installed.tours import (
 from tests.support.objects.storagekit import claim_yaml, manifest, pod_spec
 from tests.support.paths import ROOT
 from tests.support.polling import until
-
-KIT = "/home/pi/edgek-kit-offsite.txt"
-
-
-def type_in(host: Host, line: str, folder: str = "/root") -> subprocess.CompletedProcess[str]:
-    """Run a line as in one long session: the variables of earlier lines are still set."""
-    session = "touch ~/.session; . ~/.session; trap 'export -p > ~/.session' EXIT; set -a"
-    return host.attempt(f"{session}; cd {folder}\n{line}")
-
-
-def follow(host: Host, step: Step, folder: str = "/root") -> str:
-    """Type a step that has to succeed and to print what the page shows, if it shows anything."""
-    done = type_in(host, step.line, folder)
-    assert done.returncode == 0, f"{step.line}: exit {done.returncode}\n{done.stdout}{done.stderr}"
-    assert not step.shown or done.stdout.splitlines() == step.shown
-    return done.stdout
-
-
-def on_a_terminal(host: Host, step: Step, user: str = "pi") -> None:
-    """Type a step in the folder where the last one ended, and answer its questions with yes."""
-    line = f'cd "$(cat ~/.folder 2> /dev/null)"; {step.command} && pwd > ~/.folder'
-    terminal = f"script -qec {shlex.quote(line)} /dev/null"
-    keys = "" if step.shown else "y\n" * 3
-    done = host.attempt(f"runuser -l {user} -c {shlex.quote(terminal)}", keys)
-    print(f"$ {step.command}\n{done.stdout}")
-    assert done.returncode == 0, step.line
-    assert not step.shown or done.stdout.splitlines() == step.shown
 
 
 def ready(host: Host, edgek: str = "edgek") -> list[dict]:
@@ -95,6 +66,7 @@ def test_the_overlay_that_is_printed_is_the_one_that_is_run():
 def first(boot) -> Host:
     """A host without a checkout, installed as the manual says."""
     host = boot("first")
+    host.add_wheel()
     host.run("cp /opt/wheels/edgek-*.whl .")
     for step in tours()[WHEEL]:
         follow(host, step)
@@ -114,6 +86,7 @@ def test_the_tour_of_a_project(first):
         first.run("edgek delete namespace notes --ignore-not-found")
 
 
+@pytest.mark.long
 def test_ten_minutes(first):
     first.run("echo \"export EDITOR='sed -i s/8Mi/9Mi/'\" >> ~/.session")
     # What a reader waits to see before the next line, by a word of the line that causes it.
@@ -149,8 +122,7 @@ def test_ten_minutes(first):
 @pytest.mark.long
 def test_a_second_machine(first, boot):
     hosts = {"first": first, "second": boot("second")}
-    hosts["second"].fetch_wheel()
-    hosts["second"].run("/root/v/bin/edgek install")
+    environments.install(hosts["second"])
     printed = token = ""
     for step in tours()[TWO_HOSTS]:
         output = follow(hosts[step.prompt], Step("", step.line.replace(printed, token)))
@@ -166,8 +138,7 @@ def test_a_second_machine(first, boot):
 @pytest.fixture(scope="module")
 def third(first, boot) -> Host:
     third = boot("third")
-    third.fetch_wheel()
-    third.run("/root/v/bin/edgek install --join -", first.run("edgek token create"))
+    environments.install(third, "--join -", first.run("edgek token create"))
     return third
 
 
@@ -203,63 +174,8 @@ def test_a_shutdown_by_systemd_leaves_a_final_replica(first, third):
     until(lambda: rows().startswith("start\nend\n"), "the last write is in the claim", PATIENCE_S)
 
 
-@pytest.mark.long
-@pytest.mark.skipif(not shutil.which("restic"), reason="needs restic")
-def test_an_owner_upgrades_undoes_protects_and_recovers_a_project(boot):
-    def new_host(name: str, options: str, token: str = "") -> Host:
-        host = boot(name)
-        host.run("useradd -m -s /bin/bash pi; chmod 700 /home/pi")
-        host.run("echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
-        shutil.copy(shutil.which("restic"), host.path("/usr/bin/restic"))
-        environments.install(host, options, token)
-        return host
-
-    def assert_has_the_notes(host: Host) -> None:
-        assert host.run("cat /home/pi/notes/data/index.html") == "Buy milk.\n"
-        until(
-            lambda: host.attempt("curl localhost:8080").stdout == "Buy milk.\n",
-            "the page",
-            PATIENCE_S,
-        )
-
-    *on_the_first_host, emptying, restoring, protecting, failing_over = tours()[OWNER]
-    lost = new_host("lost", "--sample")
-    last_commands = "cp -r|hello:2/hello:1|--at now"  # of the start, the undo and the recovery
-    ends = [step for step in on_the_first_host if re.search(last_commands, step.command)]
-    assert len(ends) == 3
-    for step in on_the_first_host:
-        on_a_terminal(lost, step)
-        if step in ends:
-            lost.settle()
-            assert_has_the_notes(lost)
-    saved = lost.run(f"tar -cP /mnt/backups {KIT} | base64")
-    lost.down()
-
-    cellar = new_host("cellar", "--sample")
-    cellar.run("base64 -d | tar -xP", saved)
-    for step in (emptying, restoring):
-        on_a_terminal(cellar, step)
-    assert_has_the_notes(cellar)
-    cellar.settle()
-
-    hosts = {"cellar": cellar}
-    hosts["attic"] = new_host("attic", "--join -", cellar.run("edgek token create"))
-    on_a_terminal(hosts[protecting.prompt], protecting)
-    cellar.down()
-    attic = hosts[failing_over.prompt]
-    until(
-        lambda: re.search(r"^cellar +dead", attic.run("edgek members"), re.M),
-        "its death",
-        PATIENCE_S,
-    )
-    on_a_terminal(attic, failing_over)
-    assert_has_the_notes(attic)
-
-
 def assert_shares_the_sample(host: Host) -> None:
-    until(
-        lambda: host.attempt("edgek get service hello").returncode == 0, "the Service", PATIENCE_S
-    )
+    until(lambda: host.find("service hello"), "the Service", PATIENCE_S)
     curl = f"curl -fsS -m 5 http://{host.service_address('hello')}/"
     until(
         lambda: host.attempt(curl).stdout.endswith(" first\n"), "an answer from first", PATIENCE_S

@@ -16,7 +16,7 @@ QUICKSTART = README, "Run it and test it"
 THREE_WAYS = README, "Three ways to use it"
 SECOND_HOST = README, "Add a host"  # in test_bare.py
 BEYOND_KUBERNETES = README, "What it has that Kubernetes lacks"
-OWNER = README, "For Compose projects"
+OWNER = README, "For Compose projects"  # in test_readme_project.py
 PROJECT = DOCS / "tour.md", "A Compose project"
 ONE_HOST = DOCS / "tour.md", "Kubernetes manifests"
 WORKERS = (
@@ -35,6 +35,7 @@ class Step:
     prompt: str  # the host's name, where there are several
     line: str
     shown: list[str] = field(default_factory=list)  # the output that the page shows
+    number: int = 0  # that of the last title above it, such as "# 2. Upgrade it."
 
     @property
     def command(self) -> str:
@@ -49,9 +50,13 @@ def tours() -> dict[tuple[Path, str], list[Step]]:
     for page in {page for page, _ in TOURS}:
         for title, language, block in re.findall(parts, page.read_text(), re.M | re.S):
             heading = title or heading
+            number = 0
             for line in block.splitlines() if language == "console" else ():
                 if typed := re.fullmatch(r"(\w*)\$ +(.*)", line):
-                    found.setdefault((page, heading), []).append(Step(*typed.groups()))
-                elif not re.match(r"# \d\. ", line):  # the title of the next steps
+                    step = Step(*typed.groups(), number=number)
+                    found.setdefault((page, heading), []).append(step)
+                elif numbered := re.match(r"# (\d)\. ", line):
+                    number = int(numbered[1])
+                else:
                     found[page, heading][-1].shown.append(line)
     return found
