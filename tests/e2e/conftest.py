@@ -14,7 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import isolation, privileges, starvation
+from edgek.client.failure import Failure
+from tests.support import agent_socket, forked_cli, isolation, polling, privileges, starvation
 from tests.support.paths import ROOT
 
 CLUSTER = ROOT / "scripts" / "cluster"
@@ -29,7 +30,11 @@ SEEN = (
 
 
 class Node:
-    """One host of the cluster, driven as its operator would."""
+    """One host of the cluster, driven as its operator would.
+
+    A command is a new process of the host's `edgek`. The test's own questions are cheaper: those
+    of `json` and `settled`, and the commands that only read while `polling` waits.
+    """
 
     def __init__(self, fields: dict) -> None:
         self.name: str = fields["name"]
@@ -41,31 +46,46 @@ class Node:
         self.socket = Path(fields["socket"])
         self.netns: str = fields["netns"]
         self.prefix: list[str] = fields["exec"]
+        self.variables = dict(word.split("=", 1) for word in self.prefix[-2:])
+        self.runs_this_checkout = self.variables["PATH"].startswith(f"{ROOT}/.venv/bin:")
 
     @property
     def agent_pid(self) -> int:
         return int((self.socket.parent / "agent.pid").read_text())
 
     def run(self, *argv: str, check: bool = True, timeout: float = 120, **kw):
-        done = subprocess.run(
-            [*self.prefix, *argv], capture_output=True, text=True, timeout=timeout, **kw
-        )
-        if check and done.returncode != 0:
-            raise AssertionError(
-                f"{' '.join(argv)}: exit {done.returncode}\n{done.stdout}{done.stderr}\n"
-                f"--- agent log\n{log_tail(self.log)}"
+        program, *arguments = argv
+        is_question = polling.is_asking.get() and program == "edgek" and not kw
+        if is_question and self.runs_this_checkout and forked_cli.can_run(arguments):
+            done = forked_cli.run(arguments, self.netns, self.variables, timeout)
+        else:
+            done = subprocess.run(
+                [*self.prefix, *argv], capture_output=True, text=True, timeout=timeout, **kw
             )
+        if check and done.returncode != 0:
+            raise self.failure(argv, f"exit {done.returncode}\n{done.stdout}{done.stderr}")
         return done
+
+    def failure(self, argv: tuple[str, ...], what: object) -> AssertionError:
+        return AssertionError(f"{' '.join(argv)}: {what}\n--- agent log\n{log_tail(self.log)}")
 
     def edgek(self, *argv: str, **kw) -> str:
         return self.run("edgek", *argv, **kw).stdout
 
     def json(self, *argv: str) -> dict:
-        return json.loads(self.edgek(*argv, "-o", "json"))
+        """Return what the command prints with `-o json`."""
+        if argv[0] == "get" and self.runs_this_checkout:
+            try:
+                return agent_socket.get(self.socket, *argv[1:])
+            except Failure as failure:
+                raise self.failure(argv, failure) from None
+        with polling.asking():
+            return json.loads(self.edgek(*argv, "-o", "json"))
 
     def apply(self, text: str) -> str:
         return self.edgek("apply", "-f", "-", input=text)
 
+    @polling.asking()
     def settled(self, timeout: str = "90s") -> None:
         """Wait until all has settled. A host that comes and goes is dismissed if the tests have
         taken that very host away on purpose. No other oscillation is."""

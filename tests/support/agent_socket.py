@@ -21,7 +21,7 @@ GET.add_argument("-A", "--all-namespaces", action="store_true")
 GET.add_argument("-l", "--selector", default="")
 GET.add_argument("--field-selector", default="")
 
-known_kinds = cache(kinds.compiled_in)
+all_kinds = cache(kinds.compiled_in)
 
 
 def ask(socket: Path, path: str) -> dict:
@@ -61,7 +61,8 @@ def targets(words: list[str]) -> list[tuple[kinds.Kind, str]]:
 
 
 def kind_named(word: str) -> kinds.Kind:
-    for kind in (*kinds.COMMON, *known_kinds()):
-        if kind.matches(word):
-            return kind
+    for known in (lambda: kinds.COMMON, all_kinds):  # The latter are slow to import.
+        for kind in known():
+            if kind.matches(word):
+                return kind
     raise Failure(f"no kind is named {word}")

@@ -10,7 +10,16 @@ from collections.abc import Iterator
 import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.fencing import POD, POLICY, _containers, alive, once, running, token
+from tests.e2e.harness.fencing import (
+    POD,
+    POLICY,
+    _containers,
+    alive,
+    never_two_until,
+    once,
+    running,
+    token,
+)
 from tests.support.polling import until
 
 NAME = "fence"
@@ -101,12 +110,7 @@ def test_made_anew_elsewhere_it_waits_for_the_old_lease(three: Trio) -> None:
     cluster("cut", home.name, name=NAME)
     other.edgek("delete", "pod", "once", "--grace-period=0", "--force", "--wait=false")
     other.apply(POD.replace("spec:\n", f"spec:\n  nodeName: {other.name}\n", 1))
-
-    def moved() -> bool:
-        assert alive() <= 1, "never both"
-        return running(other)
-
-    until(moved, "it runs elsewhere")
+    never_two_until(lambda: running(other), "it runs elsewhere")
     assert alive() == 1
     assert token(other) > before, "and what it writes is newer"
     cluster("mend", name=NAME)
@@ -148,12 +152,7 @@ def test_a_deployments_only_pod_moves_and_never_runs_twice(three: Trio) -> None:
     (name,) = where(first)
     other = next(n for n in three if n.name != name)
     cluster("cut", name, name=NAME)
-
-    def moved() -> bool:
-        assert alive() <= 1, "never both"
-        return bool(where(other) - {name})
-
-    until(moved, "it runs elsewhere")
+    never_two_until(lambda: where(other) - {name}, "it runs elsewhere")
     cluster("mend", name=NAME)
     ended = time.monotonic() + 2 * LEASE_S
     while time.monotonic() < ended:

@@ -15,7 +15,16 @@ from edgek.api.grant import Grant
 from edgek.host.facts import grant_file
 from edgek.network.links.host import host_end
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.fencing import POD, POLICY, TOKEN, alive, once, running, token
+from tests.e2e.harness.fencing import (
+    POD,
+    POLICY,
+    TOKEN,
+    alive,
+    never_two_until,
+    once,
+    running,
+    token,
+)
 from tests.e2e.harness.three_hosts import supervisor_of
 from tests.support.polling import until
 
@@ -75,11 +84,6 @@ def told(node: Node) -> int:
     return int(done.stdout) if done.returncode == 0 else 0
 
 
-def never_two(condition) -> bool:
-    assert alive() <= 1, "never both"
-    return condition()
-
-
 def test_it_stores_everything_and_runs_nothing(three: Trio) -> None:
     first, second, witness = three
     first.apply(SPREAD)
@@ -120,16 +124,17 @@ def test_it_moves_when_its_host_dies_and_stays_when_that_is_back(three: Trio) ->
     home, other = at(three)
     before, uid = token(home), once(witness)["metadata"]["uid"]
     cluster("kill", home.name, name=NAME)
-    until(lambda: never_two(lambda: running(other)
-                            and once(other).get("metadata", {}).get("uid") not in (None, uid)),
-          "it runs on the other", MOVED_S)  # fmt: skip
+
+    def has_new_pod(node: Node) -> bool:
+        return once(node).get("metadata", {}).get("uid") not in (None, uid)
+
+    never_two_until(lambda: running(other) and has_new_pod(other), "it runs on the other", MOVED_S)
     assert once(other)["spec"]["nodeName"] == other.name
     until(lambda: told(other) > before, "and what it writes is newer")
     container = once(other)["status"]["containerStatuses"][0]["containerID"]
     cluster("restart", home.name, name=NAME)
-    until(lambda: never_two(lambda: home.name in live(witness)), "the old host is back")
-    until(lambda: never_two(lambda: once(home).get("metadata", {}).get("uid") not in (None, uid)),
-          "and knows")  # fmt: skip
+    never_two_until(lambda: home.name in live(witness), "the old host is back")
+    never_two_until(lambda: has_new_pod(home), "and knows")
     for node in (home, witness):
         node.settled()
     assert alive() == 1
@@ -142,12 +147,14 @@ def test_cut_off_it_ends_there_before_it_runs_on_the_other(three: Trio) -> None:
     home, other = at(three)
     before = token(home)
     cluster("cut", home.name, name=NAME)
-    until(lambda: never_two(lambda: once(other).get("spec", {}).get("nodeName") == other.name
-                            and running(other)), "it runs on the other", MOVED_S)  # fmt: skip
+
+    def sees_it_moved(node: Node) -> bool:
+        return once(node).get("spec", {}).get("nodeName") == other.name
+
+    never_two_until(lambda: sees_it_moved(other) and running(other), "it runs there", MOVED_S)
     until(lambda: told(other) > before, "and what it writes is newer")
     cluster("mend", name=NAME)
-    until(lambda: never_two(lambda: once(home).get("spec", {}).get("nodeName") == other.name),
-          "home knows")  # fmt: skip
+    never_two_until(lambda: sees_it_moved(home), "home knows")
     assert running(other)
 
 

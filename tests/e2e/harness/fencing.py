@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import os
 import subprocess
+from collections.abc import Callable
 
 from tests.e2e.conftest import Node
+from tests.support.polling import TIMEOUT_S, until
 
+WATCH_S = 0.1  # between two counts of the pod's processes
 TOKEN = "/run/edgek/fencing-token"
 POLICY = """
 apiVersion: edgek.dev/v1
@@ -54,3 +57,15 @@ def alive() -> int:
     """Count the pod's processes on all hosts of this test process, as the kernel lists them."""
     told = subprocess.run(["pgrep", "-x", "-f", f"sleep {SLEEP_S}"], capture_output=True, text=True)
     return len(told.stdout.split())
+
+
+def never_two_until(
+    condition: Callable[[], object], what: str, timeout_s: float = TIMEOUT_S
+) -> None:
+    """Wait for the condition, and fail if the pod runs twice meanwhile."""
+
+    def checked() -> object:
+        assert alive() <= 1, "never both"
+        return condition()
+
+    until(checked, what, timeout_s, WATCH_S)
