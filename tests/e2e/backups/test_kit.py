@@ -17,8 +17,8 @@ import pytest
 
 from edgek.host.install import sample
 from tests.e2e.conftest import Node, hosts
-from tests.soak.waiting import until
 from tests.support.pods import archives
+from tests.support.polling import poll, until
 
 pytestmark = [
     pytest.mark.long,
@@ -106,6 +106,10 @@ def plans_to_restore_data(command: subprocess.Popen) -> bool:
     pytest.fail(f"the restore printed no plan:\n{said}")
 
 
+def schedules(node: Node) -> list[dict]:
+    return node.json("get", "backupschedules")["items"]
+
+
 def has_objects(node: Node) -> bool:
     return bool(node.json("get", "deploy", "-A")["items"])
 
@@ -126,7 +130,7 @@ def test_an_unplugged_disk_and_an_editor_affect_no_other_project():
             (blog / "data/text").write_text("new")
             up(node, "notes", "new")
             node.edgek("annotate", "backupschedule/offsite", "edgek.dev/run=2", "--overwrite")
-            assert until(lambda: not points(node)[-1]["complete"], 200)
+            until(lambda: not points(node)[-1]["complete"], "a backup lacks the data", 200)
         with hosts(1, NAME) as (node,):
             done = restore(node, f"--kit={safe}/kit.txt")
             assert {each: (each / "compose.yaml").read_text() for each in files} == files
@@ -147,21 +151,29 @@ def test_status_names_the_command_that_finishes_a_killed_restore():
             protect(node, safe)
         with hosts(1, NAME) as (node,):
             with killed_afterwards(node, f"--kit={safe}/kit.txt", f"--folder={old}={new}"):
-                assert until(new.exists, 200)
-            arguments = until(lambda: advised(node), 30)
-            assert arguments
+                until(new.exists, "the folder is made", 200)
+            arguments = until(lambda: advised(node), "status names the command", 30)
             for delay_s in itertools.count(0, 0.5):  # Each run is killed later than the last.
                 with killed_afterwards(node, *arguments) as command:
                     if plans_to_restore_data(command):
-                        until(partial(has_objects, node), delay_s)
+                        poll(partial(has_objects, node), delay_s)
                 assert advised(node) == arguments
-                if until(partial(has_objects, node), 1):
+                if poll(partial(has_objects, node), 1):
                     break
-            assert restore(node, *arguments).returncode == 0
-            assert (advised(node), text_in(node, "blog"), old.exists()) == ([], "first", False)
+            assert not schedules(node)
+            done = restore(node, *arguments)
+            assert (done.returncode, "objects already" in done.stdout) == (0, True)
+            assert ((new / "data/text").read_text(), len(schedules(node))) == ("first", 1)
+            assert (advised(node), text_in(node, "blog")) == ([], "first")
+            compose = "compose", "-f", str(new / "compose.yaml")
+            node.edgek(*compose, "up", "-d", "--wait")
+            assert (
+                node.edgek(*compose, "exec", "-T", "app", "cat", "/data/text", input="") == "first"
+            )
+            assert not old.exists()
 
             # A kill just before the end leaves the mark, and this cluster's backups have begun.
-            assert until(lambda: points(node)[-1]["own"], 200)
+            until(lambda: points(node)[-1]["own"], "this cluster has a backup", 200)
             mark = f"edgek.dev/restoring={node.name} {shlex.join(arguments)}"
             node.edgek("annotate", "namespace", "kube-system", mark)
             assert restore(node, *advised(node)).returncode == 0
@@ -184,7 +196,7 @@ def test_only_the_service_whose_image_is_gone_waits():
             quiet = subprocess.DEVNULL
             with subprocess.Popen(argv, stdout=quiet, stderr=quiet, process_group=0) as registry:
                 try:
-                    assert until(lambda: ":5000 " in node.run("ss", "-ltn").stdout, 60)
+                    until(lambda: ":5000 " in node.run("ss", "-ltn").stdout, "the registry listens")
                     places = f"docker-archive:{safe}/image.tar", f"docker://{image}"
                     node.run("skopeo", "copy", "--dest-tls-verify=false", *places)
                     up(node, "shop", "orders", web={"image": image, "stop_grace_period": "0s"})
@@ -196,5 +208,5 @@ def test_only_the_service_whose_image_is_gone_waits():
             assert (done.returncode, "shop/web" in done.stderr) == (1, True)
             assert text_in(node, "shop") == "orders"
             assert not node.json("get", "backupschedule/offsite")["spec"].get("suspend")
-            assert until(lambda: points(node)[-1]["own"], 200)
+            until(lambda: points(node)[-1]["own"], "this cluster has a backup", 200)
             assert (points(node)[-1]["complete"], advised(node)) == (True, [])

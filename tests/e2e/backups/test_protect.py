@@ -1,11 +1,7 @@
 """`edgek protect` on one host with a disk and with S3, and the restores that follow."""
 
 import json
-import os
 import shutil
-import signal
-import subprocess
-import tempfile
 from pathlib import Path
 
 import pytest
@@ -95,38 +91,3 @@ def to_a_bucket(node, address: str, other_kit: Path) -> None:
     assert "kit of other backups" in protect(node, to, f"--kit={other_kit}", "-y", code=1, **KEYS)
     assert len(node.json("get", "backupschedules")["items"]) == 1
     assert KEYS["AWS_SECRET_ACCESS_KEY"] not in protect(node, to, "--yes", **KEYS)
-
-
-def test_a_restore_is_finished_after_an_interruption_that_follows_its_objects():
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as name:
-        Path(name).chmod(0o755)
-        kit = f"--kit={name}/kit.txt"
-        with hosts(1, "protect") as (node,):
-            old, new = node.projects_dir / "blog", node.projects_dir / "journal"
-            (old / "data").mkdir(parents=True)
-            (old / "data/post").write_text("first")
-            in_folder = {"volumes": ["./data:/data"], "x-edgek": {"data": {"/data": True}}}
-            (old / "compose.yaml").write_text(
-                json.dumps({"services": {"app": SERVICE | in_folder}})
-            )
-            node.run("chown", "-R", "edgek:", str(old))
-            node.edgek("compose", "-f", str(old / "compose.yaml"), "up", "-d", "--wait")
-            protect(node, f"--to={name}/repository", kit, "--yes")
-        with hosts(1, "protect") as (node,):
-            restore = "restore", kit, f"--folder={old}={new}", "--yes"
-            argv = [*node.prefix, "env", "PYTHONUNBUFFERED=1", "edgek", *restore]
-            with subprocess.Popen(
-                argv, stdout=subprocess.PIPE, text=True, process_group=0
-            ) as first:
-                assert any(line.startswith("restored ") for line in first.stdout)
-                os.killpg(first.pid, signal.SIGKILL)
-            assert not node.json("get", "backupschedules")["items"]
-            assert "objects already" in node.edgek(*restore)
-            assert (new / "data/post").read_text() == "first"
-            assert len(node.json("get", "backupschedules")["items"]) == 1
-            compose = "compose", "-f", str(new / "compose.yaml")
-            node.edgek(*compose, "up", "-d", "--wait")
-            assert (
-                node.edgek(*compose, "exec", "-T", "app", "cat", "/data/post", input="") == "first"
-            )
-            assert not old.exists()

@@ -73,16 +73,27 @@ def assert_is_home(node: Node, name: str, folder: Path) -> None:
     assert "stale" not in node.edgek("status")
 
 
-def test_a_project_moves_away_to_another_path_and_back() -> None:
+def begin_and_cancel_a_move(one: Node, two: Node, folder: Path, other_folder: Path) -> None:
+    running = pods(one)
+    slowly = ("--yes", "--bandwidth", "50Ki", "--timeout", "3s")
+    said = refused(one, "project", "move", "wiki", f"node2:{folder}", *slowly)
+    assert "is being moved to" in refused(two, "project", "move", "wiki", f"node2:{other_folder}")
+    assert "is cancelled" in one.edgek(*said.rpartition("give it up: edgek")[2].split())
+    assert pods(one) == running
+
+
+def test_a_project_moves_after_a_cancelled_move_while_running_stopped_and_down() -> None:
     with tempfile.TemporaryDirectory(dir="/var/tmp") as top, hosts(2, "e2emove") as (one, two):
-        first, second, third = (Path(top, name, "wiki") for name in ("a", "b", "c"))
+        first, second, third, fourth = (Path(top, name, "wiki") for name in "abcd")
         Path(top).chmod(0o777)
         shell(one, top, "mkdir -p a/wiki/data c/wiki/data; echo A=1 > a/wiki/app.env")
         shell(one, top, "echo text > a/wiki/data/page; echo theirs > c/wiki/data/other")
+        shell(one, first, "head -c 5M /dev/urandom > data/large")
         (first / "compose.yaml").write_text(COMPOSE)
         up(one, first)
         write = ("exec", "-n", "wiki", "deploy/db", "--", "sh", "-c", "echo row > /rows/1; echo ok")
         until_equal(lambda: one.edgek(*write, check=False), "ok\n")
+        begin_and_cancel_a_move(one, two, second, fourth)
         one.edgek("project", "snapshot", "wiki")
 
         said = refused(one, "project", "move", "wiki", f"node2:{third}", "--yes")
@@ -115,30 +126,11 @@ def test_a_project_moves_away_to_another_path_and_back() -> None:
         one.edgek("compose", "-p", "wiki", "start")
         assert_is_home(one, "node1", first)
 
-
-def test_a_move_can_be_cancelled_and_a_project_that_is_down_stays_so() -> None:
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as top, hosts(2, "e2emove") as (one, two):
-        first, second = (Path(top, name, "wiki") for name in ("a", "b"))
-        Path(top).chmod(0o777)
-        shell(one, top, "mkdir -p a/wiki/data; echo A=1 > a/wiki/app.env")
-        shell(one, first, "echo text > data/page; head -c 5M /dev/urandom > data/large")
-        (first / "compose.yaml").write_text(COMPOSE)
-        up(one, first)
-        write = ("exec", "-n", "wiki", "deploy/db", "--", "sh", "-c", "echo row > /rows/1; echo ok")
-        until_equal(lambda: one.edgek(*write, check=False), "ok\n")
-        running = pods(one)
-
-        slowly = ("--yes", "--bandwidth", "50Ki", "--timeout", "3s")
-        said = refused(one, "project", "move", "wiki", f"node2:{second}", *slowly)
-        assert "is being moved to" in refused(two, "project", "move", "wiki", f"node2:{top}/c")
-        assert "is cancelled" in one.edgek(*said.rpartition("give it up: edgek")[2].split())
-        assert pods(one) == running
-
         one.edgek("compose", "-p", "wiki", "down")
-        move(one, f"node2:{second}")
+        move(one, f"node2:{fourth}")
         assert not pods(two)
-        up(two, second)
-        assert_is_home(two, "node2", second)
+        up(two, fourth)
+        assert_is_home(two, "node2", fourth)
 
 
 def test_the_target_has_the_image_before_the_services_stop() -> None:

@@ -52,6 +52,14 @@ def apply(node: Node, text: str, version: str, interval: str, tmp_path: Path) ->
     until_equal(lambda: found(node)[:1], [version], 180)
 
 
+def in_web(node: Node, script: str) -> str:
+    return node.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script)
+
+
+def status(node: Node) -> str:
+    return node.run("edgek", "status", check=False).stdout
+
+
 def points(node: Node) -> set[str | None]:
     replicas = node.json("get", "vr", "-n", "diary")["items"]
     return {replica.get("status", {}).get("copy", {}).get("point") for replica in replicas}
@@ -93,9 +101,7 @@ def test_a_failover_on_probation_finds_the_instant_before_the_update(tmp_path: P
         assert "until the update has passed" in first.edgek("why", "vr/db", "-n", "diary")
 
         cluster("kill", first.name, name=f"{NAME}r")
-        until_equal(
-            lambda: "node failover" in second.run("edgek", "status", check=False).stdout, True, 60
-        )
+        until_equal(lambda: "node failover" in status(second), True, 60)
         second.edgek("node", "failover", first.name, "--yes")
         until_equal(lambda: len(found(second)), 3, 180)
         version, rows, uploads = map(int, found(second))
@@ -105,84 +111,72 @@ def test_a_failover_on_probation_finds_the_instant_before_the_update(tmp_path: P
 
 def test_the_advised_restore_of_an_emptied_folder_needs_no_dismissal(tmp_path: Path) -> None:
     with hosts(2, f"{NAME}r") as (first, second):
-
-        def in_web(script: str) -> str:
-            return first.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script)
-
-        def status() -> str:
-            return first.run("edgek", "status", check=False).stdout
-
         first.edgek("cordon", second.name)
         apply(first, INBOX, "1", "5s", tmp_path)
         first.edgek("uncordon", second.name)
-        in_web("echo draft >/consume/scan")
+        in_web(first, "echo draft >/consume/scan")
         first.edgek("project", "snapshot", "diary")
-        in_web("echo page >/consume/scan")  # Only the replica gets this.
+        in_web(first, "echo page >/consume/scan")  # Only the replica gets this.
         await_passes(first, 2)
-        in_web("rm /consume/scan")
-        until_equal(lambda: "was removed between" in status(), True, 90)
+        in_web(first, "rm /consume/scan")
+        until_equal(lambda: "was removed between" in status(first), True, 90)
         fetch = "--at=now", "--file=consume:scan", f"--to={first.projects_dir}"
         first.edgek("project", "restore", "diary", *fetch)
         assert (first.projects_dir / "scan").read_text() == "page\n"
-        advice = re.search(r"`(edgek project restore [^`]*)`", status())[1]
+        advice = re.search(r"`(edgek project restore [^`]*)`", status(first))[1]
         said = first.run("sh", "-c", f"echo y | script -qec '{advice}' /dev/null").stdout
         assert "project dismiss" not in said
-        assert in_web("cat /consume/scan") == "page\n"
+        assert in_web(first, "cat /consume/scan") == "page\n"
         await_passes(first, 1)
         first.settled()
-        assert status().count("The project diary was restored") == 1
+        assert status(first).count("The project diary was restored") == 1
         assert first.edgek("volume", "trash").count("not dismissed") == 1
 
 
-def test_an_emptied_folder_is_reported_until_it_is_an_inbox(tmp_path: Path) -> None:
+def test_idle_passes_write_nothing_and_an_emptied_folder_is_reported(tmp_path: Path) -> None:
     with hosts(2, f"{NAME}r") as (first, second):
-
-        def fill_and_empty() -> None:
-            for script in ("echo page >/consume/scan", "rm /consume/scan"):
-                first.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", script)
-                await_passes(first, 2)
-
-        def status() -> str:
-            return first.run("edgek", "status", check=False).stdout
-
         first.edgek("cordon", second.name)
         apply(first, INBOX, "1", "1s", tmp_path)
         first.edgek("uncordon", second.name)
-        fill_and_empty()
-        until_equal(lambda: "was removed between" in status(), True, 90)
-        said = first.edgek("why", "diary", check=False) + first.edgek(
-            "volume", "recover", "diary/consume"
-        )
-        assert "1970" not in said
-        first.run(*shlex.split(re.search(r"`(edgek project dismiss [^`]*--inbox[^`]*)`", said)[1]))
-        first.edgek("apply", "-f", str(first.projects_dir / "diary"))
-        fill_and_empty()
-        assert len(first.json("volume", "trash")["items"]) == 1
-        assert "was removed" not in status()
+        passes_without_a_change_write_nothing(first, second)
+        an_emptied_folder_is_reported_until_it_is_an_inbox(first)
+        the_time_of_a_pass_without_a_change_counts(first, second)
 
 
-def test_passes_without_a_change_write_nothing_and_their_time_counts(tmp_path: Path) -> None:
-    with hosts(2, f"{NAME}r") as (first, second):
+def passes_without_a_change_write_nothing(first: Node, second: Node) -> None:
+    def written() -> dict[Path, int]:
+        tops = [node.state_dir / part for node in (first, second) for part in ("volumes", "store")]
+        return {path: path.lstat().st_ctime_ns for top in tops for path in top.rglob("*")}
 
-        def written() -> dict[Path, int]:
-            tops = [
-                node.state_dir / part for node in (first, second) for part in ("volumes", "store")
-            ]
-            return {path: path.lstat().st_ctime_ns for top in tops for path in top.rglob("*")}
+    in_web(first, ": >/consume/scan")
+    await_passes(first, 5)
+    before = written(), points(first)
+    await_passes(first, 3)
+    assert (written(), points(first)) == before
 
-        first.edgek("cordon", second.name)
-        apply(first, INBOX, "1", "1s", tmp_path)
-        first.edgek("uncordon", second.name)
-        first.edgek("exec", "-n", "diary", "deploy/web", "--", "sh", "-c", ": >/consume/scan")
-        await_passes(first, 5)
-        before = written(), points(first)
-        await_passes(first, 3)
-        assert (written(), points(first)) == before
 
-        (replica,) = second.json("get", "vr", "-n", "diary")["items"]
-        cluster("kill", first.name, name=f"{NAME}r")
-        until_equal(
-            lambda: "node failover" in second.run("edgek", "status", check=False).stdout, True, 60
-        )
-        said = second.edgek("volume", "promote", "consume", "-n", "diary", "--force")
-        assert re.search(r"taken at ([^)]+)", said)[1] >= replica["status"]["copy"]["time"]
+def an_emptied_folder_is_reported_until_it_is_an_inbox(node: Node) -> None:
+    def fill_and_empty() -> None:
+        for script in ("echo page >/consume/scan", "rm /consume/scan"):
+            in_web(node, script)
+            await_passes(node, 2)
+
+    fill_and_empty()
+    until_equal(lambda: "was removed between" in status(node), True, 90)
+    said = node.edgek("why", "diary", check=False)
+    said += node.edgek("volume", "recover", "diary/consume")
+    assert "1970" not in said
+    node.run(*shlex.split(re.search(r"`(edgek project dismiss [^`]*--inbox[^`]*)`", said)[1]))
+    node.edgek("apply", "-f", str(node.projects_dir / "diary"))
+    fill_and_empty()
+    assert len(node.json("volume", "trash")["items"]) == 1
+    assert "was removed" not in status(node)
+
+
+def the_time_of_a_pass_without_a_change_counts(first: Node, second: Node) -> None:
+    await_passes(first, 5)
+    (replica,) = second.json("get", "vr", "-n", "diary")["items"]
+    cluster("kill", first.name, name=f"{NAME}r")
+    until_equal(lambda: "node failover" in status(second), True, 60)
+    said = second.edgek("volume", "promote", "consume", "-n", "diary", "--force")
+    assert re.search(r"taken at ([^)]+)", said)[1] >= replica["status"]["copy"]["time"]
