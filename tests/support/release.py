@@ -6,12 +6,16 @@ Its code comes from git. Its `.venv` borrows the libraries of the running enviro
 from __future__ import annotations
 
 import compileall
+import inspect
+import json
 import shutil
 import subprocess
 import sys
 import sysconfig
 import venv
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 # 2026.12.0 to 2026.12.5, by their feature levels
 COMMITS = "53b5fe1", "66ab367", "80deffb", "f31e0e0", "320f7daa", "784faac8"
@@ -24,6 +28,11 @@ def level_of(commit: str) -> int:
     return COMMITS.index(commit) + 1
 
 
+def since(commit: str) -> tuple[str, ...]:
+    """That release and all later ones."""
+    return COMMITS[COMMITS.index(commit) :]
+
+
 def is_available() -> bool:
     """False in a source archive or a shallow clone, and without git."""
     if not shutil.which("git"):
@@ -32,10 +41,29 @@ def is_available() -> bool:
     return subprocess.run(asked, capture_output=True).returncode == 0
 
 
-def export(commit: str, folder: Path) -> None:
-    """Write the release's package into an existing folder."""
-    archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit, "edgek"])
+def export(commit: str, folder: Path, *others: str) -> None:
+    """Write the release's package, and those other folders of its tree, into an existing folder."""
+    archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit, "edgek", *others])
     subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+
+
+def call(commit: str, folder: Path, function: Callable[..., object], *arguments: object) -> Any:
+    """Run a function in the release's tree, which is written below the folder.
+
+    The function must import all that it needs, and gets the release's `edgek` and `tests`. Its
+    arguments and its result travel as JSON.
+    """
+    if not (tree := folder / commit).exists():
+        tree.mkdir()
+        export(commit, tree, "tests", "fixtures")
+    program = f"""import edgek, json, sys
+assert edgek.__file__.startswith({str(tree.resolve())!r}), edgek.__file__
+{inspect.getsource(function)}
+print(json.dumps({function.__name__}(*json.load(sys.stdin))))"""
+    asked = json.dumps(arguments, default=str).encode()
+    return json.loads(
+        subprocess.check_output([sys.executable, "-c", program], input=asked, cwd=tree)
+    )
 
 
 def check_out(commit: str, folder: Path) -> Path:

@@ -1,10 +1,11 @@
-"""Programs written against a release still find its Python names, verbs, flags and settings."""
+"""Programs written against a release keep their names, verbs, flags, settings and manifests."""
 
 import importlib
 import inspect
 import json
 import subprocess
 import sys
+import tomllib
 from itertools import chain
 from pathlib import Path
 
@@ -12,6 +13,7 @@ import click
 import pytest
 
 from edgek.agent.configload import load
+from edgek.api import manifest
 from edgek.cli.root import edgek
 from tests.support import release
 
@@ -123,3 +125,16 @@ def test_every_released_setting_is_read_from_a_file(released, tmp_path):
     file.write_text("".join(lines))
     config = load({}, {}, file)
     assert [name for name in settings if not hasattr(config, name)] == []
+
+
+@pytest.mark.parametrize("commit", release.COMMITS)
+def test_the_entry_points_and_the_sample_manifests_of_a_release_are_kept(commit, tmp_path):
+    release.export(commit, tmp_path, "pyproject.toml", "fixtures/apps", "fixtures/manifests/good")
+    old, new = (
+        tomllib.loads((top / "pyproject.toml").read_text()) for top in (tmp_path, release.ROOT)
+    )
+    assert old["project"]["scripts"].items() <= new["project"]["scripts"].items()
+    files = [*tmp_path.glob("fixtures/apps/*.yaml"), *tmp_path.glob("fixtures/manifests/good/*")]
+    assert len(files) > 10
+    for file in files:
+        assert manifest.load(file.read_bytes(), file.name)

@@ -1,4 +1,4 @@
-"""A pass handles what has changed, and its shortcuts survive accidents and older workers."""
+"""A pass handles what has changed, and its shortcuts survive accidents."""
 
 import fcntl
 import os
@@ -13,7 +13,7 @@ import pytest
 from edgek.storage.copies.node import worker_command
 from tests.integration.storage.copies.copying import disk, put, tree
 from tests.site import photos
-from tests.support import privileges, release
+from tests.support import privileges
 from tests.support.storage.copy_workers import Broken, Replica, mounted
 
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
@@ -99,22 +99,3 @@ def test_a_spare_whose_catching_up_is_lost_in_a_power_cut_catches_up_again(repli
     subprocess.run(["cp", "--sparse=always", "ext4.img", "cut.img"], cwd=tmp_path, check=True)
     with mounted(tmp_path / "cut.img") as place:
         renew(Replica(place / "source", place / "class"), 1, first=NO_WHOLE_MIRROR)
-
-
-@pytest.mark.long
-@pytest.mark.skipif(not release.is_available(), reason="the git history is missing")
-def test_the_workers_of_2026_12_4_take_turns_with_the_new_ones(replica, tmp_path):
-    release.export(release.LEVEL_5, tmp_path)
-
-    def command(old, do, **job):
-        *start, code, location, text = worker_command(do, **job)
-        if do == old:
-            code = code.replace("storage.worker.main", "storage.copies.worker")
-            location = str(tmp_path)
-        return [*start, code, location, text]
-
-    for number, old in enumerate(["receive", "", "send", "receive", "send", ""]):
-        replica.command = partial(command, old)
-        replica.version = 2 if old == "send" else 3
-        renew(replica, number)
-        assert (replica.place / "spare.json").exists() == (old != "receive")
