@@ -86,7 +86,7 @@ class Machine:
     clock_s: float = 0.0
     sync_s: float = 0.0  # what its disk takes for a commit, on average
     version: int = 1  # of edgek; from 2 on it writes fields that nobody here knows
-    is_released: bool = False  # see `released.py`
+    release: str = ""  # the commit whose rules it follows; see `released.py`
     removed: bool = False
     walled: bool = False  # gossip gets through, streams do not
     restored: bool = False  # runs on an older copy of its disk; until the next rest

@@ -1,7 +1,7 @@
 """More Jobs than a simulated cluster has room for, with mixed sizes and several home nodes.
 
 In a storm, `ledger.py` checks that none is decided twice, and `rest.py` that all finish after it.
-A round in fair weather checks more, except for what a member of the release decides:
+A round in fair weather checks more, except for what a release without the queue decides:
 
     order        no Job starts while one that was applied before it has not
     starved      all finish in time, and no Job starts while a Deployment's pod waits
@@ -10,11 +10,8 @@ A round in fair weather checks more, except for what a member of the release dec
     status       no host tells a problem, or more than one line about the queue
 """
 
-import subprocess
 from contextlib import suppress
-from functools import cache
 from random import Random
-from types import ModuleType
 
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
@@ -25,10 +22,9 @@ from edgek.controllers.scheduling.demand import room
 from edgek.controllers.settled import UNSETTLED
 from edgek.errors import EdgekError
 from edgek.status.behaviours import registry as behaviours
-from tests.simulation.cluster import manifests
+from tests.simulation.cluster import manifests, released
 from tests.simulation.cluster.operators import AT_MOST_ONCE
 from tests.simulation.controllers.host import Broken
-from tests.support import release
 
 APP, SERVICE = "lab", "labweb"
 SHARE = 0.04  # of a storm's acts come with a file of Jobs
@@ -36,25 +32,6 @@ SMALL, LARGE = "1800m", "2900m"  # Of a host's 4 CPUs, each leaves room for the 
 HEARD_S = 2.0  # In fair weather, a write is everywhere by then.
 DRAIN_S = 1500.0
 LOOK_S = 10.0
-MOVED = {
-    "api.podspec import state": "api.kinds import pod_state",
-    "cache": "cluster.cache",
-    "controllers.workloads.creator_grace": "controllers.runtime.creator_grace",
-    "scheduling.ownership": "cluster.ownership",
-    "store.": "cluster.store.",
-}
-
-
-@cache
-def _released_scheduler():
-    """The controller of 2026.12.4, from git. It uses today's filters and scores."""
-    path = f"{release.LEVEL_5}:edgek/controllers/scheduler/controller.py"
-    source = subprocess.check_output(["git", "-C", release.ROOT, "show", path], text=True)
-    for old, new in MOVED.items():
-        source = source.replace(f"from edgek.{old}", f"from edgek.{new}")
-    module = ModuleType("released_scheduler")
-    exec(compile(source, path, "exec"), module.__dict__)
-    return module
 
 
 def _requesting(doc, cpu):
@@ -64,24 +41,22 @@ def _requesting(doc, cpu):
 
 class JobQueue:
     def __init__(self, world, seed):
-        """With an odd seed, at least one host runs the release's scheduler."""
+        """With an odd seed, at least one host runs a release's scheduler."""
         self._world, self._rng = world, Random(f"queue {seed}")
         self._is_fair = False
         self._unstarted = []  # the names of a round's Jobs, in the order in which they were applied
         self._bound = {}  # the pods of a round with their nodes, by uid
         self.longest = 0  # the most pods that were seen waiting
-        if seed % 2 and release.is_available() and not self._is_mixed():
-            self._rng.choice(world.staying).is_released = True
+        if (commit := released.of_seed(seed)) and not any(m.release for m in world.staying):
+            self._rng.choice(world.staying).release = commit
         for agent in world.agents:
             self.started(agent)
 
-    def _is_mixed(self):
-        return any(machine.is_released for machine in self._world.staying)
-
     def started(self, agent):
-        if agent.machine.is_released:
+        if commit := agent.machine.release:
+            scheduler = released.module(commit, "controllers.scheduler.controller")
             (loop,) = (loop for loop in agent.loops if loop.controller.name == "scheduler")
-            loop.controller = _released_scheduler().make(agent.name)
+            loop.controller = scheduler.make(agent.name)
             loop._kinds = {cls.KIND: keys for cls, keys in loop.controller.watches.items()}
 
     def act(self):
@@ -150,7 +125,7 @@ class JobQueue:
         if name in self._unstarted:
             earlier = self._unstarted[: self._unstarted.index(name)]
             self._unstarted.remove(name)
-        if agent.machine.is_released:
+        if agent.machine.release == released.WITHOUT_LAB:
             return
         if earlier:
             raise Broken(f"order: {agent.name} starts {name} before {earlier}")
@@ -159,5 +134,6 @@ class JobQueue:
                 raise Broken(f"starved: {agent.name} starts {name} while {waiting.key} waits")
         exited = self._world.machines[node].exited
         there = (p for uid, (p, n) in self._bound.items() if n == node and uid not in exited)
-        if room(agent.snapshot.get(Node, "", node), there).left("cpu") < 0 and not self._is_mixed():
+        all_queue = all(m.release != released.WITHOUT_LAB for m in self._world.staying)
+        if room(agent.snapshot.get(Node, "", node), there).left("cpu") < 0 and all_queue:
             raise Broken(f"room: {agent.name} puts {name} on {node}, which is full")

@@ -28,7 +28,7 @@ from edgek.controllers.admission.request import Request
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import EdgekError
-from tests.simulation.cluster import manifests
+from tests.simulation.cluster import manifests, released
 from tests.simulation.cluster.manifests import Doc
 from tests.simulation.storage.keepers import Keepers, advice
 
@@ -224,7 +224,8 @@ class Operators:
 
 def _admit(agent: Agent, doc: Doc, old: Doc | None, *, from_file: bool = False, **how: bool) -> Doc:
     snapshot = agent.snapshot
-    marked = frozenset() if agent.machine.is_released else part_time.hosts(snapshot)
+    knows_label = released.level(agent.machine) >= part_time.LEVEL
+    marked = part_time.hosts(snapshot) if knows_label else frozenset()
     choose = partial(
         home.choose,
         agent.name,

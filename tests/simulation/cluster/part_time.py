@@ -14,7 +14,6 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from tests.simulation.cluster import manifests, released
 from tests.simulation.cluster.operators import AT_MOST_ONCE
-from tests.support import release
 
 SHARE = 0.25  # of a storm's acts come with one of these
 NIGHTS_S = (20.0, 90.0, 300.0)
@@ -33,7 +32,7 @@ def record_levels(agent):
     agent.pump()
     for member in agent.snapshot.list(Member):
         machine = agent.world.machines.get(member.key.name)
-        level = released.LEVEL if machine and machine.is_released else levels.LEVEL
+        level = released.level(machine) if machine else levels.LEVEL
         if writes := edit(member, with_annotations(member, {levels.ANNOTATION: str(level)})):
             agent.commit(*writes, who="levels")
 
@@ -42,11 +41,11 @@ class PartTime:
     """It has its own random numbers, so that a life without it keeps its history."""
 
     def __init__(self, world, seed):
-        """With an odd seed, one or two hosts run the release."""
+        """With an odd seed, one or two hosts run a release."""
         self._world, self._rng = world, Random(f"part-time {seed}")
-        if seed % 2 and release.is_available():
+        if commit := released.of_seed(seed):
             for machine in self._rng.choices(world.staying, k=2):
-                machine.is_released = True
+                machine.release = commit
         record_levels(world.agents[0])
         self._relabel(world.agents[0])
 

@@ -1,4 +1,4 @@
-"""A queue of Jobs with several home nodes. Odd seeds have a member of the last release."""
+"""A queue of Jobs with several home nodes. Odd seeds have a member of a release."""
 
 import pytest
 
@@ -6,10 +6,11 @@ from edgek.api.kinds.job import Job
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.scheduler import controller
 from edgek.status.behaviours.registry import summary
-from tests.simulation.cluster import job_queue
+from tests.simulation.cluster import job_queue, released
 from tests.simulation.cluster.world import ClusterWorld, small_limits
 from tests.simulation.controllers.host import Broken
 from tests.simulation.seeds import seeds
+from tests.support import release
 
 
 def one_round(seed):
@@ -25,6 +26,12 @@ def one_round(seed):
 @pytest.mark.parametrize("seed", seeds(20))
 def test_jobs_start_in_order_and_all_finish(seed):
     assert one_round(seed) > 3
+
+
+@pytest.mark.skipif(not release.is_available(), reason="it needs git's history")
+def test_a_member_of_the_last_release_keeps_the_order_too():
+    assert released.of_seed(1) == release.LAST
+    assert one_round(1) > 3
 
 
 @pytest.mark.long

@@ -43,8 +43,10 @@ from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 BENCHES = ("n3", "n4", "n5")
 CRON = manifests.cron_job("dump", **AT_MOST_ONCE)
 needs_release = pytest.mark.skipif(not release.is_available(), reason="it needs git's history")
-beside_the_release = pytest.mark.parametrize(
-    "world", [(), pytest.param(BENCHES, marks=needs_release)], indirect=True, ids=["new", "mixed"]
+beside_a_release = pytest.mark.parametrize(
+    "world",
+    [pytest.param("", id="new"), *(pytest.param(c, marks=needs_release) for c in released.COMMITS)],
+    indirect=True,
 )
 
 
@@ -53,8 +55,8 @@ def world(request):
     with small_limits():
         world = ClusterWorld(0, 5, stateful=True)
         world.stormy = world.net.weather = world.fair
-        for name in getattr(request, "param", ()):
-            world.machines[name].is_released = True
+        for name in BENCHES:
+            world.machines[name].release = getattr(request, "param", "")
         record_levels(world.agents[0])
         with released.rules(world):
             yield world
@@ -134,7 +136,7 @@ def test_a_weekend_is_settled_and_work_spreads_out_afterwards(world):
     assert_settled(world)
 
 
-@beside_the_release
+@beside_a_release
 def test_a_run_without_a_majority_is_unsettled_and_its_remedy_helps(world):
     n1 = world.agents[0]
     world.operators.apply(n1, CRON)
@@ -215,7 +217,7 @@ def label_at_a_cut(world, before_s):
     world.net.run(130)
 
 
-@beside_the_release
+@beside_a_release
 @pytest.mark.parametrize("before_s", [0.0, 0.1, 3.0])
 def test_labels_that_change_around_a_cut_start_no_run_twice(world, before_s):
     label_at_a_cut(world, before_s)
