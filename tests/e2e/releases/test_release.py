@@ -104,7 +104,14 @@ TOUR_OF_LEVEL_5 = """
 0 compose ls
 0 compose version
 """
-TOURS = TOUR, TOUR_OF_LEVEL_2, TOUR_OF_LEVEL_3, TOUR_OF_LEVEL_4, TOUR_OF_LEVEL_5
+TOUR_OF_LEVEL_6 = """
+0 ps -a
+0 status default
+1 project remove missing --dry-run
+0 project move --back NODE --dry-run
+1 user revoke login/missing
+"""
+TOURS = TOUR, TOUR_OF_LEVEL_2, TOUR_OF_LEVEL_3, TOUR_OF_LEVEL_4, TOUR_OF_LEVEL_5, TOUR_OF_LEVEL_6
 ROUTES_OF_LEVEL_5 = """
 apis/edgek.dev/v1/projects apis/edgek.dev/v1/projects/default/history?stores=replica
 apis/edgek.dev/v1/projects/default/readiness apis/edgek.dev/v1/projects/missing/activity
@@ -121,9 +128,8 @@ pytestmark = [
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param(release.LEVEL_3, marks=pytest.mark.long),
-        pytest.param(release.LEVEL_4, marks=pytest.mark.long),
-        release.LEVEL_5,
+        pytest.param(commit, marks=() if commit == release.LAST else pytest.mark.long)
+        for commit in release.since(release.LEVEL_3)
     ],
 )
 def released(request) -> Iterator[Path]:

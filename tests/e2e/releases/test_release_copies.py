@@ -32,7 +32,7 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(params=release.COMMITS[1:])  # The first release has no volumes.
+@pytest.fixture(params=release.since(release.LEVEL_2))  # The first release has no volumes.
 def released(request) -> Iterator[Path]:
     with checked_out(request.param) as folder:
         yield folder
