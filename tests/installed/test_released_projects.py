@@ -17,14 +17,12 @@ from typing import NamedTuple
 import pytest
 
 from edgek.api import levels
-from edgek.api.registry import KINDS
 from edgek.api.stored import update_record
 from edgek.host.install import sample
-from tests.installed import cache
+from tests.installed import cache, environments, releases
 from tests.installed.conftest import RUNNING
 from tests.installed.host import PATIENCE_S, Host
 from tests.support import release
-from tests.support.paths import ROOT
 from tests.support.polling import until
 
 pytestmark = [
@@ -33,7 +31,8 @@ pytestmark = [
     pytest.mark.skipif(not shutil.which("restic"), reason="needs restic"),
 ]
 
-RELEASED, CURRENT = "/root/released/bin/edgek", "/root/v/bin/edgek"
+RELEASED = "/root/released/bin/python /root/released/bin/edgek"
+POINTS_LEVEL = 5  # The projects use nothing of a higher level.
 CLAIM = "shop/folder-data"
 SERVE = "touch /tmp/ready; exec sleep 9999"
 MIGRATE = "echo migrated > /data/rows; until test -e /data/go; do sleep 1; done"
@@ -209,10 +208,7 @@ def lasting(pi: Host) -> dict[str, object]:
 
 
 def assert_nothing_is_newer_than_the_release(host: Host, commit: str) -> None:
-    level = release.level_of(commit)
-    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == level
-    for doc in host.get(f"{','.join(kind.plural for kind in KINDS.kinds)} -A")["items"]:
-        assert levels.needed(doc["kind"], doc) <= level, doc
+    releases.assert_nothing_is_above(min(release.level_of(commit), POINTS_LEVEL), host)
 
 
 def copy(source: Host, target: Host, *paths: str) -> None:
@@ -226,7 +222,7 @@ def boot_with_restic(boot, name: str, docker: bool = False) -> Host:
     return host
 
 
-@pytest.fixture(scope="module", params=[release.LEVEL_4, release.LEVEL_5])
+@pytest.fixture(scope="module", params=release.since(release.LEVEL_4))
 def commit(request) -> Iterator[str]:
     """The release. The next one's hosts have the same names."""
     yield request.param
@@ -235,17 +231,12 @@ def commit(request) -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def released(boot, commit, tmp_path_factory) -> tuple[Host, Host]:
-    """Two members that run the release, and have this version ready to be installed."""
-    archive = tmp_path_factory.mktemp("release") / "release.tar"
-    cache.sh("git", "-C", ROOT, "archive", "-o", archive, commit)
+def released(boot, commit) -> tuple[Host, Host]:
+    """Two members that run the release. pi keeps its command."""
     pi, attic = boot_with_restic(boot, "pi", docker=True), boot_with_restic(boot, "attic")
-    pi.unpack(archive, "/srv/release")
-    pi.run("python3 -m venv released && released/bin/pip install --no-compile /srv/release")
-    pi.fetch_wheel()
-    copy(pi, attic, "/root/released", "/root/v")
-    pi.run(f"{RELEASED} install")
-    attic.run(f"{RELEASED} install --join -", pi.run("edgek token create"))
+    releases.install(pi, commit)
+    releases.install(attic, commit, "--join -", pi.run("edgek token create"))
+    cache.sh("cp", "-a", environments.released_environment(commit), pi.path("/root/released"))
     return pi, attic
 
 
@@ -292,7 +283,7 @@ def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(si
     before = lasting(site.pi)
     assert before["updates"] == [update_record.PROBATION] * 2
     for number, host in enumerate((site.pi, site.attic)):
-        host.run(f"{CURRENT} install", timeout_s=600)  # It also applies each grant again.
+        environments.upgrade(host)  # It also applies each grant again.
         replicate(site, f"after-upgrade-{number}")
         assert lasting(site.pi) == before
         assert_nothing_is_newer_than_the_release(host, commit)
@@ -325,7 +316,7 @@ def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site, c
         "the end of the probation",
         PATIENCE_S,
     )
-    if commit == release.LEVEL_5:
+    if commit in release.since(release.LEVEL_5):
         go_back_as_advised(pi, "bad")
     else:
         until(
@@ -391,8 +382,8 @@ def test_the_replica_is_promoted(site):
 def test_a_backup_of_the_release_is_restored_at_its_path_on_a_new_host(site, boot, name, source):
     site.attic.run("systemctl stop edgek")
     fresh = boot_with_restic(boot, name)
-    copy(site.attic, fresh, "/root/v", *BACKUPS)
-    fresh.run(f"{CURRENT} install")
+    copy(site.attic, fresh, *BACKUPS)
+    environments.install(fresh)
     said = fresh.run(f"RESTIC_PASSWORD=horse edgek restore {source} 2>&1")
     grant = next(line for line in said.splitlines() if "edgek host folder /srv/shop" in line)
     fresh.run(f"{grant[grant.index('sudo') :]} --trust-edgek")

@@ -1,4 +1,4 @@
-"""The restore points, replicas, backups and kit of 2026.12.4 come back. It is one story.
+"""The restore points, replicas, backups and kit of a release come back. It is one story.
 
 The release protects two projects: blog on cellar and shop on attic, each with a replica on the
 other host, and with a backup on attic. Each has a point of its owner, and an undone second version.
@@ -9,14 +9,14 @@ from __future__ import annotations
 
 import json
 import shutil
+from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
 
-from edgek.api import levels
-from edgek.api.registry import KINDS
 from edgek.host.install import sample
-from tests.installed import environments
+from tests.installed import environments, releases
+from tests.installed.conftest import RUNNING
 from tests.installed.host import PATIENCE_S, Host
 from tests.support import release
 from tests.support.pods import archives
@@ -31,6 +31,7 @@ pytestmark = [
 
 HOMES = {"blog": "cellar", "shop": "attic"}
 FIRST, UNDONE = "localhost/ledger:1", "localhost/ledger:2"
+LEVEL_IN_USE = 5  # that of restore points
 KIT = "/root/kit.txt"
 REPOSITORY, RELEASED_REPOSITORY = "/srv/backups", "/srv/released-backups"
 STORED = (
@@ -57,7 +58,7 @@ def ask(host: Host, command: str) -> dict:
 
 
 def compose(host: Host, project: str, words: str) -> str:
-    return host.run(f"cd /srv/{project}; edgek compose {words} 2>&1")
+    return host.run(f"cd /home/apps/{project}; edgek compose {words} 2>&1")
 
 
 def write(host: Host, project: str, row: str) -> None:
@@ -132,12 +133,6 @@ def lasting(site: ReleasedPair) -> dict[str, object]:
     }
 
 
-def assert_nothing_is_newer_than_the_release(host: Host) -> None:
-    assert ask(host, "members")["featureLevelInUse"] == 5
-    for doc in host.get(f"{','.join(kind.plural for kind in KINDS.kinds)} -A")["items"]:
-        assert levels.needed(doc["kind"], doc) <= 5, doc
-
-
 def start_project(host: Host, project: str) -> None:
     service = {
         "image": FIRST,
@@ -148,14 +143,17 @@ def start_project(host: Host, project: str) -> None:
     }
     extension = {"nodeName": HOMES[project], "replica": {"interval": "10s"}}
     file = {"services": {"app": service}, "volumes": {"cache": {}}, "x-edgek": extension}
-    host.run(f"mkdir -p /srv/{project}/data; cat > /srv/{project}/compose.yaml", json.dumps(file))
-    host.run(f"edgek host folder /srv/{project} --keep-owners --trust-edgek")
+    host.run(
+        f"mkdir -p /home/apps/{project}/data; cat > /home/apps/{project}/compose.yaml",
+        json.dumps(file),
+    )
+    host.run(f"edgek host folder /home/apps/{project} --keep-owners --trust-edgek")
     compose(host, project, "up -d --wait")
 
 
 def undo_a_second_version(host: Host, project: str) -> None:
     """Leave the file naming an image that has written a row and was undone."""
-    host.run(f"sed -i 's|{FIRST}|{UNDONE}|' /srv/{project}/compose.yaml")
+    host.run(f"sed -i 's|{FIRST}|{UNDONE}|' /home/apps/{project}/compose.yaml")
     compose(host, project, "up -d")
     until(lambda: images(host, project) == {UNDONE}, "the second version", PATIENCE_S)
     host.run(f"edgek wait --for=condition=Ready pods --all -n {project} --timeout=120s")
@@ -169,21 +167,23 @@ def undo_a_second_version(host: Host, project: str) -> None:
     host.run(f"edgek project dismiss {project}")
 
 
-@pytest.fixture(scope="module")
-def released(boot) -> tuple[Host, Host]:
+@pytest.fixture(scope="module", params=release.since(release.LEVEL_5))
+def released(boot, request) -> Iterator[tuple[Host, Host]]:
     """Two members that run the release. root on cellar can log in as pi on attic."""
     cellar, attic = boot("cellar", ssh=True), boot("attic", ssh=True)
     for host in (cellar, attic):
         shutil.copy(shutil.which("restic"), host.path("/usr/bin/restic"))
-    environments.install_release(cellar)
-    environments.install_release(attic, "--join -", cellar.run("edgek token create"))
+    releases.install(cellar, request.param)
+    releases.install(attic, request.param, "--join -", cellar.run("edgek token create"))
     key = cellar.run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/*.pub")
     attic.run(f"useradd -m pi; install -d -o pi -m 700 /home/pi/.ssh {REPOSITORY}")
     attic.run("runuser -u pi -- tee /home/pi/.ssh/authorized_keys", key)
     for image in (FIRST, UNDONE):
         cellar.path("/root/image.tar").write_bytes(archives.docker(image, layer=sample.root_tar()))
         cellar.run("edgek image import image.tar")
-    return cellar, attic
+    yield cellar, attic
+    while RUNNING:  # The next release's hosts have the same names.
+        RUNNING.pop().down()
 
 
 @pytest.fixture(scope="module")
@@ -213,7 +213,7 @@ def test_the_first_upgrade_changes_nothing_and_the_replicas_go_on(site):
     for project in HOMES:
         replicate(site, project, "mixed")
     assert lasting(site) == before
-    assert_nothing_is_newer_than_the_release(site.cellar)
+    releases.assert_nothing_is_above(LEVEL_IN_USE, site.cellar)
 
 
 @pytest.mark.parametrize("project", HOMES)
@@ -236,7 +236,7 @@ def test_both_versions_back_up_into_the_repository_and_the_kit_stays(site):
     back_up(site.cellar, "mixed")
     protect(site)
     assert site.cellar.run(f"cat {KIT}") == site.attic.run(f"cat {KIT}")
-    assert_nothing_is_newer_than_the_release(site.attic)
+    releases.assert_nothing_is_above(LEVEL_IN_USE, site.attic)
 
 
 @pytest.mark.parametrize("project", HOMES)
@@ -250,7 +250,7 @@ def test_each_version_restores_the_project_on_the_other(site, project):
     other.run(f"edgek project restore {project} {newest} --yes")
     assert rows(home, project) == ["first", "second", "third", "mixed"]
     other.run(f"edgek project dismiss {project}")
-    assert_nothing_is_newer_than_the_release(other)
+    releases.assert_nothing_is_above(LEVEL_IN_USE, other)
 
 
 def test_the_undone_image_stays_off_the_data_after_the_last_upgrade(site):
@@ -261,7 +261,7 @@ def test_the_undone_image_stays_off_the_data_after_the_last_upgrade(site):
         compose(home, project, "up -d")
         home.run(f"edgek wait --for=condition=Available deploy/app -n {project} --timeout=120s")
         assert images(home, project) == {FIRST}
-    assert_nothing_is_newer_than_the_release(site.attic)
+    releases.assert_nothing_is_above(LEVEL_IN_USE, site.attic)
 
 
 def test_the_points_and_the_backup_of_the_release_are_restored(site):
@@ -299,5 +299,5 @@ def test_the_kit_of_the_release_restores_its_repository_on_a_bare_host(site, boo
     bare.run(f"edgek restore --kit {KIT} --yes", timeout_s=600)
     for project in HOMES:
         assert rows(bare, project) == ["first", "second", "third"]
-        assert UNDONE in bare.run(f"cat /srv/{project}/compose.yaml")
+        assert UNDONE in bare.run(f"cat /home/apps/{project}/compose.yaml")
         assert images(bare, project) == {FIRST}

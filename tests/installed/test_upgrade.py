@@ -1,19 +1,35 @@
-"""`edgek install` over each release, as that release's own scripts/quickstart installed it."""
+"""`edgek install` over a release that is at work."""
 
 from __future__ import annotations
 
 import json
 import subprocess
+from contextlib import contextmanager
 
 import pytest
 
-from tests.installed import cache
-from tests.installed.host import PATIENCE_S
+from edgek import __version__
+from edgek.api.levels import LEVEL
+from edgek.host.install import sample
+from tests.installed import cache, environments, releases
+from tests.installed.host import AS_EDGEK, PATIENCE_S
 from tests.support import release
+from tests.support.objects import queued_jobs
 from tests.support.paths import ROOT
-from tests.support.polling import until
+from tests.support.polling import until, until_equal
+from tests.support.server.curl_login import Login
 
-*OLDER, NEWEST = release.COMMITS
+LEDGER = f"""
+services:
+  app:
+    image: {sample.IMAGE}
+    init: true
+    restart: unless-stopped
+    entrypoint: [sleep, "9999"]
+    volumes: ["./data:/data", "cache:/cache"]
+volumes: {{cache: {{}}}}
+"""
+STORED = "nodes,deployments,replicasets,services,jobs,pvc,pv,restorepoints"
 pytestmark = pytest.mark.skipif(
     not release.is_available(), reason="needs the released commits in git"
 )
@@ -47,10 +63,92 @@ def fail_to_upgrade(host):
     host.settle()
 
 
-@pytest.mark.parametrize(
-    "commit", [*(pytest.param(commit, marks=pytest.mark.long) for commit in OLDER), NEWEST]
-)
-def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, commit, tmp_path):
+@contextmanager
+def traffic(host, python):
+    """No request to hello fails during this block. It yields a list that then gets the answers."""
+    host.run("cat > load.py", (ROOT / "tests/support/load.py").read_text())
+    url = f"http://{host.service_address('hello')}/"
+    load = f"echo $$ > load.pid; exec {python} load.py {url} --rate 10 --seconds 600"
+    before, bodies = connections_opened(host), []
+    with subprocess.Popen(host.command("sh", "-c", load), stdout=subprocess.PIPE) as process:
+        try:
+            until(lambda: connections_opened(host) > before + 20, "the traffic", PATIENCE_S)
+            yield bodies
+        finally:
+            host.run("kill $(cat load.pid)")
+        result = json.load(process.stdout)
+    assert result["errors"] == {}
+    assert len(result["bodies"]) == 2, "both pods answered"
+    bodies += result["bodies"]
+
+
+def in_ledger(host, script):
+    return host.run(f"edgek exec -n ledger deploy/app -- sh -c '{script}'")
+
+
+def write(host, row):
+    in_ledger(host, f"echo {row} | tee -a /data/rows /cache/rows")
+
+
+def rows(host):
+    """Return the rows of the folder, and then those of the named volume."""
+    return in_ledger(host, "cat /data/rows /cache/rows").split()
+
+
+def running(host):
+    """Return the containers' ids and processes, and each started pod's restarts."""
+    pods = host.get("pods -A")["items"]
+    statuses = [each for pod in pods for each in pod["status"].get("containerStatuses", ())]
+    processes = host.run(f"{AS_EDGEK} podman ps --all --format '{{{{.ID}}}} {{{{.Pid}}}}' | sort")
+    return processes, {each["containerID"]: each["restartCount"] for each in statuses}
+
+
+def level(host):
+    (only,) = json.loads(host.run("edgek members -o json"))["members"]
+    return only["featureLevel"]
+
+
+@pytest.mark.story("upgrade from the release")
+def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade(boot):
+    host = boot("pi")
+    environments.install_release(host, "--sample")
+    host.run("mkdir -p /home/pi/ledger/data; cat > /home/pi/ledger/compose.yaml", LEDGER)
+    host.run("edgek host folder /home/pi/ledger --keep-owners --trust-edgek")
+    host.run("cd /home/pi/ledger; edgek compose up -d --wait")
+    write(host, "first")
+    point = json.loads(host.run("edgek project snapshot ledger -o json"))["point"]["name"]
+    write(host, "second")
+    login = Login(host.run)
+    host.run("edgek apply -f -", queued_jobs.manifest(host.get("node pi")))
+    until_equal(lambda: queued_jobs.places(host.run("edgek get jobs")), queued_jobs.NAMES[1:])
+    host.run("edgek wait --for=condition=Ready pods -l job-name=pear --timeout=120s")
+    assert level(host) == release.level_of(release.LAST)
+    uids, containers = host.uids(STORED), running(host)
+
+    with traffic(host, "/opt/edgek/venv/bin/python"):
+        environments.upgrade(host)
+        assert rows(host) == ["first", "second"] * 2
+    assert level(host) == LEVEL
+    assert f"edgek {__version__}" in host.run("edgek status || true")
+    assert (host.uids(STORED), running(host)) == (uids, containers)
+    until_equal(login.status, 200)
+    releases.assert_nothing_is_above(5, host)  # Restore points have that level.
+
+    host.run(f"edgek {' '.join(queued_jobs.END_THE_FIRST)}")
+    host.run(f"edgek project restore ledger {point} --yes")
+    assert rows(host) == ["first"] * 2
+    assert host.run("cat /home/pi/ledger/data/rows") == "first\n"
+    host.run("edgek wait --for=condition=Complete jobs --all --timeout=120s")
+    assert queued_jobs.starts(host.get("pods -l job-name")["items"]) == queued_jobs.NAMES
+    host.run("edgek project dismiss ledger")
+    host.settle()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", release.COMMITS)
+def test_the_wheel_upgrades_a_quickstart_with_no_restart_and_no_lost_request(
+    host, commit, tmp_path
+):
     checkout = f"/srv/{commit}"
     cache.sh("git", "-C", ROOT, "archive", "-o", tmp_path / "release.tar", commit)
     host.unpack(tmp_path / "release.tar", checkout)
@@ -60,25 +158,14 @@ def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, com
         host.run("edgek host privileged")
     uids, workloads = host.uids("nodes,deployments,replicasets,services"), host.workloads()
     agent = host.run("systemctl show --property InvocationID edgek")
-    url = f"http://{host.service_address('hello')}/"
 
-    load = f"echo $$ > load.pid; cd {checkout}; exec .venv/bin/python -m tests.support.load {url}"
-    command = host.command("sh", "-c", f"{load} --rate 10 --seconds 600")
-    before = connections_opened(host)
-    with subprocess.Popen(command, stdout=subprocess.PIPE) as traffic:
-        try:
-            until(lambda: connections_opened(host) > before + 20, "the traffic", PATIENCE_S)
-            if commit == NEWEST:
-                fail_to_upgrade(host)
-            host.run("/root/v/bin/edgek install")
-            host.settle()
-            host.run("edgek exec deploy/hello -- wget -qO- http://hello/")
-        finally:
-            host.run("kill $(cat load.pid)")
-        result = json.load(traffic.stdout)
+    with traffic(host, f"{checkout}/.venv/bin/python") as bodies:
+        if commit == release.LAST:
+            fail_to_upgrade(host)
+        host.run("/root/v/bin/edgek install")
+        host.settle()
+        host.run("edgek exec deploy/hello -- wget -qO- http://hello/")
 
-    assert result["errors"] == {}
-    assert len(result["bodies"]) == 2, "both pods answered"
     assert host.run("systemctl show --property InvocationID edgek") != agent
     host.run("diff -r -x __pycache__ {/root/v,/opt/edgek/venv}/lib/python3*/site-packages/edgek")
     assert host.uids("nodes,deployments,replicasets,services") == uids
@@ -88,7 +175,7 @@ def test_an_upgrade_under_traffic_restarts_no_pod_and_loses_no_request(host, com
     assert [(g["type"], g["state"]) for g in grants] == [("privileged", "granted")] * has_grants
 
     host.run("edgek rollout restart deployment/hello && edgek rollout status deployment/hello")
-    assert host.run(f"curl -fsS {url}").strip() not in result["bodies"]
+    assert host.run(f"curl -fsS http://{host.service_address('hello')}/").strip() not in bodies
 
     # 2026.12.0 kept no record of what it installed.
     host.run("edgek uninstall --purge --yes")

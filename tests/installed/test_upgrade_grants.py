@@ -1,4 +1,4 @@
-"""What the last release stored for its grants still works after an upgrade.
+"""What a release stored for its grants still works after an upgrade.
 
 Its units, udev rules and scripts name modules of edgek, which may have moved since.
 """
@@ -9,7 +9,7 @@ import re
 
 import pytest
 
-from tests.installed import environments
+from tests.installed import environments, releases
 from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
 from tests.support.polling import until
@@ -31,7 +31,7 @@ services:
     volumes: ["./data:/data"]
     entrypoint: [sleep, "9999"]
 """
-IN_APP = "cd /srv/radio; edgek compose exec -T app"
+IN_APP = "cd /home/pi/radio; edgek compose exec -T app"
 STORED = "/etc/systemd /etc/udev /var/lib/edgek/.config /opt/edgek/venv/bin/edgek*"
 
 
@@ -52,14 +52,15 @@ def works(host: Host, word: str) -> bool:
     return host.attempt(f"{use}; grep -x {word} data/log").returncode == 0
 
 
-def test_a_device_is_replugged_and_a_folder_is_mounted_again_after_an_upgrade(boot):
-    host = boot("radio")
-    environments.install_release(host, "--sample")
+@pytest.mark.parametrize("commit", release.since(release.LEVEL_5))
+def test_a_device_is_replugged_and_a_folder_is_mounted_again_after_an_upgrade(boot, commit):
+    host = boot(f"radio{release.level_of(commit)}")
+    releases.install(host, commit, "--sample")
     host.run("edgek delete deployment/hello service/hello")
-    host.run("mkdir -p /srv/radio/data; cat > /srv/radio/compose.yaml", COMPOSE)
+    host.run("mkdir -p /home/pi/radio/data; cat > /home/pi/radio/compose.yaml", COMPOSE)
     host.run(f"{PLUG_IN}; edgek host device {STICK}")
-    host.run("edgek host folder /srv/radio --keep-owners --trust-edgek")
-    host.run("cd /srv/radio; edgek compose up -d --wait")
+    host.run("edgek host folder /home/pi/radio --keep-owners --trust-edgek")
+    host.run("cd /home/pi/radio; edgek compose up -d --wait")
     assert works(host, "released")
     workloads, modules, program = host.workloads(), stored_modules(host), udev_program(host)
 
@@ -67,7 +68,7 @@ def test_a_device_is_replugged_and_a_folder_is_mounted_again_after_an_upgrade(bo
     host.settle()
     assert host.workloads() == workloads
     assert works(host, "upgraded")
-    assert {"edgek.install.grants.device", "edgek.runtime.exec.zygote"} < modules
+    assert {"grants.device", "exec.zygote"} < {".".join(m.split(".")[-2:]) for m in modules}
     host.run(f"/opt/edgek/venv/bin/python -I -c 'import {', '.join(modules)}'")
 
     # The rig has no udev, so the test runs the program of the release's rule.
@@ -79,7 +80,7 @@ def test_a_device_is_replugged_and_a_folder_is_mounted_again_after_an_upgrade(bo
 
     host.run("systemctl restart edgek-devices.service 'edgek-folder-*.service'")
     host.run(f"{AS_EDGEK} systemctl --user restart podman.service")
-    host.run("cd /srv/radio; edgek compose restart")
+    host.run("cd /home/pi/radio; edgek compose restart")
     until(lambda: works(host, "restarted"), "the restarted service", PATIENCE_S)
     host.settle()
     assert host.run("systemctl list-units --failed --plain --no-legend 'edgek*'") == ""
