@@ -85,7 +85,9 @@ def test_a_removed_host_decides_and_announces_nothing_for_as_long_as_nobody_answ
     ("others", "current_after_s", "waited_s"),
     [("b", 2, 3), ("b", 30, 31), ("b", 999, 60), ("", 999, 10)],
 )
-async def test_a_host_waits_to_catch_up_unless_it_is_alone(others, current_after_s, waited_s):
+async def test_a_host_waits_to_catch_up_unless_it_is_alone(
+    others, current_after_s, waited_s, autojump_clock
+):
     current, start = trio.Event(), trio.current_time()
 
     async def replicate():

@@ -176,8 +176,7 @@ async def test_a_pod_is_ended_when_its_active_deadline_has_passed(tmp_path, auto
         rig.create(pod_document("web", activeDeadlineSeconds=300))
         await rig.until_phase("web", "Failed")
         # the start is known by the wall clock, in whole seconds, and that runs here too
-        lived = trio.current_time() - before + time.time() - created
-        assert lived >= 299
+        assert trio.current_time() - before + time.time() - created >= 299
         assert trio.current_time() - before < 302
         assert rig.status("web").reason == "DeadlineExceeded"
         await rig.until(lambda: rig.runtime.find("main").phase is Phase.EXITED)

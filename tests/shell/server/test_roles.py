@@ -820,7 +820,6 @@ async def test_a_forwarded_request_names_its_client():
 async def test_a_watch_ends_when_its_credential_is_revoked(monkeypatch, autojump_clock):
     valid = True
     monkeypatch.setattr(guard, "authenticate", lambda *_: Principal("ed", valid=lambda: valid))
-    autojump_clock.rate, autojump_clock.autojump_threshold = 1, 0.05
     async with cluster() as it:
         watch = Request("GET", SECRET.removesuffix("/key"), Query.parse("watch=1"), peer=REMOTE)
         answer = await app.handle(it.context(), watch)

@@ -72,7 +72,6 @@ TIERS = ("unit", "installed", "shell", "simulation", "site", "reference")
 )
 def test_one_process_hides_and_shows_the_user_by_turns(tmp_path, hidden, prefix):
     (tmp_path / "conftest.py").write_text((ROOT / "tests/conftest.py").read_text())
-    (tmp_path / "long.txt").touch()
     files = [tmp_path / tier / f"test_{tier}.py" for tier in TIERS]
     for tier, file in zip(TIERS, files, strict=True):
         file.parent.mkdir()
@@ -81,6 +80,6 @@ def test_one_process_hides_and_shows_the_user_by_turns(tmp_path, hidden, prefix)
     subprocess.run(
         [*machine, *prefix, sys.executable, "-m", "pytest", *files],
         cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(ROOT), "EDGEK_LANE": "1/1"},
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
         check=True,
     )

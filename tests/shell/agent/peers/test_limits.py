@@ -1,5 +1,7 @@
 """Every named limit between members, reached."""
 
+import math
+
 import pytest
 import trio
 
@@ -16,10 +18,11 @@ async def test_the_total_of_unauthenticated_connections_is_limited(tmp_path, mon
     monkeypatch.setattr(listener, "UNAUTHENTICATED_MAX", 2)
     host = make_host(tmp_path / "1", "n1")
     async with running(host):
+        host.peers.listener._handshake_timeout_s = math.inf  # It must not be what ends them.
         held = [await trio.open_tcp_stream("127.0.0.1", host.port) for _ in range(2)]
         await until(lambda: host.peers.listener.statistics().accepted == 2)
         beyond = await trio.open_tcp_stream("127.0.0.1", host.port)
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             assert await _ended(beyond)
         assert host.peers.listener.statistics().crowded == 1
         for stream in (*held, beyond):

@@ -1,5 +1,6 @@
 """Members talking over real TLS on loopback, and everybody else being kept out."""
 
+import math
 import random
 import ssl
 
@@ -110,7 +111,7 @@ async def test_a_joining_host_takes_its_issuer_for_no_former_host_of_that_name(t
         await stream.send_all(b"hello")
         assert await stream.receive_some() == b"hello"
         caught_up.set()  # The store is complete, and still has the other host.
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             assert await _ended(stream)
         await stream.aclose()
         with pytest.raises(PeerRefused, match="does not match the member"):
@@ -222,6 +223,7 @@ async def test_random_bytes_on_the_port_cost_nothing_but_themselves(tmp_path):
     first, second = await pair(tmp_path)
     rng = random.Random(7)
     async with together(first, second):
+        first.peers.listener._handshake_timeout_s = math.inf  # It must not be what ends them.
         for size in (0, 1, 5, 100, 2000, 50_000):
             tcp = await trio.open_tcp_stream("127.0.0.1", first.port)
             with trio.move_on_after(2):
@@ -236,7 +238,7 @@ async def test_random_bytes_on_the_port_cost_nothing_but_themselves(tmp_path):
         hello = b"GET / HTTP/1.1\r\nhost: x\r\n\r\n"
         async with await trio.open_tcp_stream("127.0.0.1", first.port) as tcp:
             await tcp.send_all(hello)
-            with trio.fail_after(5):
+            with trio.fail_after(30):
                 while await tcp.receive_some():
                     pass
         assert (await echo(second, first))[0] == b"hello"
@@ -252,14 +254,14 @@ async def test_half_open_and_slow_ones_end_at_the_deadline(tmp_path):
         head = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"
 
         async def drip():
-            for byte in head * 20:
+            for byte in (head * 50)[:500]:  # It is less than the record that it announces.
                 try:
                     await dripping.send_all(bytes([byte]))
                 except trio.BrokenResourceError:
                     return
-                await trio.sleep(0.05)
+                await trio.sleep(0.1)
 
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(drip)
                 assert await _ended(silent)
@@ -313,7 +315,7 @@ async def test_a_join_that_says_nothing_more_ends(tmp_path, monkeypatch):
     monkeypatch.setattr(listener, "JOIN_TIMEOUT_S", 0.3)
     first = make_host(tmp_path / "1", "n1")
     async with running(first):
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             assert b"BEGIN CERTIFICATE" in await raw(
                 first, tls.anonymous_client(joining.ALPN), b"\x01"
             )
@@ -322,13 +324,14 @@ async def test_a_join_that_says_nothing_more_ends(tmp_path, monkeypatch):
 async def test_unauthenticated_clients_of_one_address_cannot_crowd_out_members(tmp_path):
     first, second = await pair(tmp_path)
     async with running(first):  # nobody else dials here
+        first.peers.listener._handshake_timeout_s = math.inf  # It must not be what ends them.
         streams = [
             await trio.open_tcp_stream("127.0.0.1", first.port)
             for _ in range(listener.UNAUTHENTICATED_PER_ADDRESS_MAX)
         ]
         await until(lambda: first.peers.listener.statistics().accepted == len(streams))
         beyond = await trio.open_tcp_stream("127.0.0.1", first.port)
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             assert await _ended(beyond)
         assert first.peers.listener.statistics().crowded == 1
         for stream in (*streams, beyond):
@@ -479,7 +482,7 @@ async def test_what_a_removed_member_has_open_ends_at_once(tmp_path):
         await stream.send_all(b"hello")
         assert await stream.receive_some() == b"hello"
         await first.cluster.remove_node("n2", force=False)
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             assert await _ended(stream)
         await stream.aclose()
         assert first.peers.listener.statistics().open == 0

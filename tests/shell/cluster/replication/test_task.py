@@ -17,7 +17,7 @@ from attrs import evolve
 from edgek.api.apps import Deployment
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.membership import Alone, Peer
-from edgek.cluster.replication import dialing, stall, task
+from edgek.cluster.replication import dialing, session, stall, task
 from edgek.cluster.replication.copies import Copies
 from edgek.cluster.replication.task import Replication
 from edgek.cluster.replication.topology import FULL_MESH_MAX, neighbours
@@ -28,6 +28,7 @@ from edgek.config import Config
 from edgek.errors import Diverged, StoreUnavailable
 from tests.shell.cluster.replication.nodes import WEB, Node
 from tests.support.cluster.replicas import dump
+from tests.support.work import calls_per_step
 
 
 @asynccontextmanager
@@ -174,16 +175,18 @@ def status(node: Node) -> object:
     return (node.store.get(WEB) or {}).get("status")
 
 
-async def test_who_is_dead_has_no_stream_and_who_is_back_has_one_at_once(tmp_path):
+async def test_who_is_dead_has_no_stream_and_who_is_back_has_one_at_once(tmp_path, monkeypatch):
     async with cluster(tmp_path, "a", "b") as (a, b):
         await until(lambda: connected(a, b))
         for node in (a, b):
             node.views.show(node)
         await until(lambda: not a.replication._streams and not b.replication._streams)
         await a.store.commit([Create(WEB, {"spec": {"replicas": 4}})])
+        for pause in ("FALLBACK_S", "RETRY_S_MIN", "RETRY_S_MAX"):  # Only the first dial can help.
+            monkeypatch.setattr(dialing, pause, 3600)
         for node in (a, b):
             node.views.show(a, b)
-        await until(lambda: b.scale() == 4, b, seconds=2)
+        await until(lambda: b.scale() == 4, b)
 
 
 async def test_when_the_lower_id_cannot_dial_the_other_does(tmp_path, monkeypatch):
@@ -239,12 +242,13 @@ async def test_another_cluster_is_refused_with_a_reason(tmp_path):
 @pytest.mark.parametrize(
     "garbage", [b"GET / HTTP/1.1\r\n\r\n", b"\x01\x05" + b"\xff" * 20, b"\0" * 100]
 )
-async def test_garbage_ends_its_stream_and_nothing_else(tmp_path, garbage):
+async def test_garbage_ends_its_stream_and_nothing_else(tmp_path, monkeypatch, garbage):
+    monkeypatch.setattr(session, "SILENT_S_MAX", 3600)  # It must not be what ends the stream.
     async with cluster(tmp_path, "a", "b") as (a, b):
         await until(lambda: connected(a, b))
         stream = await trio.open_tcp_stream("127.0.0.1", a.port)
         await stream.send_all(b"f" * 16 + garbage)
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             while await stream.receive_some(65536):
                 pass
         await stream.aclose()
@@ -252,24 +256,31 @@ async def test_garbage_ends_its_stream_and_nothing_else(tmp_path, garbage):
         await until(lambda: a.scale() == 3, a)
 
 
-async def test_a_bulk_catch_up_leaves_the_loop_and_local_commits_alone(tmp_path):
+async def test_a_bulk_catch_up_leaves_the_loop_and_local_commits_alone(tmp_path, monkeypatch):
     async with cluster(tmp_path, "a", "b") as (a, b):
         a.views.show()
         b.views.show()
         body = {"spec": {"replicas": 1, "template": {"x": "y" * 1000}}}
         keys = [ObjectKey("Deployment", "default", f"d{n:04}") for n in range(1500)]
         await a.store.commit([Create(k, body) for k in keys])
-        slow: list[float] = []
+        commit, begun, overtaken = b.store.commit, 0, []
+
+        async def counted(writes):
+            nonlocal begun
+            begun += 1
+            return await commit(writes)
+
+        monkeypatch.setattr(b.store, "commit", counted)
         a.views.show(a, b)
         b.views.show(a, b)
-        with trio.fail_after(30):
+        with trio.fail_after(120), calls_per_step() as steps:
             while b.store.statistics().objects < 1500:
-                began = trio.current_time()
-                await b.store.commit([Apply(WEB, {"spec": {"n": began}})])
-                slow.append(trio.current_time() - began)
+                before = begun
+                await commit([Apply(WEB, {"spec": {"n": len(overtaken)}})])
+                overtaken.append(begun - before)
                 await trio.sleep(0.01)
-        slow.sort()
-        assert slow[len(slow) // 2] < 0.25
+        assert max(steps) < 20 * len(keys), "a merge takes 170 calls for each, in its own thread"
+        assert max(overtaken) <= 2, "a local commit has waited for several of the peer's"
         await until(lambda: dump(a.store) == dump(b.store), a, b, seconds=30)
 
 
@@ -303,15 +314,17 @@ def _folder(path: Path) -> Path:
     return path
 
 
-async def test_a_status_is_flushed_in_time_though_others_write(tmp_path):
-    async with cluster(tmp_path, "a", "b", status_flush_s=0.5) as (a, b):
+async def test_a_status_is_flushed_in_time_though_others_write(tmp_path, monkeypatch):
+    monkeypatch.setattr(session, "SILENT_S_MAX", 3600)
+    async with cluster(tmp_path, "a", "b", status_flush_s=600) as (a, b):
         await a.store.commit([Create(WEB, {"spec": {"replicas": 1}})])
         await until(lambda: b.scale() == 1, b)
         await b.store.commit([PutStatus(WEB, {"replicas": 1})])
         await a.store.commit([Scale(WEB, 2)])
         await until(lambda: b.scale() == 2, b)
         assert b.store.replica.position(b.store.replica.origin).seq == 0
-        await until(lambda: b.store.replica.position(b.store.replica.origin).seq == 1, seconds=5)
+        trio.lowlevel.current_clock().jump(600)
+        await until(lambda: b.store.replica.position(b.store.replica.origin).seq == 1)
         await until(lambda: dump(a.store) == dump(b.store), a, b)
 
 

@@ -103,7 +103,7 @@ async def test_a_late_error_keeps_its_status():
 
 
 @pytest.mark.parametrize("through_member", [False, True])
-async def test_the_work_ends_when_the_client_leaves(through_member):
+async def test_the_work_ends_when_the_client_leaves(through_member, autojump_clock):
     work = Work()
     async with asking(work.handle_slowly, through_member=through_member) as client:
         await trio.sleep(10)

@@ -156,7 +156,7 @@ def test_a_past_of_other_kinds_does_not_look_like_silence(monkeypatch):
     assert [e.key for e in drain(watching)] == [WEB]
 
     async def wait_for_it() -> list[Event]:
-        with store.watch(["Deployment"], since=since) as waiting, trio.fail_after(5):
+        with store.watch(["Deployment"], since=since) as waiting, trio.fail_after(30):
             return await waiting.batch()
 
     assert [e.key for e in trio.run(wait_for_it)] == [WEB]

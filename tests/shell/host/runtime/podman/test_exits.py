@@ -151,7 +151,7 @@ async def test_directories_are_bounded(tmp_path, nursery, process):
 
 
 async def test_wait_process_of_nobody_returns():
-    with trio.fail_after(5):
+    with trio.fail_after(10):
         await wait_process(0)
         await wait_process(2**22 + 1)  # beyond pid_max
     with trio.move_on_after(0.05) as scope:

@@ -104,11 +104,11 @@ async def test_one_that_dies_at_once_is_not_started_in_a_circle(config, nursery,
     with PodmanService(config) as service:
         await nursery.start(service.run)
         began = trio.current_time()
-        while trio.current_time() - began < 1.0:
-            assert await ask(config.podman_socket) == ""
-            await trio.sleep(0.01)
-        # pauses of 0.2, 0.4, 0.8 s: a caller every 10 ms started it a handful of times
-        assert 1 <= service.starts <= 4
+        with trio.fail_after(60):
+            while service.starts < 4:
+                assert await ask(config.podman_socket) == ""
+                await trio.sleep(0.01)
+        assert trio.current_time() - began >= 1.4  # the pauses of 0.2, 0.4 and 0.8 s
         assert "no storage today" in caplog.text
         nursery.cancel_scope.cancel()
 
