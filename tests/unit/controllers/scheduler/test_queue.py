@@ -1,9 +1,11 @@
 """Jobs wait their turn: the order, the verdicts and the places."""
 
+import json
+
 import pytest
 from attrs import evolve
 
-from edgek.api.kinds.job import ORDER, Job
+from edgek.api.kinds.job import NAME_LABELS, ORDER, Job
 from edgek.api.meta import ObjectKey
 from edgek.api.quantity import Quantity
 from edgek.api.stored.home import HOME
@@ -11,10 +13,12 @@ from edgek.cluster.store.api import Apply
 from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request, Tally
 from edgek.controllers.scheduler import placement
+from edgek.controllers.scheduler.queue import Queue
 from edgek.status.behaviours import registry
 from edgek.status.behaviours.job import JOB
 from edgek.status.explain.queued import STILL_S
 from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
+from tests.support.objects.memberkit import node
 
 GPU = "nvidia.com/gpu"
 
@@ -196,3 +200,76 @@ def test_why_gives_the_place_in_the_queue(bench):
     for name, words in (("a", "1 pod active"), ("c", "1 pod waiting at place 2 in the queue")):
         found = bench.snapshot.get(Job, "default", name)
         assert words in "\n".join(registry.explain(found, bench.snapshot, bench.now))
+
+
+def pod(name, *, on=(), labels=None, namespace="default", container=None, **spec):
+    """A pod that asks for a core of one of the hosts `on`."""
+    asks = {"name": "c", "image": "a", "resources": {"requests": {"cpu": "1"}}}
+    spec["containers"] = [asks | (container or {})]
+    if on:
+        term = {"key": "kubernetes.io/hostname", "operator": "In", "values": on}
+        required = {"nodeSelectorTerms": [{"matchExpressions": [term]}]}
+        affinity = {"requiredDuringSchedulingIgnoredDuringExecution": required}
+        spec["affinity"] = {"nodeAffinity": affinity}
+    meta = {"name": name, "namespace": namespace, "labels": labels or {}}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
+
+
+def turns(bench, *pods):
+    """Return the turns of pods that arrive in this order, before the scheduler has seen any."""
+    for each in pods:
+        bench.apply(json.dumps(each))
+        bench.move_to(bench.mono + 1)
+    found = list(Queue(bench.snapshot).turns.values())
+    assert [turn.pod.key.name for turn in found] == [each["metadata"]["name"] for each in pods]
+    return found
+
+
+@pytest.mark.parametrize(
+    ("earlier", "hosts", "is_behind"),
+    [
+        ([["n2"]], ["n2"], True),
+        ([["n2"]], ["n3"], False),
+        ([["n2"]], ["n2", "n3"], False),
+        ([["n2", "n3"]], ["n2"], True),
+        ([["n2"], ["n3"]], ["n2", "n3"], True),
+        ([["n2"]], ["gone"], False),
+    ],
+)
+def test_a_pod_is_behind_only_if_earlier_ones_wait_for_all_its_hosts(
+    bench, earlier, hosts, is_behind
+):
+    bench.commit(node("n2"), node("n3"))
+    ahead = [pod(f"a{number}", on=each) for number, each in enumerate(earlier)]
+    first, *_, last = turns(bench, *ahead, pod("last", on=hosts))
+    assert (first.is_behind, last.is_behind) == (False, is_behind)
+    assert last.hosts == set(hosts) - {"gone"}
+
+
+@pytest.mark.parametrize(
+    ("other", "is_alike"),
+    [
+        ({"container": {"args": ["other"], "env": [{"name": "A", "value": "b"}]}}, True),
+        ({"hostname": "other", "labels": dict.fromkeys(NAME_LABELS, "other")}, True),
+        ({"container": {"resources": {"requests": {"cpu": "2"}}}}, False),
+        ({"container": {"image": "other"}}, False),
+        ({"container": {"ports": [{"containerPort": 80, "hostPort": 8080}]}}, False),
+        ({"container": {"securityContext": {"privileged": True}}}, False),
+        ({"namespace": "kube-system"}, False),
+        ({"labels": {"app": "other"}}, False),
+        ({"nodeSelector": {"disk": "ssd"}}, False),
+    ],
+)
+def test_only_pods_that_ask_the_same_of_a_host_are_placed_as_one(bench, other, is_alike):
+    first, second = turns(bench, pod("a"), pod("b", **other))
+    assert (first.shape == second.shape) == is_alike
+
+
+def test_a_pod_whose_own_claim_is_missing_does_not_decide_for_the_next(bench):
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+    volumes = [{"name": "work", "ephemeral": {"volumeClaimTemplate": {"spec": spec}}}]
+    bench.apply(json.dumps(pod("b", volumes=volumes)))
+    bench.settle(set(bench.loops) - {"scheduler"})
+    bench.apply(json.dumps(pod("a", volumes=volumes)))
+    found = Queue(bench.snapshot).turns
+    assert {key.name: turn.hosts for key, turn in found.items()} == {"a": set(), "b": {"n1"}}

@@ -211,6 +211,33 @@ def test_its_size_tells_about_a_backup_between_the_two_passes_of_an_emptying(siz
     assert site.chosen() == (between if is_good else older)
 
 
+@pytest.mark.parametrize(
+    ("before", "size", "standing"),
+    [
+        pytest.param([("backup", 100)], 50, "Good", id="half"),
+        pytest.param([("backup", 100)], 49, "Doubtful", id="less than half"),
+        pytest.param([("backup", 100)], None, "Good", id="unknown size"),
+        pytest.param([("backup", 100), ("replica", 900)], 90, "Good", id="larger store"),
+        pytest.param([("backup", 100), ("replica", 10)], 10, "Doubtful", id="smaller store"),
+        pytest.param([("backup", 900), ("backup", 100)], 90, "Good", id="larger once"),
+        pytest.param([("backup", 10), ("backup", 100)], 10, "Doubtful", id="smaller once"),
+        pytest.param([("replica", 100)], 1, "Good", id="first of its store"),
+        pytest.param([("replica", 100)], 0, "Doubtful", id="first of its store and empty"),
+    ],
+)
+def test_a_size_is_compared_with_the_last_full_one_of_the_same_store(before, size, standing):
+    site = Site()
+    last_full = int(site.now)
+    site.commit(*emptied.report(site.claim(), last_full, last_full + 100))
+    entries = [
+        timeline.Entry(store, last_full - age, {"tables": full})
+        for age, (store, full) in enumerate(reversed(before))
+    ]
+    entries.append(timeline.Entry("backup", last_full + 50, {"tables": size, "other": 0}))
+    found = timeline.standings("default", entries, site.snapshot, last_full + 200)
+    assert list(found) == [*["Good"] * len(before), standing]
+
+
 def test_a_restore_ends_the_doubt_about_later_backups_without_a_dismissal():
     site = Site()
     site.copy()
