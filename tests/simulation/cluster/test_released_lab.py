@@ -57,7 +57,7 @@ def friday_night(benches, jobs):
             pod["containers"][0]["resources"] = {"requests": {"cpu": "3"}}
             lab.operators.apply(first, job)
         lab.net.run(5)
-        while len(first.store.list("Job").docs) > len(jobs):  # The next ledger knows no earlier run.
+        while len(first.store.list("Job").docs) > len(jobs):  # The next ledger knows no run.
             lab.net.run(1)
         lab.net.run(2)
         for machine in lab.staying:
