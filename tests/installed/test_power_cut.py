@@ -20,10 +20,7 @@ def host(boot) -> Host:
 
 
 @pytest.mark.story("power cut")
-def test_an_installation_its_grants_and_its_pods_stay_and_unsynced_files_do_not(host):
-    host.run("cp -r /opt/edgek/share/notes .; cd notes; edgek compose up -d --wait --yes")
-    write = "echo Buy candles. > /www/index.html; sync /www/index.html"
-    host.run(f"edgek compose -p notes exec -T web sh -c '{write}'")
+def test_an_installation_its_grants_and_a_project_stay_and_unsynced_files_do_not(host):
     host.run("edgek host host-network; edgek host folder --keep-owners --trust-edgek /home/site")
     grants = host.run("edgek host list")
     host.run("echo kept | tee /{etc,home,var,run}/synced; sync /{etc,home,var,run}/synced")
@@ -36,8 +33,16 @@ def test_an_installation_its_grants_and_its_pods_stay_and_unsynced_files_do_not(
     until(lambda: not host.attempt("edgek exec deploy/hello -- ls").returncode, "a pod", PATIENCE_S)
     host.settle()
     assert host.run("edgek host list") == grants
+
+    host.run("useradd -m pi; chmod 700 /home/pi; cp -r /opt/edgek/share/notes /home/pi")
+    host.run("cd /home/pi/notes; edgek compose up -d --wait --yes")
+    write = "echo Buy candles. > /www/index.html; sync /www/index.html"
+    host.run(f"edgek compose -p notes exec -T web sh -c '{write}'")
+
+    host.cut_power_and_boot()
+
     until_equal(lambda: host.attempt(PAGE).stdout, "Buy candles.\n", PATIENCE_S)
-    assert host.run("cat notes/data/index.html") == "Buy candles.\n"
+    assert host.run("cat /home/pi/notes/data/index.html") == "Buy candles.\n"
 
 
 @pytest.mark.long
