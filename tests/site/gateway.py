@@ -20,7 +20,7 @@ REGISTRY_NAME, REGISTRY_PORT = "registry.test", 5000
 class Gateway(rig.Rig):
     """Its programs run in the switch's network namespace, which has no way out.
 
-    It is a rig that is plugged in but never booted. So the switch stays while all hosts are off,
+    It is a rig that is plugged in but never booted. So the switch stays when all hosts are gone,
     and `down` ends the programs."""
 
     @property
