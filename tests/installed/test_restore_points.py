@@ -1,4 +1,7 @@
-"""On the real site, a damaging version is undone long after it arrived, and that is undone too."""
+"""On the real site, a damaging version is undone long after it arrived, and that is undone too.
+
+Before and after, the visitor notices the same mishaps as under Docker in test_site.py.
+"""
 
 from __future__ import annotations
 
@@ -6,23 +9,37 @@ import json
 
 import pytest
 
+from tests.installed import site_checks
+from tests.installed.site_checks import EDGEK
 from tests.installed.visited_site import acknowledged, missing, site  # noqa: F401
-from tests.site.images import FIXTURES
 from tests.site.site import Site
 
 pytestmark = pytest.mark.long
 
-APPLY = "edgek apply -f . --wait"
 CATEGORIES = "edgek exec -n feeds deploy/db -- psql -U miniflux -Atc 'SELECT id FROM categories'"
 
 
 def test_a_damaging_version_is_undone_after_all_that_an_owner_does(site):  # noqa: F811
     site.up()
-    before = set(acknowledged(site, "feeds"))
-    site.publish("miniflux:3", (FIXTURES / "versions/miniflux-damaging.sh").read_text())
-    site.run("feeds", f"sed -i s/miniflux:2/miniflux:3/ compose.yaml; {APPLY}")
-    site.await_writes("feeds")
-    assert missing(site, "feeds") >= before
+    claims = [claim["metadata"] for claim in site.one.get("pvc -A")["items"]]
+    on_folders = {c["namespace"] for c in claims if c["name"].startswith("folder-data")}
+    assert on_folders == {"feeds", "blog", "torrents", "proxy"}
+    site_checks.check_a_reboot(site)
+    site_checks.check_deleted_data(site, EDGEK)
+    deleted_uploads = missing(site, "blog")
+
+    undo_a_damaging_version(site)
+    assert missing(site, "blog") == deleted_uploads
+    assert not missing(site, "torrents")
+
+    site_checks.check_a_damaging_transmission(site, EDGEK)
+    site_checks.check_the_names_asked(site)
+
+
+def undo_a_damaging_version(site: Site) -> None:  # noqa: F811
+    before = set(acknowledged(site, "feeds")) - missing(site, "feeds")
+    assert before
+    site_checks.check_a_damaging_miniflux(site, EDGEK)
     point = project(site, "history")["beforeUpdate"]
     files = checksums(site, point)
 
@@ -49,15 +66,14 @@ def test_a_damaging_version_is_undone_after_all_that_an_owner_does(site):  # noq
     project(site, f"delete-point {restored['undoPoint']} {manual} --yes")
     site.one.settle()
     assert checksums(site, point) == files
-    assert not missing(site, "blog") | missing(site, "torrents")
 
 
 def carry_on(site: Site) -> None:  # noqa: F811
     """Restart Miniflux, edit a variable, take the project down and up, and reboot."""
     for script in (
         "edgek rollout restart -n feeds deploy/miniflux",
-        f"sed -i 's/CREATE_ADMIN: 1/CREATE_ADMIN: 0/' compose.yaml; {APPLY}",
-        f"edgek delete -f . && {APPLY}",
+        f"sed -i 's/CREATE_ADMIN: 1/CREATE_ADMIN: 0/' compose.yaml; {EDGEK.apply}",
+        f"edgek delete -f . && {EDGEK.apply}",
     ):
         site.run("feeds", script)
         site.one.settle()
