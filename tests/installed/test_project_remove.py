@@ -174,13 +174,3 @@ def test_uninstall_writes_the_volumes_out(hosts):
     shown = cellar.run("cd /srv/edgek-volumes/blog_db; cat a; stat -c '%u:%g %h' a c")
     assert shown == f"row\n{uid}:33 2\n0:0 1\n"
     assert cellar.run("stat -c '%U %a' /home/pi /srv/edgek-volumes") == "pi 700\nroot 700\n"
-
-
-def test_the_kit_brings_back_no_ended_project(hosts):
-    cellar, _ = hosts
-    install(cellar)
-    said = say(cellar, "sudo edgek restore --kit edgek-kit-offsite.txt --yes")
-    cellar.settle()
-    said += say(cellar, "edgek status; edgek project list; edgek get pv")
-    assert "blog" in said
-    assert not re.search("photos|wiki|notes|folder-", said)

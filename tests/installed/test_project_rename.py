@@ -27,6 +27,7 @@ services:
     entrypoint: [sleep, "9999"]
     volumes: ["./data:/data", "./site.conf:/site.conf:ro"]
 """
+PROTECT = "edgek protect --to /srv/backups --kit kit.txt --yes"
 
 
 def as_pi(host, line, code=0, stdin=""):
@@ -47,7 +48,7 @@ def host(boot):
     files = "cat > compose.yaml; echo A=1 > .env; echo x > site.conf; echo cat > data/photo"
     as_pi(host, f"mkdir -p stacks/photos/data; cd stacks/photos; {files}", stdin=COMPOSE)
     as_pi(host, "cd stacks/photos; edgek compose up -d --yes; edgek project snapshot")
-    as_pi(host, "edgek protect --to /srv/backups --kit kit.txt --yes")
+    as_pi(host, PROTECT)
     return host
 
 
@@ -114,13 +115,27 @@ def test_the_first_restore_point_still_works(host):
     assert_is_home(host, "apps/album")
 
 
-def test_the_kit_restores_the_new_folder(host):
-    said = as_pi(host, "edgek protect --to /srv/backups --kit kit.txt --yes")
+def test_the_kit_restores_the_new_folder_and_no_ended_project(host):
+    compose = COMPOSE.replace("./site.conf:/site.conf:ro", "cache:/cache") + "volumes: {cache: }\n"
+    up = "mkdir -p {0}/data; cd {0}; cat > compose.yaml; edgek compose up -d --yes"
+    as_pi(host, up.format("diary"), stdin=compose)
+    assert "diary" in as_pi(host, PROTECT)
+    as_pi(host, "edgek project remove diary --yes")
+    as_pi(host, up.format("notes"), stdin=compose)
+    as_pi(host, "edgek delete namespace notes")  # This leaves a released volume.
+
+    said = as_pi(host, PROTECT)
     assert re.findall(r"Warning: (\S+)", said) == ["/srv/backups"], "it shares the disk"
     host.run("edgek uninstall --purge --yes; rm -r /home/pi/apps")
     environments.install(host)
-    assert "stacks" not in as_pi(host, "sudo edgek restore --kit kit.txt --yes")
+    said = as_pi(host, "sudo edgek restore --kit kit.txt --yes")
+    assert "stacks" not in said
     assert_is_home(host, "apps/album")
+    said += as_pi(host, "edgek status; edgek project list; edgek get pv")
+    assert "photos" in said
+    assert not re.search("diary|notes|wiki", said)
+    owners = {pv["spec"].get("claimRef", {}).get("namespace") for pv in host.get("pv")["items"]}
+    assert owners == {"photos"}
 
 
 def test_a_copy_is_refused_and_edgek_copies_to_another_disk(host, tmp_path):
