@@ -116,9 +116,12 @@ class Ledger:
     def deleted(self, agent: Agent, obj: Object) -> None:
         """A person deletes the object on that host."""
         self.released.add(obj.metadata.uid)
+        if obj.KIND == "Namespace":
+            inside = agent.snapshot.list(PersistentVolumeClaim, obj.key.name)
+            self.released.update(claim.metadata.uid for claim in inside)
         for pod in agent.snapshot.on_node(""):
             if pod.metadata.uid in self._bound and obj in (pod, holder_of(pod, agent.snapshot)):
-                self.forced[pod.metadata.labels["app"]].append(agent.now)
+                self.forced[pod.metadata.labels.get("app", "")].append(agent.now)
 
     def committed(self, agent: Agent, write: Write) -> None:
         self.world.data.committed(agent, write)
@@ -144,7 +147,7 @@ class Ledger:
             if pod is not None and pod.spec.node_name in agent.snapshot.presence.away:
                 # It took --force, and the other side may have replaced the pod by now.
                 self._forced_out.add(write.uid)
-                self.forced[pod.metadata.labels["app"]].append(agent.now)
+                self.forced[pod.metadata.labels.get("app", "")].append(agent.now)
 
     def _decide(self, agent: Agent, key: ObjectKey, choice: str) -> None:
         members = frozenset(m.metadata.name for m in agent.snapshot.list(Member))

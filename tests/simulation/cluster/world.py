@@ -73,6 +73,7 @@ REST_S = 1200.0  # a rollout with back-off, and a Deployment's pods that wait fo
 STILL_S = 330.0  # nothing was written for so long: no back-off is longer, so nothing will be
 QUIET_S = 60.0
 CHECK_S = 2.0
+HEADLESS = "None"  # as a clusterIP
 DECODED_KEPT = 512  # entries that some host has yet to hear of
 LINES = int(os.environ.get("EDGEK_SIM_LINES", "60"))  # of the log, kept for whoever reads a failure
 _CLOSING = list[ExitStack]()  # of `small_limits`, in which every stateful world lives
@@ -463,7 +464,7 @@ def _check_services(agent: Agent) -> None:
     for service in agent.snapshot.list(Service):
         name = service.metadata.name
         taken = [p.node_port for p in service.spec.ports if p.node_port]
-        for value in [v for v in (service.spec.cluster_ip, *taken) if v]:
+        for value in [v for v in (service.spec.cluster_ip, *taken) if v and v != HEADLESS]:
             if addresses.setdefault(value, name) != name:
                 raise Broken(f"addresses: {agent.name}: {name} and {addresses[value]} have {value}")
 

@@ -92,7 +92,7 @@ class Drive:
             (trio.to_thread, "run_sync", self._in_thread),
             (trio._path, "run_sync", self._in_thread),
             (os, "fsync", bool),
-            (os, "statvfs", self._statvfs), (os, "rename", self._rename),
+            (os, "statvfs", self.statvfs), (os, "rename", self._rename),
             (on_disk, "_device", lambda *_: b""), (on_disk, "_is_mounted", self._is_mounted),
             (on_disk, "probe", lambda _: {}), (disks, "_read", _table),
             (task, "os", SimpleNamespace(**{**vars(os), "major": lambda _: 8, "minor": bool})),
@@ -157,6 +157,8 @@ class Drive:
         return json.loads(json.dumps([self._answer(json.loads(json.dumps(r))) for r in requests]))
 
     def _answer(self, request: Any) -> Any:
+        if request["path"] == "/":  # A restore reads the mount table from the answer for it.
+            request["path"] = STATE
         path = self.real(request["path"])
         if request["do"] == "written_at" and os.path.isdir(path):
             return {"ok": modified_at(path)}
@@ -182,7 +184,7 @@ class Drive:
             await trio.sleep_forever()
         return call(*arguments)
 
-    def _statvfs(self, _: object) -> SimpleNamespace:
+    def statvfs(self, _: object) -> SimpleNamespace:
         return SimpleNamespace(
             f_flag=0, f_frsize=1, f_blocks=SIZE_BYTES, f_bavail=self.free, f_files=0, f_favail=0
         )

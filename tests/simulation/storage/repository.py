@@ -236,8 +236,9 @@ class _Session:
             return None
         self._has_answered = True
         try:
-            if tuple(self._argv[:-2]) == ARCHIVE:
-                return STDOUT, await self._program.archive(*self._argv[-2:], self._input)
+            if tuple(self._argv[: len(ARCHIVE)]) == ARCHIVE:
+                verb, root, *_ = self._argv[len(ARCHIVE) :]
+                return STDOUT, await self._program.archive(verb, root, self._input)
             answer = await self._program.answer(json.loads(self._input))
             if isinstance(answer, bytes):
                 return STDOUT, answer

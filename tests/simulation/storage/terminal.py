@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 class Result:
     output: str
     failure: str  # "" if it succeeded
+    notes: str = ""  # its standard error
 
 
 class _Socket(End):
@@ -48,6 +49,13 @@ class _Socket(End):
             raise TimeoutError
         return self.take(most)
 
+    def send(self, data: bytes, _flags: int) -> int:
+        self.sendall(bytes(data))
+        return len(data)
+
+    def is_readable(self) -> bool:
+        return bool(self.received or self.ended or self.agent.gone)
+
 
 def _wait(agent: Agent, seconds: float, until: Callable[[], bool] | None = None) -> None:
     """An error that ends any agent meanwhile must not pass for a failure of the command."""
@@ -58,9 +66,9 @@ def _wait(agent: Agent, seconds: float, until: Callable[[], bool] | None = None)
         raise Broken(f"bug: {error!r} ends an agent: {where}") from error
 
 
-def run(agent: Agent, command: str) -> Result:
+def run(agent: Agent, command: str, stdin: io.StringIO | None = None) -> Result:
     """Raises Broken if edgek does not understand the command, or loses a race with itself."""
-    world, sockets, output = agent.world, list[_Socket](), io.StringIO()
+    world, sockets, output, notes = agent.world, list[_Socket](), io.StringIO(), io.StringIO()
 
     def connect(_: Client) -> _Socket:
         if agent.gone:
@@ -75,7 +83,7 @@ def run(agent: Agent, command: str) -> Result:
         (Client, "_is_readable", lambda client: client._socket.ended or agent.gone),
         (time, "sleep", partial(_wait, agent)), (time, "time", agent.wall),
         (time, "monotonic", lambda: world.net.now),
-        (sys, "stdin", io.StringIO()), (sys, "stdout", output), (sys, "stderr", io.StringIO()),
+        (sys, "stdin", stdin or io.StringIO()), (sys, "stdout", output), (sys, "stderr", notes),
     ))  # fmt: skip
     failure = ""
     try:
@@ -91,4 +99,4 @@ def run(agent: Agent, command: str) -> Result:
     world.note(f"{agent.name} answers: {failure or output.getvalue()[:200]!r}")
     if "it changed since it was read" in failure:
         raise Broken(f"advice: `{command}` fails because a controller wrote meanwhile: {failure}")
-    return Result(output.getvalue(), failure)
+    return Result(output.getvalue(), failure, notes.getvalue())

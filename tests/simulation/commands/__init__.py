@@ -1,0 +1,1 @@
+"""The commands that delete, move or replace data, on simulated hosts. See `site.py`."""

@@ -1,0 +1,107 @@
+"""`edgek node failover`, `project move --back` and `volume promote`, after the loss of n1."""
+
+import pytest
+
+from tests.simulation.commands.site import COMPOSE_FILE, FILES
+from tests.simulation.storage import drive
+
+FAILOVER, BACK = "edgek node failover n1 --yes", "edgek project move --back n1 --yes"
+
+
+@pytest.fixture
+def host_of_other():
+    return "n2"
+
+
+def lose_host(site):
+    """Return the writes that the replicas have, and the later ones."""
+    lost = site.shop.write()
+    saved = site.shop.kept_in("/replica-")
+    site.switch_off("n1")
+    return saved, lost
+
+
+def test_a_project_fails_over_and_moves_back_and_no_write_is_gone(site):
+    shop = site.shop
+    site.refuses(FAILOVER, "n1", on="n2")
+    saved, lost = lose_host(site)
+    site.refuses("edgek node failover n1", "--yes")
+    site.changes_nothing(f"{FAILOVER} --dry-run")
+
+    site.run(FAILOVER)
+
+    (host,) = shop.containers().values()
+    assert saved <= shop.data()
+    assert not lost & shop.data()
+    assert shop.directory(FILES) == shop.folder(host) / "files"
+    assert (shop.folder(host) / "compose.yaml").read_text() == COMPOSE_FILE
+    site.refuses(BACK, "n1 has not returned")
+    site.switch_on("n1")
+    newest = shop.write()
+    site.refuses("edgek project move --back n1", "there is no terminal to ask")
+    site.changes_nothing(f"{BACK} --dry-run")
+
+    site.run(BACK)
+
+    assert shop.running() == ["sound:1 on n1"]
+    assert saved | newest <= shop.data()
+    assert shop.directory(FILES) == shop.folder("n1") / "files"
+    assert lost <= shop.kept_in("n1/state/volumes/")
+
+
+def test_a_failover_overwrites_no_other_files_and_a_removal_keeps_the_folders_data(site):
+    shop = site.shop
+    for host in ("n2", "n3"):
+        (shop.folder(host) / "files").mkdir(parents=True)
+        (shop.folder(host) / "files" / "letter").write_text("theirs")
+    lose_host(site)
+
+    assert "holds other files" in site.run(FAILOVER)
+
+    volume = shop.volume(FILES)
+    assert volume.is_provisioned()
+    assert [file.name for file in (shop.folder(volume.node()) / "files").iterdir()] == ["letter"]
+    site.switch_on("n1")
+    site.run("edgek project dismiss shop")
+    shop.write()
+    newest, directory, db = shop.data(FILES), shop.directory(FILES), shop.data("db")
+
+    output = site.run("edgek project remove shop --yes")
+
+    assert newest <= drive.read(directory)
+    assert f"the newest data of {FILES}" in output
+    assert db <= shop.kept_in("/trash/")
+
+
+def test_a_replica_is_promoted_only_with_force_and_the_old_volume_is_kept(site):
+    shop, old = site.shop, site.shop.directory("db")
+    saved, lost = lose_host(site)
+    db = drive.read(old)
+    site.refuses("edgek volume promote db -n shop", "--force")
+
+    site.run("edgek volume promote db -n shop --force")
+    site.switch_on("n1")
+
+    assert shop.data("db") == db & saved
+    assert db & lost
+    assert db <= drive.read(old)
+
+
+def test_a_lost_project_comes_back_from_its_backup_only_with_force(site):
+    shop, saved = site.shop, site.shop.kept_in("repository/")
+    lost = shop.write()
+    site.switch_off("n1")
+    history = site.read("edgek project history shop")
+    (backup,) = (item["name"] for item in history["otherItems"] if item["store"] == "backup")
+    command = f"edgek project restore shop {backup}"
+    site.refuses(f"{command} --yes", "n1 may still run shop")
+    site.refuses(command, "nothing was changed", answer=lambda: "n")
+
+    site.run(f"{command} --yes --force")
+
+    assert shop.running() == ["sound:1 on n2"]
+    assert saved <= shop.data()
+    assert shop.directory(FILES) == shop.folder("n2") / "files"
+    site.switch_on("n1")
+    assert lost <= shop.kept_in("n1/")
+    assert not lost & shop.data()
