@@ -1,4 +1,4 @@
-"""`edgek restore` of one namespace or claim into a running cluster, and `edgek backup`."""
+"""`edgek restore` of one namespace or claim into a running cluster."""
 
 import shutil
 
@@ -13,7 +13,7 @@ def test_a_restore_replaces_nothing_that_exists(site):
 
     site.changes_nothing(RESTORE)
     site.refuses(f"{RESTORE} --claim db", "exists, and is left as it is")
-    site.refuses("edgek restore --schedule nightly", "")
+    site.refuses("edgek restore --schedule nightly", "this host is a member of a cluster")
 
 
 def test_one_deleted_claim_comes_back_from_the_backup(site):

@@ -25,12 +25,13 @@ def test_nothing_outside_the_volume_is_removed_or_written(site):
     (site.shop.directory(FILES) / "link").symlink_to("../../shop-two/files")
     source = f"{site.shop.path}/compose.yaml"
 
-    site.refuses(f"edgek volume rm -r {FILES}: -n shop", "")
-    site.refuses(f"edgek volume rm -r {FILES}:. -n shop", "")
+    site.refuses(f"edgek volume rm -r {FILES}: -n shop", "is never removed")
+    site.refuses(f"edgek volume rm -r {FILES}:. -n shop", "is never removed")
     for path in ("../../shop-two/files/writes", "link/writes"):
         site.refuses(f"edgek volume rm {FILES}:{path} -n shop", "leads outside the volume")
         site.refuses(f"edgek volume cp {source} {FILES}:{path} -n shop", "leads outside the volume")
-    site.refuses(f"edgek volume chown {FILES}:link 33 -n shop", "")
+    (site.shop.directory("db") / "link").symlink_to(site.other.directory("db"))
+    site.refuses("edgek volume chown db:link 0 -n shop", "is a symbolic link")
 
 
 def test_cp_replaces_one_file_of_a_volume_on_another_host(site):
