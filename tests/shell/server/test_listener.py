@@ -218,7 +218,7 @@ async def test_stopping_ends_idle_ones_and_answers_what_is_under_way(tmp_path, n
 
 
 async def test_a_request_that_never_ends_is_given_up_after_the_drain(
-    tmp_path, nursery, monkeypatch
+    autojump_clock, tmp_path, nursery, monkeypatch
 ):
     monkeypatch.setattr("edgek.server.listener.DRAIN_TIMEOUT_S", 0.05)
 

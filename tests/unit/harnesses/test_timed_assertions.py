@@ -17,7 +17,7 @@ SYSTEM_CLOCK = re.compile(r"^(time\.time|(time\.)?monotonic)(_ns)?$|datetime\.no
 TRIO_CLOCK = re.compile(r"^(trio\.)?current_time$")
 LIMIT = re.compile(r"(^|\.)fail_after$")
 VIRTUAL_CLOCK = re.compile("autojump_clock|mock_clock")
-OUTSIDE_TRIO = re.compile(r"real_clock|clock\.rate")
+OUTSIDE_TRIO = re.compile(r"real_clock|clock\.rate|open_tcp_|subprocess|_process\(")
 SUSPECT = re.compile(r"(time|monotonic|counter|_ns|now|timeit|getrusage|fail_after)\(")
 
 

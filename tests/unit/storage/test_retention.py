@@ -182,3 +182,26 @@ def test_the_last_backup_of_a_wanted_source_stays_although_no_point_is_complete(
     saved, now = [*first, *run(1, "partial")], START + 9 * DAY
     assert expired(saved, now, KEEP, Present()) == first
     assert expired(saved, now, KEEP, Present(wanted=["volume=retained"])) == []
+
+
+def tagged(saved, *tags):
+    return saved._replace(tags=(*saved.tags, *tags))
+
+
+def test_an_emptied_claim_keeps_its_last_files_from_before_that_and_its_last_files_at_all():
+    saved = []
+    for day, is_empty in enumerate((False, False, True, False, False, True, True)):
+        part, point = run(day)
+        saved += [tagged(part, *["empty"] * is_empty), point]
+    saved += run(7, claim="b")
+    old = expired(saved, START + 9 * DAY, KEEP, Present(emptied=[("a", START + 2.5 * DAY)]))
+    assert [each.id for each in saved if each not in old] == ["v1", "p1", "v4", "p4", "v7", "p7"]
+
+
+def test_what_the_next_run_goes_on_from_stays():
+    drafts = [Saved(name, START, "n", ()) for name in ("of-b", "of-a", "of-sent", "unused")]
+    (b, first), (a, second) = run(1, claim="b"), run(2)
+    sent = Saved("sent", START + 3 * DAY, "n", ("draft=of-sent",))
+    saved = [*drafts, tagged(b, "draft=of-b"), first, tagged(a, "draft=of-a"), second, sent]
+    old = expired(saved, START + 9 * DAY, KEEP, Present(claims=["b"], sent=["sent"]))
+    assert [each.id for each in old] == ["unused"]

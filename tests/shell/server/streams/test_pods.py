@@ -42,7 +42,7 @@ async def test_a_log_over_kubernetes_websocket_has_no_channels(protocol):
         assert ([message.data for message in messages], close.code) == (wanted, 1000)
 
 
-async def test_exec_streams_output_and_ends_with_success():
+async def test_exec_streams_output_and_ends_with_success(autojump_clock):
     async with serving() as world:
         await world.put_pod()
         client = await world.client()
@@ -69,7 +69,7 @@ async def test_exec_passes_the_exit_code_as_a_cause():
         assert status["details"]["causes"] == [{"reason": "ExitCode", "message": "7"}]
 
 
-async def test_exec_takes_stdin_and_its_end_answers_pings_and_joins_fragments():
+async def test_exec_takes_stdin_and_its_end_answers_pings_and_joins_fragments(autojump_clock):
     async with serving() as world:
         await world.put_pod()
         session, _ = await Exec.open(await world.client(), "command=cat&stdin=1&stdout=1")
@@ -83,7 +83,7 @@ async def test_exec_takes_stdin_and_its_end_answers_pings_and_joins_fragments():
         assert told["pong"] == b"there?"
 
 
-async def test_exec_resizes_a_terminal_and_ignores_nonsense():
+async def test_exec_resizes_a_terminal_and_ignores_nonsense(autojump_clock):
     async with serving() as world:
         await world.put_pod()
         session, _ = await Exec.open(await world.client(), "command=size&stdin=1&stdout=1&tty=1")
@@ -98,7 +98,7 @@ async def test_exec_resizes_a_terminal_and_ignores_nonsense():
         assert world.pod_io.sessions[0].sizes == [(100, 40)]
 
 
-async def test_a_client_that_leaves_ends_the_process():
+async def test_a_client_that_leaves_ends_the_process(autojump_clock):
     async with serving() as world:
         await world.put_pod()
         client = await world.client()
@@ -109,7 +109,7 @@ async def test_a_client_that_leaves_ends_the_process():
                 await trio.testing.wait_all_tasks_blocked()
 
 
-async def test_a_message_over_the_limit_closes_the_socket_and_ends_the_process():
+async def test_a_message_over_the_limit_closes_the_socket_and_ends_the_process(autojump_clock):
     async with serving() as world:
         await world.put_pod()
         session, _ = await Exec.open(await world.client(), "command=sleep&stdin=1&stdout=1")
@@ -182,7 +182,7 @@ async def test_a_log_that_is_not_there_is_a_status():
         assert (answer.status, answer.json()["reason"]) == (404, "NotFound")
 
 
-async def test_following_a_log_ends_with_its_client():
+async def test_following_a_log_ends_with_its_client(autojump_clock):
     async with serving(pod_io=FakePodIO({"c": [b"one\n"]})) as world:
         await world.put_pod()
         client = await world.client()
@@ -208,7 +208,7 @@ async def test_attach_feeds_the_containers_own_program():
 
 
 @pytest.mark.parametrize("version", ["v5", "v4"])
-async def test_a_port_is_forwarded_with_its_ends(version):
+async def test_a_port_is_forwarded_with_its_ends(version, autojump_clock):
     async with serving() as world:
         await world.put_pod()
         session, _ = await Exec.open(
