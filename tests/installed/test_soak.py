@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.installed import rig
+from tests.simulation.seeds import seeds
 from tests.soak.runner import Plan, lacking, play
 
 LACKING = lacking() or rig.lacking()
@@ -15,7 +16,7 @@ pytestmark = [
 ]
 
 
-@pytest.mark.parametrize("seed", [4, 5])
+@pytest.mark.parametrize("seed", seeds(2))
 def test_a_seed(seed: int, tmp_path: Path) -> None:
     result = play(Plan(seed, installed=True), tmp_path / "log")
     assert not result.failure, str(result)

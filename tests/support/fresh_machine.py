@@ -20,6 +20,7 @@ from unittest import mock
 from trio._core import _thread_cache
 
 from tests.support import privileges
+from tests.support.paths import ROOT
 
 USER = "edgek"
 TABLES = ("passwd", "shadow", "group", "gshadow", "subuid", "subgid")
@@ -92,7 +93,8 @@ def _without_user(members: str) -> str:
 def _cover_directories() -> None:
     for parent in PARENTS:
         for directory in filter(Path.is_dir, Path(parent).glob("edgek*")):
-            _mount("-t", "tmpfs", "-o", "mode=755", "empty", directory)
+            if not ROOT.is_relative_to(directory):  # A clone may be in /opt/edgek-source.
+                _mount("-t", "tmpfs", "-o", "mode=755", "empty", directory)
 
 
 def _mount(*arguments) -> None:

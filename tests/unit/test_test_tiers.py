@@ -21,6 +21,14 @@ JOURNEYS = {
     "power cut",
     "upgrade from the release",
 }
+LIST_STORIES = """import sys, pytest
+class Lister:
+    def pytest_collection_finish(self, session):
+        for item in session.items:
+            for mark in item.iter_markers("story"):
+                print("\\nstory:", *mark.args)
+sys.exit(pytest.main(sys.argv[1:], [Lister()]))
+"""
 CONFTEST = """import pytest
 from tests.conftest import pytest_addoption, pytest_collection_modifyitems, pytest_configure
 
@@ -160,8 +168,10 @@ def test_every_file_is_in_exactly_one_stage_of_ci(monkeypatch):
 
 
 def test_each_journey_of_the_readme_has_a_story():
-    texts = [file.read_text() for file in ROOT.glob("tests/installed/test_*.py")]
-    assert set(re.findall(r'mark\.story\("([^"]+)"\)', "".join(texts))) == JOURNEYS
+    files = [file for file in ROOT.glob("tests/installed/*.py") if "mark.story" in file.read_text()]
+    command = [sys.executable, "-c", LIST_STORIES, "--collect-only", "-qq", "-mnot long", *files]
+    listed = subprocess.check_output(command, cwd=ROOT, text=True)
+    assert set(re.findall(r"^story: (.*)", listed, re.MULTILINE)) == JOURNEYS
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.simulation.seeds import seeds
 from tests.soak import actions, checking, waiting
 from tests.soak.owner import APP, RuleBrokenError
 from tests.soak.runner import Plan, Result, lacking, new_owner, play
@@ -21,7 +22,7 @@ def test_a_short_seed(tmp_path: Path) -> None:
     assert not result.failure, str(result)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_a_seed(seed: int, tmp_path: Path) -> None:
     result = play(Plan(seed), tmp_path / "log")
     assert not result.failure, str(result)
