@@ -7,6 +7,7 @@ import io
 import json
 import os
 import posixpath
+import random
 import re
 from collections.abc import Callable
 from contextlib import chdir
@@ -80,8 +81,9 @@ def _contents(path) -> tuple[float | None, int | None]:
 
 
 def run(machine: Machine, command: str, stdin: io.StringIO | None = None) -> terminal.Result:
-    home = machine.drive.home
+    home, entropy = machine.drive.home, random.Random(machine.drive.world.rng.random()).randbytes
     surroundings = Patched((
+        (os, "urandom", entropy), (random, "_urandom", entropy),
         *_root_as_a_directory(machine.drive.world.directory), (os, "environ", {"HOME": home}),
         (ssh, "Host", partial(Login, machine)), (project_home, "gives_grants", lambda: True),
         (survey, "_gives_grants", lambda: False), (trust, "GRANTS_FILE", f"{home}/grants.json"),

@@ -93,7 +93,7 @@ def test_up_removes_an_orphan_and_keeps_its_data(site):
     had = add_cache(site)
     site.refuses(f"{site.shop.compose} up -d --renew-anon-volumes", "compose rm")
 
-    site.up(COMPOSE_FILE, "--remove-orphans --force-recreate")
+    site.up(COMPOSE_FILE, "--remove-orphans")
 
     assert site.shop.names("Deployment") == ["app"]
     assert all(writes <= site.shop.data(name) for name, writes in had.items())

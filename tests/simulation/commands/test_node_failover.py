@@ -73,6 +73,13 @@ def test_a_failover_overwrites_no_other_files_and_a_removal_keeps_the_folders_da
     assert db <= shop.kept_in("/trash/")
 
 
+def test_a_project_that_is_down_is_not_removed_while_the_host_of_its_data_is_away(site):
+    site.run(f"{site.shop.compose} down")
+    site.switch_off("n1")
+
+    site.refuses("edgek project remove shop --yes", "n1 has data or services of shop")
+
+
 def test_a_replica_is_promoted_only_with_force_and_the_old_volume_is_kept(site):
     shop, old = site.shop, site.shop.directory("db")
     saved, lost = lose_host(site)

@@ -18,14 +18,18 @@ REMOVE = "edgek project remove shop --yes"
 def test_the_volume_and_the_copies_go_to_the_trash_and_the_folder_stays(site):
     shop = site.shop
     shop.write()
-    db, files, copies = shop.data("db"), shop.data(FILES), shop.kept_in("/copies/")
+    db, files, replicated = shop.data("db"), shop.data(FILES), shop.kept_in("/replica-")
+    snapshots = [writes for place, writes in shop.places().items() if "/snapshot-" in place]
     backups = shop.kept_in("repository/")
 
     site.run(REMOVE)
 
     assert not shop.objects()
     assert not shop.containers()
-    assert db | copies <= shop.kept_in("/trash/")
+    trash = {place: writes for place, writes in shop.places().items() if "/trash/" in place}
+    assert db <= shop.kept_in("n1/state/volumes/.edgek/trash/")
+    assert all(writes in trash.values() for writes in snapshots)
+    assert replicated <= {n for place in trash if not place.startswith("n1/") for n in trash[place]}
     assert not shop.kept_in("/volumes/pvc-")
     assert not shop.kept_in("/copies/")
     assert files <= drive.read(shop.folder("n1") / "files")
@@ -82,6 +86,16 @@ def test_what_the_file_did_not_make_or_calls_external_stays_with_its_replica(sit
         assert replicas <= set(shop.names("VolumeReplica"))
 
 
+def test_a_volume_that_a_person_made_stays_after_its_claim(site):
+    volume = manifests.static_volume("films", "films")
+    volume["spec"]["claimRef"] = {"namespace": "shop", "name": "films"}
+    site.world.operators.apply(site.world.agents[0], volume)
+
+    site.run(REMOVE)
+
+    assert site.shop.names("PersistentVolume") == ["films"]
+
+
 def test_a_namespace_that_a_schedule_names_stays(site):
     names = """-p '{"spec": {"namespaces": ["shop", "shop-two"]}}'"""
     site.run(f"edgek patch backupschedule/nightly {names}")
@@ -121,6 +135,15 @@ def test_it_is_refused_while_the_host_of_a_replica_is_away(site):
     site.switch_off(host)
 
     site.refuses(REMOVE, f"{host} has data or services of shop, and is away")
+
+
+def test_a_host_that_has_nothing_of_it_may_be_away(site):
+    (host,) = site.world.machines.keys() - {p.partition("/")[0] for p in site.shop.places()}
+    site.switch_off(host)
+
+    site.run(REMOVE)
+
+    assert not site.shop.names("PersistentVolumeClaim")
 
 
 def test_it_is_refused_while_a_file_delivers_the_project(site):

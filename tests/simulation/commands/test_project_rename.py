@@ -6,6 +6,7 @@ import os
 import pytest
 
 from edgek.host.install import project_home, project_rename
+from tests.simulation.cluster import manifests
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 from tests.simulation.storage import drive
 
@@ -143,6 +144,19 @@ def test_a_file_that_would_mean_other_data_is_refused(site):
     site.refuses(RENAME, "names the old path")
     file.write_text(COMPOSE_FILE.replace("./files", "../media"))
     site.refuses(f"edgek project move shop :{NEW}/deeper --yes", "would then mean")
+
+
+def test_a_folder_that_another_project_also_mounts_is_copied(site):
+    tool = manifests.daemon_set("tool")
+    volumes = [{"name": "media", "hostPath": {"path": f"{site.shop.path}/media"}}]
+    tool["spec"]["template"]["spec"] |= {"volumes": volumes, "nodeSelector": {"no": "host"}}
+    site.world.operators.apply(site.world.agents[0], tool)
+    files = site.shop.data(FILES)
+
+    assert "because the project default also uses it" in site.run(RENAME)
+
+    assert files <= site.shop.data(FILES)
+    assert files <= drive.read(site.shop.folder("n1") / "files")
 
 
 def test_into_an_existing_folder_the_data_is_copied_and_the_old_folder_is_kept(site):

@@ -1,0 +1,34 @@
+"""How `edgek project move --back` goes on after one project's failure."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.client.failure import INTERRUPTED, Failure
+from edgek.procedures.move import back
+
+
+def run(monkeypatch, failure, tried):
+    def move(_client, plan, *_):
+        tried.append(plan.answer["project"])
+        raise failure
+
+    monkeypatch.setattr(back.running, "run", move)
+    moves = [SimpleNamespace(answer={"project": name}) for name in ("blog", "shop")]
+    return back.run(None, back.Plan("cellar", moves, {}), SimpleNamespace(say=print), None)
+
+
+def test_a_failure_holds_up_no_other_project_and_fails_the_command(monkeypatch):
+    tried = []
+    result = run(monkeypatch, Failure("the disk is full"), tried)
+    assert tried == ["blog", "shop"]
+    with pytest.raises(Failure, match="blog: the disk is full"):
+        result.require_done()
+
+
+@pytest.mark.parametrize("how", [{"code": INTERRUPTED}, {"reason": "Timeout"}])
+def test_no_further_move_begins_after_ctrl_c_or_the_timeout(monkeypatch, how):
+    tried = []
+    with pytest.raises(Failure, match="the agents go on"):
+        run(monkeypatch, Failure("the agents go on", **how), tried)
+    assert tried == ["blog"]
