@@ -39,6 +39,38 @@ def test_the_volume_and_the_copies_go_to_the_trash_and_the_folder_stays(site):
     assert db <= shop.data("db")
 
 
+def test_a_point_is_deleted_only_after_the_claims_have_taken_its_data_to_the_trash(site):
+    shop, left = site.shop, []
+
+    def note_claims(obj, _):
+        is_point = obj.key == ObjectKey("RestorePoint", "shop", site.point)
+        if is_point and (obj.metadata.deletion_timestamp or not shop.names("RestorePoint")):
+            left.append(shop.names("PersistentVolumeClaim") + shop.names("PersistentVolume"))
+
+    site.world.agents[0].cache.observe(note_claims)
+
+    site.run(REMOVE)
+
+    assert left
+    assert not any(left)
+
+
+def test_a_folders_newest_data_stays_in_an_ordinary_volume_whatever_its_policy(site):
+    shop = site.shop
+    site.run(f"edgek volume move db {FILES} n2 -n shop")
+    site.wait(shop.running)
+    shop.write()
+    newest, directory, volume = shop.data(FILES), shop.directory(FILES), shop.volume(FILES).key.name
+    policy = """-p '{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}'"""
+    site.run(f"edgek patch pv/{volume} {policy}")
+
+    output = site.run(REMOVE)
+    site.world.net.run(70.0)
+
+    assert newest <= drive.read(directory)
+    assert f"until you run `edgek volume purge {volume}`" in output
+
+
 def test_nothing_is_removed_without_consent_or_a_name(site):
     plan = site.changes_nothing(f"{REMOVE} --dry-run")
     assert "the volume db, the data of 1 restore point, the data of 2 replicas" in plan
