@@ -23,12 +23,12 @@ def follow(host: Host, step: Step, folder: str = "/root") -> str:
     return done.stdout
 
 
-def on_a_terminal(host: Host, step: Step, user: str = "pi") -> None:
-    """Type a step in the folder where the last one ended, and answer its questions with yes."""
+def on_a_terminal(host: Host, step: Step) -> None:
+    """Type a step as pi, in the folder where the last one ended, and answer yes to questions."""
     line = f'cd "$(cat ~/.folder 2> /dev/null)"; {step.command} && pwd > ~/.folder'
     terminal = f"script -qec {shlex.quote(line)} /dev/null"
     keys = "" if step.shown else "y\n" * 3
-    done = host.attempt(f"runuser -l {user} -c {shlex.quote(terminal)}", keys)
+    done = host.attempt(f"runuser -l pi -c {shlex.quote(terminal)}", keys)
     print(f"$ {step.command}\n{done.stdout}")
     assert done.returncode == 0, step.line
     assert not step.shown or done.stdout.splitlines() == step.shown

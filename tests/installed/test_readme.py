@@ -79,9 +79,12 @@ def test_a_light_host_differs_only_as_the_manual_says(first):
 
 
 def test_the_tour_of_a_project(first):
+    # A rig's /root is on an overlay, whose ids few kernels can map for a grant.
+    first.run("useradd -m -s /bin/bash -G edgek pi; chmod 700 /home/pi")
+    first.run("echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
     try:
         for step in tours()[PROJECT]:
-            on_a_terminal(first, step, user="root")
+            on_a_terminal(first, step)
     finally:
         first.run("edgek delete namespace notes --ignore-not-found")
 
