@@ -36,13 +36,6 @@ def install(host: Host, options: str = "", stdin: str = "") -> str:
     return host.run(f"{VENV}/bin/edgek install {options}", stdin)
 
 
-def install_release(host: Host, options: str = "", stdin: str = "") -> str:
-    """Run the last release's `edgek install`, and return its output."""
-    host.run(f"mkdir -p {VENV.parent}")
-    cache.sh("cp", "-a", released_environment(), host.path(str(VENV)))
-    return install(host, options, stdin)
-
-
 def install_a_copy(host: Host, options: str = "") -> None:
     """Run `edgek install` from another folder, so that it puts the environment in place itself."""
     cache.sh("cp", "-aT", current_environment(), host.path("/root/new"))

@@ -111,7 +111,7 @@ def level(host):
 @pytest.mark.story("upgrade from the release")
 def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade(boot):
     host = boot("pi")
-    environments.install_release(host, "--sample")
+    releases.install(host, release.LAST, "--sample")
     host.run("mkdir -p /home/pi/ledger/data; cat > /home/pi/ledger/compose.yaml", LEDGER)
     host.run("edgek host folder /home/pi/ledger --keep-owners --trust-edgek")
     host.run("cd /home/pi/ledger; edgek compose up -d --wait")
