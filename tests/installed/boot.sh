@@ -10,7 +10,15 @@ mountpoint -q . || options="volatile,$options"
 rm -rf work/work  # A mark in it forbids a second volatile mount.
 mount -t overlay overlay -o "$options" root
 mount --bind var root/var  # Podman's overlay storage cannot lie on an overlay
-mkdir -p home && mount --bind home root/home  # Few kernels can map the ids of an overlay
+# Tests grant folders in these two, and few kernels can map the ids of an overlay.
+for folder in home srv; do
+  mkdir -p $folder
+  mount --bind $folder root/$folder
+done
+if [ -d "$2/srv/apt" ]; then  # It is a bare system's repository.
+  mkdir -p root/srv/apt
+  mount --bind -o ro "$2/srv/apt" root/srv/apt
+fi
 cd root
 mkdir -p opt/images old
 mount --bind -o ro "$3" opt/images

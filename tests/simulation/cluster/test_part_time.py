@@ -1,6 +1,5 @@
 """Five hosts, of which three are switched off at times."""
 
-from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -25,22 +24,29 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED
 from edgek.projects.start_report import Stage
 from edgek.projects.updates.attempts import group_waits
-from edgek.server.context import Context
-from edgek.server.native import insight
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.behaviours.job import JOB
 from edgek.status.behaviours.node import node_state
 from edgek.status.reports.starts import start_of
 from tests.simulation.cluster import manifests, released
+from tests.simulation.cluster.lab import (
+    BENCHES,
+    assert_settled,
+    runs_in,
+    status_of,
+    summary,
+    switch_off,
+    switch_on,
+    world,  # noqa: F401
+)
 from tests.simulation.cluster.operators import AT_MOST_ONCE
-from tests.simulation.cluster.part_time import label, record_levels
+from tests.simulation.cluster.part_time import label
 from tests.simulation.cluster.stateful_trials import isolate
-from tests.simulation.cluster.world import ClusterWorld, small_limits
 from tests.simulation.controllers.host import Broken
 from tests.support import release
 from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 
-BENCHES = ("n3", "n4", "n5")
+# ruff: noqa: F811
 CRON = manifests.cron_job("dump", **AT_MOST_ONCE)
 needs_release = pytest.mark.skipif(not release.is_available(), reason="it needs git's history")
 beside_a_release = pytest.mark.parametrize(
@@ -48,42 +54,6 @@ beside_a_release = pytest.mark.parametrize(
     [pytest.param("", id="new"), *(pytest.param(c, marks=needs_release) for c in released.COMMITS)],
     indirect=True,
 )
-
-
-@pytest.fixture
-def world(request):
-    with small_limits():
-        world = ClusterWorld(0, 5, stateful=True)
-        world.stormy = world.net.weather = world.fair
-        for name in BENCHES:
-            world.machines[name].release = getattr(request, "param", "")
-        record_levels(world.agents[0])
-        with released.rules(world):
-            yield world
-
-
-def switch_off(world, names=BENCHES):
-    for name in names:
-        world.stop(world.machines[name], power=True)
-
-
-def switch_on(world, names=BENCHES):
-    for name in names:
-        world.start(world.machines[name])
-
-
-def summary(world):
-    return behaviours.summary(world.agents[0].snapshot, world.agents[0].wall())
-
-
-def assert_settled(world):
-    assert world._within(20, lambda: summary(world).state == SETTLED), summary(world).objects
-
-
-def runs_in(world, minutes):
-    before = len(world.ledger.scheduled)
-    world.net.run(60 * minutes)
-    return len(world.ledger.scheduled) - before
 
 
 def on_bench(doc):
@@ -268,20 +238,6 @@ def test_a_replica_waits_for_a_part_time_host_and_catches_up(world, off):
     switch_on(world, [off])
     assert not world._within(120, lambda: verdict().state == UNSETTLED), verdict()
     assert (verdict().state, verdict().awaited_hosts) == (SETTLED, ())
-
-
-def status_of(agent, rights=None):
-    config, cache = SimpleNamespace(node_name="n1"), SimpleNamespace(snapshot=agent.snapshot)
-    context = Context(
-        config=config,
-        store=agent.store,
-        cache=cache,
-        pod_io=None,
-        status_source=dict,
-        now=agent.wall,
-        rights=rights,
-    )
-    return insight.status(context)
 
 
 def test_work_that_waits_for_a_part_time_host_is_named_with_it(world, monkeypatch):

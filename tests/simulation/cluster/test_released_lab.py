@@ -8,7 +8,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod_state import is_active
 from edgek.api.pod import Pod
 from tests.fakes.store import MemoryTxn
-from tests.simulation.cluster.test_part_time import (
+from tests.simulation.cluster.lab import (
     BENCHES,
     assert_settled,
     runs_in,

@@ -1,17 +1,15 @@
 """A pass handles what has changed, and its shortcuts survive accidents."""
 
 import fcntl
-import os
 import shutil
 import subprocess
 import sys
 import time
-from functools import partial
 
 import pytest
 
-from edgek.storage.copies.node import worker_command
-from tests.integration.storage.copies.copying import disk, put, tree
+from tests.integration.storage.copies.copying import disk, tree
+from tests.integration.storage.copies.library_passes import isolated, renew
 from tests.site import photos
 from tests.support import privileges
 from tests.support.storage.copy_workers import Broken, Replica, mounted
@@ -19,13 +17,6 @@ from tests.support.storage.copy_workers import Broken, Replica, mounted
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
 NO_WHOLE_MIRROR = "from edgek.storage.worker.transfer import spare; del spare.link_tree"
 DIES_AT_LINK = "import os; os.link = lambda *_, **__: os._exit(9)"
-
-
-def isolated(do, **job):
-    """Hide other tests' processes from the sender. Their open files have the same small inode
-    numbers as those of a new disk, which it would then compare by content."""
-    prefix = ["unshare", "--pid", "--kill-child", "--mount-proc"] if do == "send" else []
-    return [*prefix, *worker_command(do, **job)]
 
 
 @pytest.fixture
@@ -37,18 +28,6 @@ def replica(tmp_path):
         time.sleep(0.1)
         replica.renew()
         yield replica
-
-
-def change(replica, number):
-    """Write to one thumbnail, and rename the directory of another."""
-    first, second = sorted(replica.source.glob("thumbs/*/*/*"))[2 * number : 2 * number + 2]
-    put(first, 0, os.urandom(9))
-    second.parent.rename(replica.source / f"moved-{number}")
-
-
-def renew(replica, number, **options):
-    replica.renew(partial(change, replica, number), **options)
-    assert tree(replica.data()) == tree(replica.source)
 
 
 def test_neither_the_listing_nor_the_spare_is_handled_whole(replica):

@@ -8,7 +8,7 @@ import pytest
 
 from edgek.storage.layout import on_disk
 from tests.integration.storage.copies.copying import disk, tree
-from tests.integration.storage.copies.test_pass_costs import isolated, renew
+from tests.integration.storage.copies.library_passes import isolated, renew
 from tests.site import photos
 from tests.support import privileges, release
 from tests.support.storage.copy_workers import Replica

@@ -18,14 +18,13 @@ from edgek.server import guard, listener
 from edgek.server.dashboard import lasting, link_port, login, sessions, watches
 from edgek.server.http.messages import Peer
 from edgek.util import atomic
-from tests.shell.server.dashboard.page import LINK, LOGIN, PODS, Page, bearer
+from tests.shell.server.dashboard.lasting_logins import LASTING, MONTH_S, listed, log_in, status
+from tests.shell.server.dashboard.page import LINK, LOGIN, Page
 from tests.shell.server.documents import EDGEK
 from tests.support.cluster.peerkit import until
 from tests.support.paths import FIXTURES
 from tests.support.server.accesskit import CREDENTIALS, serving_tls
 
-MONTH_S = 30 * 86_400
-LASTING = f"{LINK}?open=true&ttlSeconds={MONTH_S}"
 ANN = "/apis/edgek.dev/v1/users/ann"
 BINDINGS = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings"
 
@@ -35,20 +34,6 @@ def clock(monkeypatch):
     monkeypatch.setattr(guard, "RECHECK_S", 0.02)
     monkeypatch.setattr(watches, "HEARTBEAT_S", 0.02)
     return SimpleNamespace(now=time.time())
-
-
-async def log_in(site, pair=None):
-    asker = await (site.client(pair) if pair else site.world.client())
-    code = (await asker.ask("POST", LASTING)).json()["code"]
-    return (await (await site.client()).ask("POST", LOGIN, {"code": code})).json()["token"]
-
-
-async def status(site, token, method="GET", path=PODS):
-    return (await (await site.client()).ask(method, path, headers=bearer(token))).status
-
-
-async def listed(site):
-    return (await site.admin("GET", CREDENTIALS)).json()["logins"]
 
 
 async def open_page(site, token):

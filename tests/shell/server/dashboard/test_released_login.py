@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.shell.server.dashboard.test_lasting import listed, log_in, status
+from tests.shell.server.dashboard.lasting_logins import listed, log_in, status
 from tests.support import release
 from tests.support.server.accesskit import CREDENTIALS, serving_tls
 
@@ -15,13 +15,19 @@ def serve(state_dir, tokens):
 
     import trio
 
-    from tests.shell.server.dashboard.test_lasting import listed, log_in, status
-    from tests.support.server.accesskit import serving_tls
+    from tests.shell.server.dashboard.page import LINK, LOGIN, PODS, bearer
+    from tests.support.server.accesskit import CREDENTIALS, serving_tls
+
+    async def ask(site, *request, **options):
+        return await (await site.client()).ask(*request, **options)
 
     async def session():
         async with serving_tls(Path(state_dir)) as site:
-            token = await log_in(site)
-            return token, [await status(site, each) for each in tokens], await listed(site)
+            link = await site.admin("POST", f"{LINK}?open=true&ttlSeconds={30 * 86_400}")
+            token = (await ask(site, "POST", LOGIN, {"code": link.json()["code"]})).json()["token"]
+            answers = [await ask(site, "GET", PODS, headers=bearer(each)) for each in tokens]
+            logins = (await site.admin("GET", CREDENTIALS)).json()["logins"]
+            return token, [answer.status for answer in answers], logins
 
     return trio.run(session)
 
