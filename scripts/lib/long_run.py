@@ -1,6 +1,6 @@
 """Runs the long tier's files, the most urgent first, for as long as it may.
 
-Usage: python3 -m scripts.lib.long_run FOLDER [--minutes N] [--workers N] [FILE…]
+Usage: python3 -m scripts.lib.long_run FOLDER [--minutes N] [--workers N] [FILE OR FOLDER…]
 
 Each file runs whole, in a pytest of its own, whose log and results go to FOLDER. The record is
 written after each file, so an interrupted run loses only those that were under way.
@@ -20,10 +20,10 @@ from pathlib import Path
 from scripts.lib import long_record, report, tiers
 from scripts.lib.long_record import NONE, Row
 
-# What a file is expected to take until it has run once.
-UNKNOWN_S = {"cores": 60, "hosts": 240}
+NARROWING = ("EDGEK_SEEDS", "EDGEK_EXAMPLES")
 ALONE = re.compile(r"mark\.(alone|emulated)")
 POLL_S = 0.2
+WITHOUT_LONG = "To run only some tests, seeds or examples, leave out --long."
 
 
 @dataclass
@@ -45,21 +45,27 @@ class Run:
         self.deadline = time.monotonic() + 60 * minutes
         self.rows = long_record.read()
         self.commit = long_record.clean_commit()
-        if strangers := [str(file) for file in chosen if file not in self.rows]:
-            sys.exit(f"scripts/test: the long tier has no file {', '.join(strangers)}")
         newest, *_ = long_record.history() or ["0"]
-        self.seed = os.environ.get("EDGEK_FIRST_SEED") or str(int(newest[:6], 16))
-        files = chosen or long_record.due(self.rows)
+        self.given_seed = os.environ.get("EDGEK_FIRST_SEED")
+        self.seed = self.given_seed or str(int(newest[:6], 16))
+        files = [file for path in chosen for file in self.files_in(path)]
+        files = dict.fromkeys(files or long_record.due(self.rows))
         self.waiting = [Attempt(file, self.seed_of(self.rows[file])) for file in files]
         self.running: list[Attempt] = []
         self.results: dict[Path, str] = {}
 
+    def files_in(self, path: Path) -> list[Path]:
+        if files := [file for file in self.rows if file.resolve().is_relative_to(path.resolve())]:
+            return files
+        sys.exit(f"scripts/test: {path} is no file or folder of the long tier. {WITHOUT_LONG}")
+
     def seed_of(self, row: Row) -> str:
-        return self.seed if row.failing_seed == NONE else row.failing_seed
+        return self.seed if self.given_seed or row.failing_seed == NONE else row.failing_seed
 
     def expected_s(self, file: Path) -> float:
+        """A file that has never run may start for as long as any time is left."""
         seconds = self.rows[file].seconds
-        return UNKNOWN_S[tiers.stage_of(file)] if seconds == NONE else float(seconds)
+        return 0 if seconds == NONE else float(seconds)
 
     def slots_of(self, attempt: Attempt) -> int:
         if attempt.is_second or ALONE.search(attempt.file.read_text()):
@@ -106,7 +112,9 @@ class Run:
         row = self.rows[attempt.file]
         if attempt.process.returncode == 0 and not any(test["skipped"] for test in tests):
             result = "passed"
-            row.seconds, row.failing_seed = str(seconds), NONE
+            row.seconds = str(seconds)
+            if row.failing_seed == attempt.seed:
+                row.failing_seed = NONE
             if self.commit and self.commit == long_record.clean_commit():
                 row.passed_at = self.commit
         elif attempt.process.returncode in (0, 5) and tests and not report.failures(tests):
@@ -116,7 +124,8 @@ class Run:
             self.waiting.insert(0, Attempt(attempt.file, attempt.seed, is_second=True))
         else:
             result = "FAILED"
-            row.failing_seed = attempt.seed
+            if row.failing_seed == NONE:
+                row.failing_seed = attempt.seed
         long_record.write(self.rows)
         self.results[attempt.file] = result
         print(f"{result:7} {seconds:5} s {attempt.file}", flush=True)
@@ -144,6 +153,8 @@ class Run:
             f"=== files: {results.count('passed')} passed, {results.count('FAILED')} failed, "
             f"{results.count('skipped')} had skipped tests, {results.count('left')} are left"
         )
+        if set(results) == {"left"}:
+            return f"{text}\nEach of them takes longer than that. Give more --minutes."
         if not self.commit or self.commit != long_record.clean_commit():
             return f"{text}\nA pass is recorded only for a commit without further changes."
         return f"{text}\nCommit {long_record.RECORD}, so that any machine can go on from here."
@@ -155,7 +166,11 @@ def main() -> int:
     parser.add_argument("files", type=Path, nargs="*")
     parser.add_argument("--minutes", type=float, default=math.inf)
     parser.add_argument("--workers", type=int, default=2 * len(os.sched_getaffinity(0)))
-    args = parser.parse_intermixed_args()
+    args, unknown = parser.parse_known_intermixed_args()
+    if refused := [*unknown, *filter(os.environ.get, NARROWING)]:
+        sys.exit(
+            f"scripts/test: --long runs whole files, and takes no {refused[0]}. {WITHOUT_LONG}"
+        )
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     run = Run(args.folder, args.workers, args.minutes, args.files)
@@ -163,6 +178,7 @@ def main() -> int:
     try:
         run.run()
     except KeyboardInterrupt:
+        print("=== interrupted: the record has the files that had ended")
         return 2
     print(run.summary())
     return int("FAILED" in run.results.values())

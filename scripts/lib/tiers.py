@@ -19,7 +19,7 @@ DURATIONS = Path("tests/durations.tsv")
 HEADER = "# The seconds of each file's tests in CI. `scripts/test --record-durations` writes it.\n"
 COMPUTING = ("unit", "reference", "shell", "simulation")
 WHOLE_AGENTS = ("e2e", "installed")  # These always take long, and need the second tier's images.
-FIRST_SHARE = {"cores": 0.7, "hosts": 0.2}
+FIRST_SHARE = {"cores": 0.8, "hosts": 0.15}
 QUICK_SHARE = 0.1
 # A file has work for the long tier if it has long tests, or more seeds or examples to try.
 LONG = re.compile(r"mark\.long|^from (tests\.simulation\.(seeds|running)|hypothesis)\b", re.M)

@@ -392,7 +392,7 @@ def pack_working_tree(archive: Path) -> None:
 
 
 def tree_digest(*paths: str) -> str:
-    """Return a hash of the working tree's files below these paths, or of all."""
+    """Return a hash of the working tree's files below these paths."""
     digest = hashlib.sha256()
     for name in sorted(name for name in _tree_files(*paths) if (ROOT / name).is_file()):
         digest.update(name.encode() + (ROOT / name).read_bytes())
@@ -419,7 +419,8 @@ def wheel() -> Path:
             offline = ["--no-index", "--find-links", dependencies()]
             sh(_pip(), "-m", "pip", "wheel", "--no-deps", *offline, "-w", into, tree)
 
-    return next(_cached("wheel", tree_digest(), build).glob("edgek-*.whl"))
+    digest = tree_digest("edgek", "systemd", "pyproject.toml", "README.md", "LICENSE")
+    return next(_cached("wheel", digest, build).glob("edgek-*.whl"))
 
 
 def one_file(arch: str = "") -> Path:

@@ -223,6 +223,13 @@ def test_a_long_run_goes_on_from_its_record_and_keeps_a_failing_seed(project):
     assert f"EDGEK_FIRST_SEED={seed} scripts/test --long tests/e2e/test_bad.py" in done.stdout
     assert project.record() == {"bad": ("-", seed), "good": (first, "-")}
 
+    done, ran = project.run_long("tests/e2e", EDGEK_FIRST_SEED="5")
+    assert (done.returncode, ran) == (0, [("bad", "5"), ("good", "5")])
+    assert project.record()["bad"][1] == seed, "another seed says nothing about the kept one"
+    done, ran = project.run_long(EDGEK_SEEDS="7")
+    assert (done.returncode, ran) == (1, [])
+    assert "takes no EDGEK_SEEDS" in done.stderr
+
     second = project.commit()
     done, ran = project.run_long()
     assert (done.returncode, ran) == (0, [("bad", seed)])
@@ -230,13 +237,15 @@ def test_a_long_run_goes_on_from_its_record_and_keeps_a_failing_seed(project):
 
 
 def test_a_file_that_would_end_too_late_is_left(project):
-    project.write("tests/e2e/test_hour.py tests/e2e/test_minute.py", LONG_TEST)
+    project.write(
+        "tests/e2e/test_hour.py tests/e2e/test_minute.py tests/e2e/test_new.py", LONG_TEST
+    )
     rows = "tests/e2e/test_hour.py\t3600\t-\t-\ntests/e2e/test_minute.py\t60\t-\t-\n"
     project.write(str(long_record.RECORD), rows)
     project.commit()
-    done, ran = project.run_long("--minutes=59")
-    assert [name for name, _ in ran] == ["minute"]
-    assert "1 passed, 0 failed, 0 had skipped tests, 1 are left" in done.stdout
+    done, ran = project.run_long("--minutes=30")
+    assert [name for name, _ in ran] == ["minute", "new"]
+    assert "2 passed, 0 failed, 0 had skipped tests, 1 are left" in done.stdout
 
 
 @pytest.mark.parametrize("cause", ["skipped", "uncommitted"])

@@ -6,14 +6,15 @@ import json
 import os
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import trio
 
+from tests.support import polling
 from tests.support.pods.podman_agent import Agent
 from tests.support.pods.podman_host import IMAGE, PodmanHost
 
@@ -54,11 +55,7 @@ async def end(agent: Agent, name: str, grace: int = 20) -> None:
 EDGEK = str(Path(sys.executable).with_name("edgek"))
 
 
-def until(condition: Callable[[], object]):
-    """pytest's time-out ends what never comes."""
-    while not (found := condition()):
-        time.sleep(0.2)
-    return found
+until = partial(polling.until, timeout_s=180)
 
 
 @contextmanager

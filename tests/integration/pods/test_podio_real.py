@@ -16,6 +16,7 @@ import pytest
 
 from tests.support.paths import ROOT
 from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost
+from tests.support.polling import until
 
 pytestmark = pytest.mark.podman
 
@@ -157,19 +158,10 @@ def test_files_of_other_users_are_removed(host, run):
     host.run("chmod", "777", str(where))
     script = "mkdir -m 700 /data/d; echo x > /data/d/f; exec sleep 1000"
     run("-v", f"{where}:/data", image=OTHER_IMAGE, script=script)
-    until(lambda: (where / "d" / "f").exists())
+    until(lambda: (where / "d" / "f").exists(), timeout_s=20)
     play(host, "cleanup_of_what_containers_made")
 
 
 def wait_for(pid, name):
-    until(lambda: Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")[0].endswith(name))
-
-
-def until(condition):
-    """For what happens in a container and cannot be awaited from here."""
-    import time
-
-    deadline = time.monotonic() + 20
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
+    command = Path(f"/proc/{pid}/cmdline")
+    until(lambda: command.read_bytes().split(b"\0")[0].endswith(name), timeout_s=20)

@@ -10,6 +10,7 @@ import pytest
 from tests.support.paths import ROOT
 
 # Text is searched instead of syntax trees, since code for a child process stands in strings.
+HARNESS_IMPORT = re.compile(r"^ *from (tests[\w.]*) import (\([^)]*|.*)", re.MULTILINE)
 TEST_MODULE = re.compile(
     r"\btests(?:\.\w+)*\.test_\w+"
     r"|\bfrom (?:tests[\w.]*|\.[\w.]*) import (?:\([^)]*|[\w, ]*)\btest_\w+"
@@ -41,3 +42,17 @@ def test_nothing_imports_from_a_test_file():
         for mention in TEST_MODULE.findall(path.read_text())
     ]
     assert found == [], "move what is shared into a harness beside the tests, or to tests/support"
+
+
+def test_the_scripts_import_only_what_the_harnesses_have():
+    """Few benchmarks run in CI, so nothing else would notice a helper that was renamed."""
+    wanted = {
+        (module, name)
+        for path in (ROOT / "scripts").rglob("*")
+        if path.is_file() and path.suffix in ("", ".py")
+        for module, names in HARNESS_IMPORT.findall(path.read_text())
+        for name in re.findall(r"(\w+)(?: as \w+)?", re.sub("#.*", "", names))
+    }
+    assert wanted
+    for module, name in sorted(wanted):
+        assert hasattr(__import__(module, fromlist=[name]), name), f"{module} has no {name}"
