@@ -94,6 +94,7 @@ def run_stages(folder, stages, **variables):
         ("starved import", 1, "FAILED\n    test_b.py"),
     ],
 )
+@pytest.mark.long
 def test_only_a_starved_host_earns_a_second_try(tmp_path, failing, code, said):
     second = f"assert 'import' not in {failing!r}\ndef test_it(): pass"
     write_project(tmp_path, {"test_a.py": TESTS, "test_b.py": second})

@@ -93,6 +93,7 @@ def test_a_container_started_after_its_deadline_dies_too(host: PodmanHost, arm):
         assert host.podman("wait", id).strip() == "137"
 
 
+@pytest.mark.long
 def test_another_container_is_left_alone(host: PodmanHost, arm):
     other = host.podman("run", "-d", "--network=none", IMAGE, "sleep", "1000").strip()
     id = host.podman("run", "-d", "--network=none", IMAGE, "sleep", "1000").strip()

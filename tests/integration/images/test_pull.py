@@ -91,6 +91,7 @@ async def test_a_rate_limit_is_named_although_podman_is_silent(host, registry):
         await agent.until_gone("limited")
 
 
+@pytest.mark.long
 async def test_unused_images_go_when_the_disk_is_full(host, registry):
     """Every disk is fuller than 0 %."""
     settings = {"image_gc_high_percent": 0, "image_gc_low_percent": 0, "image_age_min_s": 0.0}

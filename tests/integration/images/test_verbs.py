@@ -131,6 +131,7 @@ def registries(node, tmp_path) -> Iterator[Callable[[], None]]:
         yield stack.close
 
 
+@pytest.mark.long
 def test_registry_settings_and_what_a_registry_refuses(node, registries):
     stop_registries = registries
     with node.agent(

@@ -570,6 +570,7 @@ def test_a_host_that_starts_removes_what_an_earlier_life_announced(balancers, ex
     assert carriers(hosts, external) == []
 
 
+@pytest.mark.long
 def test_an_address_is_kept_while_its_agent_runs_and_ends_without_it(balancers, external):
     """Else a host whose agent was stopped for good would answer beside its successor."""
     hosts, _ = balancers

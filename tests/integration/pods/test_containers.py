@@ -272,6 +272,7 @@ async def test_every_allowed_sysctl_is_applied(host):
 
 
 @pytest.mark.parametrize("field", ["runAsUser", "runAsGroup", "fsGroup", "supplementalGroups"])
+@pytest.mark.long
 async def test_an_id_beyond_the_subordinate_ones_is_named(host, field):
     whole = {field: [1000680000] if field == "supplementalGroups" else 1000680000}
     async with running_agent(host) as agent:

@@ -32,6 +32,7 @@ class Writer:
         return False
 
 
+@pytest.mark.long
 async def test_a_log_is_bounded_and_followed_through_its_rotations(host):
     """A line in about 2 ms: ten files in six seconds."""
     count = f"i=0; while [ $i -lt {LINES} ]; do i=$((i+1)); echo $i; cat /dev/null; done; sleep 999"

@@ -29,6 +29,7 @@ def pod(name: str, command: str) -> dict[str, object]:
     return pod_document(name, container=container, terminationGracePeriodSeconds=2)
 
 
+@pytest.mark.long
 async def test_the_greatest_goes_first(host):
     async with running_agent(host) as agent:
         for name, command in (("small", "sleep 1000"), ("hog", HOG)):

@@ -67,6 +67,7 @@ async def test_these_start_no_move(cluster, words, code, message):
     assert not moves(cluster)
 
 
+@pytest.mark.long
 async def test_a_move_outlasts_its_command_and_a_failure_is_reported(cluster):
     words = ("volume", "move", "data", "logs", "n2")
     assert "the move goes on" in await cluster(*words, "--bandwidth=1M", "--timeout=1ms", code=1)

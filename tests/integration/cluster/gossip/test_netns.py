@@ -106,6 +106,7 @@ def test_a_host_whose_address_changes_under_it_stays_a_member():
         assert (c.last["m0"], c.last["m1"]) == ("alive", "alive")
 
 
+@pytest.mark.long
 def test_hosts_that_all_get_other_addresses_find_each_other():
     """As after a new router: no host is at the address that the others know."""
     with cluster(3) as (hosts, members):

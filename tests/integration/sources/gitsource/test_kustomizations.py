@@ -36,6 +36,7 @@ async def synced(it):
 @pytest.mark.parametrize(
     ("files", "part", "older"), [(FLAT, "a.yaml", False), (LAYERED, "base", True)]
 )
+@pytest.mark.long
 async def test_the_parts_are_refused_until_they_are_renamed(repo, tmp_path, files, part, older):
     def record():
         (doc,) = it.store.list("ConfigMap", "kube-system").docs

@@ -189,6 +189,7 @@ class Library:
             os.kill(pid, signal.SIGCONT)
 
 
+@pytest.mark.long
 async def test_a_second_backup_is_one_run_of_restic_without_placeholders(node, monkeypatch):
     ask, made = sender.Worker.ask, []
 

@@ -20,6 +20,7 @@ def listing(root):
     return sorted(str(path.relative_to(root)) for path in root.rglob("*"))
 
 
+@pytest.mark.long
 def test_root_writes_a_working_program_and_removal_leaves_other_files(tmp_path):
     theirs = ("opt/edgek/README.md", "opt/edgek/edgek/daemon.py", "usr/local/bin/edgek")
     for name in theirs:
