@@ -75,6 +75,18 @@ def test_down_v_of_one_service_spares_what_another_uses(site):
     assert site.shop.names("Deployment") == ["app"]
 
 
+def test_down_v_of_one_service_spares_the_volumes_of_its_dependents(site):
+    site.up(WITH_CACHE.replace("cache: {", "cache: {depends_on: [app], "))
+    site.shop.write()
+    had = {name: site.shop.data(name) for name in ("cache-tmp", "keys")}
+
+    site.run(f"{site.shop.compose} down -v app")
+
+    assert not site.shop.containers()
+    assert claims(site) == ["cache-tmp", FILES, "keys"]
+    assert all(writes <= site.shop.data(name) for name, writes in had.items())
+
+
 def test_rm_v_trashes_only_anonymous_volumes_of_stopped_services(site):
     had = add_cache(site)
     site.changes_nothing(f"{site.shop.compose} rm -f -v")

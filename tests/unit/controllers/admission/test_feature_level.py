@@ -47,6 +47,11 @@ def test_the_refusal_names_the_field_and_the_hosts(kind, spec, path):
     check(kind, spec, member("me"), member("a", "2"), member("b", "3"))
 
 
+def test_the_highest_level_of_several_features_decides():
+    with pytest.raises(Denied, match=r"hostPID needs feature level 3 on every member"):
+        check("Pod", {**TUNED, "hostPID": True}, member("a", "2"))
+
+
 def test_an_update_is_refused_only_for_what_it_adds():
     with pytest.raises(Denied):
         check("Pod", TUNED, member("a"), old={"spec": {}})
