@@ -17,6 +17,7 @@ from pathlib import Path
 TESTS = Path("tests")
 MIRRORS = ("unit", "shell", "integration")  # These have the folders of the source.
 COMPARED = ("controllers", "server")  # tests/reference compares these with Kubernetes.
+FEW = 30  # A module that more tests import is a basis of them all, and no subject of theirs.
 IMPORT = re.compile(r"^ *(?:from ([\w.]+) import (\([^)]*|.*)|import ([\w.]+))", re.MULTILINE)
 
 
@@ -85,6 +86,12 @@ def mirrored_tests(file: Path) -> set[Path]:
     return found
 
 
+def few_importers(file: Path) -> set[Path]:
+    """Return the tests of any package that import the module, unless a great many do."""
+    tests = importers(file).intersection(all_tests())
+    return tests if len(tests) <= FEW else set()
+
+
 def named_tests(file: Path, widely: bool) -> set[Path]:
     """Return the simulations and stories that are named after the module or its folder. `widely`
     compares all folders of both paths."""
@@ -119,7 +126,7 @@ def tests_of(file: Path, widely: bool) -> set[Path]:
             return set((TESTS / "unit").glob("test_test_*.py"))
         case ["edgek", package, *_]:
             compared = below(TESTS / "reference", all_tests()) if package in COMPARED else set()
-            return mirrored_tests(file) | named_tests(file, widely) | compared
+            return mirrored_tests(file) | few_importers(file) | named_tests(file, widely) | compared
         case ["tests", *_] if file.suffix == ".py":
             return users_of_harness(file)
     return set()

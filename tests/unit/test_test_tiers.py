@@ -115,6 +115,7 @@ def project(tmp_path):
         ("edgek/network/new.py", "unit/network/test_a"),
         ("edgek/cluster/gossip/new.py", "unit/cluster/gossip/test_a"),
         ("edgek/cluster/store/core.py", "unit/cluster/gossip/test_a"),
+        ("edgek/util/outbound.py", "unit/network/links/test_a"),
         ("edgek/config.py", "unit/test_config"),
         ("edgek/procedures/move/planning.py", "simulation/commands/test_project_moves"),
         ("tests/unit/network/test_a.py tests/e2e/test_a.py", "unit/network/test_a"),
@@ -125,7 +126,8 @@ def project(tmp_path):
 @pytest.mark.parametrize("committed", [False, True])
 def test_changed_chooses_the_nearest_tests(project, touched, chosen, committed):
     project.write("edgek/network/dns/deep/old.py tests/unit/test_config.py")
-    project.write("tests/unit/network/test_a.py tests/unit/network/links/test_a.py")
+    project.write("tests/unit/network/test_a.py")
+    project.write("tests/unit/network/links/test_a.py", "from edgek.util import outbound")
     project.write("tests/simulation/commands/test_project_moves.py")
     for folder in ("unit", "shell", "integration"):
         project.write(f"tests/{folder}/network/dns/test_a.py")
