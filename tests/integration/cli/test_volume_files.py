@@ -4,6 +4,7 @@ import json
 import os
 import stat
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -157,8 +158,12 @@ async def test_a_terminal_shows_progress(edgek, root):
     ours, theirs = os.openpty()
     argv = [*COMMAND, "volume", "cp", "data:file", str(edgek.home)]
     await trio.run_process(argv, stderr=theirs, env={**edgek.environment, "TERM": "xterm"})
-    shown = os.read(ours, 65536)
-    os.close(ours), os.close(theirs)
+    os.close(theirs)
+    shown = b""
+    with suppress(OSError):  # One read gives only a part, and EIO marks the end.
+        while part := os.read(ours, 65536):
+            shown += part
+    os.close(ours)
     assert b"2.0/2.0 MiB" in shown
 
 
