@@ -2,8 +2,9 @@
 
 Run as a program inside a host (`python -m tests.support.load URL --rate 500 --seconds 20`); prints
 one JSON object {"sent", "ok", "failed", "errors": {words: count}, "p50_ms", "p99_ms",
-"max_ms", "bodies": {text: count}}. A request fails when it is refused, reset, times out or is not
-answered with 200. It stops by itself, and sooner (after the request under way) on SIGTERM.
+"max_ms", "bodies": {text: count}, "failed_s": [first, last]}. A request fails when it is refused,
+reset, times out or is not answered with 200. It stops by itself, and sooner (after the request
+under way) on SIGTERM.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ REQUEST_TIMEOUT_S = 3.0  # longer than one lost SYN; slower than this is lost to
 
 
 async def one(host: str, port: int, path: str, errors: Counter, times: list, bodies: Counter):
+    """Return whether the request succeeded."""
     began = time.perf_counter()
     try:
         with trio.fail_after(REQUEST_TIMEOUT_S):
@@ -34,12 +36,13 @@ async def one(host: str, port: int, path: str, errors: Counter, times: list, bod
                     answer += chunk
     except (OSError, trio.BrokenResourceError, trio.TooSlowError) as error:
         errors[words(error)] += 1
-        return
+        return False
     if not answer.startswith((b"HTTP/1.1 200", b"HTTP/1.0 200")):
         errors[f"answer: {answer[:40]!r}"] += 1
-        return
+        return False
     times.append((time.perf_counter() - began) * 1000)
     bodies[answer.partition(b"\r\n\r\n")[2].decode(errors="replace").strip()] += 1
+    return True
 
 
 def words(error: BaseException) -> str:
@@ -55,6 +58,11 @@ async def run(host: str, port: int, path: str, rate: float, seconds: float) -> d
     errors, times, bodies = Counter(), [], Counter()
     sent, late_s = 0, 0.0
     stop = trio.Event()
+    failed_s = []
+
+    async def send(at_s):
+        if not await one(host, port, path, errors, times, bodies):
+            failed_s.append(round(at_s, 3))
 
     async def watch_signals(task_status=trio.TASK_STATUS_IGNORED):
         with trio.open_signal_receiver(signal.SIGTERM) as signals:
@@ -70,7 +78,7 @@ async def run(host: str, port: int, path: str, rate: float, seconds: float) -> d
                 due = began + sent / rate
                 await trio.sleep_until(due)  # a turn for the others, also when it is late
                 late_s = max(late_s, trio.current_time() - due)
-                nursery.start_soon(one, host, port, path, errors, times, bodies)
+                nursery.start_soon(send, due - began)
                 sent += 1
         outer.cancel_scope.cancel()
     times.sort()
@@ -80,6 +88,7 @@ async def run(host: str, port: int, path: str, rate: float, seconds: float) -> d
         "failed": sum(errors.values()),
         "late_ms": round(late_s * 1000),  # much of it: this machine had no time for the load
         "errors": dict(errors),
+        "failed_s": [min(failed_s), max(failed_s)] if failed_s else [],
         "p50_ms": round(statistics.median(times), 2) if times else None,
         "p99_ms": round(times[int(len(times) * 0.99)], 2) if times else None,
         "max_ms": round(times[-1], 2) if times else None,
