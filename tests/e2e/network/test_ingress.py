@@ -37,7 +37,8 @@ def shop(node: Node):
     node.edgek("apply", "-f", str(SHOP))
     node.apply(ingress_yaml("any-host", "/ Prefix shop-front:80"))
     node.settled()
-    until(lambda: get(node, "/")[1] == "200", timeout_s=30)
+    for host in (HOST, node.address):  # The proxy may get the two Ingresses in two reloads.
+        until(lambda host=host: get(node, "/", "http", host)[1] == "200", timeout_s=30)
     yield node
     node.edgek("delete", "-f", str(SHOP))
     node.edgek("delete", "ingress/any-host", "secret/shop-tls")
