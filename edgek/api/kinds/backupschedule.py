@@ -20,6 +20,8 @@ from edgek.api.quantity import Quantity
 from edgek.util.classes import evolve, field, frozen
 
 RUN = "edgek.dev/run"  # A new value starts a run.
+REHEARSE = "edgek.dev/rehearse"  # A new value has all files of the newest backup rehearsed.
+REHEARSAL_LEVEL = 7  # the feature level from which agents rehearse
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.
 FOLDERS_LEVEL = 4  # the feature level from which agents back up a static volume
 # On a Secret: the repository of its recovery kit, whose schedule may not exist yet.
@@ -80,11 +82,24 @@ class BackupScheduleSpec:
 
 @frozen(kw_only=True)
 class BackupProgress:
-    """What a run is sending."""
+    """What a run is sending, or a rehearsal is restoring."""
 
     source: str = ""  # A claim, a path or an image.
     done_bytes: int | None = None  # How much of it has been read or found unchanged.
     total_bytes: int | None = None  # Its size, if that is known.
+
+
+@frozen(kw_only=True)
+class BackupRehearsal:
+    """A trial restore of one project's newest backup, whose files were compared with it."""
+
+    project: str = ""  # Its namespace.
+    time: datetime | None = None  # When the last rehearsal that ran has ended.
+    files: int | None = None  # How many files that one has restored and compared.
+    total_files: int | None = None  # How many the backup has.
+    problem: str | None = None  # Why it failed, with the files.
+    skipped: str | None = None  # The metadata that a restore leaves out, with the files.
+    not_run: str | None = None  # Why a later one could not run. That is no failure.
 
 
 @frozen(kw_only=True)
@@ -102,6 +117,8 @@ class BackupScheduleStatus:
     last_success_time: datetime | None = None  # When the last complete point was written.
     last_check_time: datetime | None = None  # When data was last read back without an error.
     checks: int | None = None  # How often that was done.
+    rehearsals: tuple[BackupRehearsal, ...] = ()  # One for each project with data in a backup.
+    rehearsed: str | None = None  # The last value of edgek.dev/rehearse that has been served.
     repository: str | None = None  # It has existed, and is therefore never created again.
     request: str | None = None  # The value of the annotation edgek.dev/run when the run began.
     observed_generation: int | None = None  # The generation of the spec that the run has.
