@@ -27,7 +27,15 @@ from edgek.host.runtime.exec.nsexec import Session
 from edgek.network import pacing
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay
-from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
+from edgek.storage.copies.interface import (
+    SNAPSHOT_PREFIX,
+    Comparison,
+    Copy,
+    Located,
+    Pause,
+    Progress,
+    Stage,
+)
 from edgek.storage.copies.staged import StagedCopies, Unchanged
 from edgek.storage.layout import checks, on_disk, records
 from edgek.storage.local import room
@@ -243,6 +251,20 @@ class NodeCopies:
             if record := copies.get(name):
                 return Path(directory, on_disk.COPIES, name, str(record["generation"]), "data")
         raise self._not_found(name)
+
+    async def compare(self, name: str) -> Comparison:
+        """Compare a replica or snapshot with its listing, once a running pass has ended. This reads
+        no content and writes nothing. Raises NotFound."""
+        place = str((await self.path(name)).parents[1])
+        found = await self.query(f"check the copy {name}", "damage", place=place)
+        first = tuple((path, problem) for path, problem in found["first"])
+        return Comparison(compared=found["compared"], count=found["count"], first=first)
+
+    async def refetch(self, name: str, paths: Sequence[str] = ()) -> None:
+        """Have a replica's next pass take these files anew from the source, and also all that
+        differ from its listing. The request is stored with the replica. Raises NotFound."""
+        place = str((await self.path(name)).parents[1])
+        await self.run(f"prepare the repair of {name}", "refetch", place=place, paths=paths)
 
     async def require_room(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False

@@ -20,7 +20,7 @@ from edgek.storage.worker.folders import (
     rewind,
     sub_folders,
 )
-from edgek.storage.worker.transfer import fetched, receiver, sender, stored
+from edgek.storage.worker.transfer import damage, fetched, receiver, sender, stored
 from edgek.storage.worker.wire import Failed, Wire
 
 # The jobs that change nothing, and answer in JSON on stdout.
@@ -29,6 +29,7 @@ QUERIES: dict[str, Callable[..., object]] = {
     "untouched": differences.untouched,
     "differing": differences.differing,
     "compare": differences.compare,
+    "damage": damage.compare,
     "open_files": open_files.find,
     "sub_folders": sub_folders.measure,
     "snapshot_cost": rewind.snapshot_cost,
@@ -53,6 +54,8 @@ def main() -> None:
             stored.activate(**job)
         elif do == "keep":
             fetched.keep(**job)
+        elif do == "refetch":
+            damage.refetch(**job)
         elif do == "check":
             in_place.check(**job)
         elif do == "put":

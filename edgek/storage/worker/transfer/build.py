@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 PROGRESS_S = 0.25
 # In a generation: its listing, and the paths that may not match that.
 LISTING, UNSURE = spare.LISTING, "unsure"
+REFETCH = "refetch"  # It asks the next pass for repairs: see `damage.py`.
 
 
 class Entries:
@@ -74,6 +75,7 @@ class Build:
         self.written = 0  # bytes
         self._syncing: Future[None] | None = None
         self.unsure = set[bytes]()
+        self._damaged = set[bytes]()
         self.parted = set[bytes]()  # names whose file may have other names than at the source
         self.changing = list[bytes]()  # the large files that are unstable
         # The paths that differ from the complete generation, or None if they are not known.
@@ -107,6 +109,14 @@ class Build:
     def is_new(self) -> bool:
         """Whether the next version of the replica or snapshot has been created."""
         return self.generation != self._previous
+
+    def refetch(self, paths: set[bytes]) -> None:
+        """Have the first pass remove these paths from the new version, and fetch them anew."""
+        if paths:
+            spare_note.remove(PLACE)  # The spare may differ from a damaged generation anywhere.
+            self.changed = None
+            self.unsure |= paths | {os.path.dirname(path) or ROOT for path in paths}
+            self._damaged = paths
 
     def large(self) -> Iterator[bytes]:
         """Yield the paths of the large files."""
@@ -169,6 +179,8 @@ class Build:
                 assert old is not None
                 gone.add(old)
                 continue
+            if stat.S_ISDIR(new.mode):
+                self._damaged.discard(new.path)  # The files in it may be whole.
             if new.unstable and new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
                 self.changing.append(new.path)
             if old is not None and old.linked and old.inode != new.inode:
@@ -181,6 +193,8 @@ class Build:
                     wanted.add(new)
         for entry in self._names_of(changed):
             wanted.add(entry)  # Only names that are fetched together are linked.
+        while self._damaged:
+            gone.add(listing_exchange.GONE._replace(path=self._damaged.pop()))
         self.unsure = set()
         self._compare_all = False
         if differs:
@@ -272,6 +286,7 @@ class Build:
         version. As part of a project's restore point, they are only staged."""
         if self.is_new:
             self.written += listing_file.store(LISTING, self._listing)
+            host.remove(REFETCH)  # The directory may be that of an earlier generation.
             with open(UNSURE, "wb") as file:
                 file.writelines(path + b"\0" for path in self.unsure)
             self.sync()

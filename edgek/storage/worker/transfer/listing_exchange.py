@@ -14,7 +14,7 @@ from edgek.storage.worker.wire import Message, Wire
 
 _PAGED_VERSION = 3  # With a peer of 2026.12.4 or older, the freeze lists the whole volume.
 _KNOWN, _NEW = b"K", b"N"  # A page's frame has its digest, or else its compressed content.
-_GONE = Entry(b"", 0, 0, 0, 0, 0, 0, 0, False, False, 0)  # No file has the mode 0.
+GONE = Entry(b"", 0, 0, 0, 0, 0, 0, 0, False, False, 0)  # No file has the mode 0.
 
 
 def ask(wire: Wire, before: Sequence[Page], version: int, *, last: bool) -> list[Page]:
@@ -57,7 +57,7 @@ class Lister:
         elif (changes := self._watch.changes()) is None:
             self._send_pages(listing.walk(only=self._only, left_out=self._left_out), digests)
         else:
-            changed = (entry or _GONE._replace(path=path) for path, entry in changes.items())
+            changed = (entry or GONE._replace(path=path) for path, entry in changes.items())
             wire.send("changes")
             wire.write_run(b"".join(map(listing.pack, changed)))
 

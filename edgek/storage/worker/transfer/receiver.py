@@ -19,7 +19,7 @@ from edgek.storage.layout.on_disk import FREE_SPACE
 from edgek.storage.worker import host
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT
-from edgek.storage.worker.transfer import first_copy, sharing, spare, spare_note, stored
+from edgek.storage.worker.transfer import damage, first_copy, sharing, spare, spare_note, stored
 from edgek.storage.worker.transfer.build import Build
 from edgek.storage.worker.transfer.patcher import Patcher
 from edgek.storage.worker.transfer.rsync import BASIS, Rsync
@@ -57,7 +57,8 @@ def receive(wire: Wire, job: Job) -> None:
     is_staged = "point" in job.record
     spec = {"spec": wire.receive()["spec"]} if is_staged else {}
     place, lock = stored.lock_with_descriptor(job.directory, job.name)
-    is_seeded = _seed(job, place)
+    damaged = _seed(job, place)
+    is_seeded = damaged is not None
     unconfined = _confine(job, place)
     previous = _previous(place, job.record)
     if previous:
@@ -67,6 +68,7 @@ def receive(wire: Wire, job: Job) -> None:
     if replaced and (job.guarded or job.pauses):
         spare.renew_if_due(replaced)
     build = Build(wire, replaced, job.verify, is_seeded or is_resumed, job.version)
+    build.refetch(damaged or damage.to_refetch(f"{PLACE}/{replaced}"))
     if job.guarded and not replaced:
         build.resume = partial(first_copy.resume, unconfined, job.record)
     fetcher = Patcher(wire, build, bool(job.source)) if job.version > 1 else Rsync(wire, build)
@@ -92,13 +94,13 @@ def receive(wire: Wire, job: Job) -> None:
     wire.send("done", copy=record)
 
 
-def _seed(job: Job, place: str) -> bool:
-    """Fill a new snapshot with hard links to the job's basis, and return whether that was done. A
-    snapshot that is its own basis becomes unfinished again, and keeps its files."""
+def _seed(job: Job, place: str) -> set[bytes] | None:
+    """Fill a new snapshot with hard links to the job's basis. Return its damaged paths, or None if
+    that was not done. A snapshot that is its own basis becomes unfinished, and keeps its files."""
     if job.basis == job.name:
-        return stored.reopen(place)
+        return set() if stored.reopen(place) else None
     if not job.basis or on_disk.read_copy(place) is not None:
-        return False
+        return None
     host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
     return sharing.seed(place, f"{job.directory}/{on_disk.COPIES}/{job.basis}")
 

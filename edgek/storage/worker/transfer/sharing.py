@@ -7,31 +7,32 @@ is only ever removed by unlinking, and whatever makes a volume of a snapshot cop
 from __future__ import annotations
 
 import errno
-import fcntl
-import os
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import host
-from edgek.storage.worker.transfer import spare
+from edgek.storage.worker.transfer import damage, spare
 from edgek.storage.worker.transfer.build import LISTING, UNSURE
 
 _NO_LINK = (errno.EMLINK, errno.EPERM, errno.EOPNOTSUPP, errno.EXDEV, errno.ENAMETOOLONG)
 
 
-def seed(place: str, basis: str) -> bool:
+def seed(place: str, basis: str) -> set[bytes] | None:
     """Fill the new snapshot at `place` with hard links to the files of the one at `basis`.
 
-    Return False if the basis is gone or the file system refuses the links.
+    Return the paths that are damaged there, or None if the basis is gone, its listing cannot be
+    read, or the file system refuses the links.
     """
     first = f"{place}/1"
-    with suppress(FileNotFoundError), _locked(basis):
+    with suppress(FileNotFoundError), damage.locked(basis):
         record = on_disk.read_copy(basis)
         if record is None:
-            return False
+            return None
         model = f"{basis}/{record['generation']}"
+        found = damage.Damage(model)
+        if found.lacks_listing:
+            return None
         try:
             spare.link_tree(model, first)
             for name in (LISTING, UNSURE):
@@ -39,18 +40,7 @@ def seed(place: str, basis: str) -> bool:
         except OSError as error:
             host.remove(first)
             if error.errno in _NO_LINK:
-                return False
+                return None
             raise
-        return True
-    return False
-
-
-@contextmanager
-def _locked(place: str) -> Iterator[None]:
-    """Keep other workers from renewing or removing the snapshot at `place` during the block."""
-    fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_SH)
-        yield
-    finally:
-        os.close(fd)
+        return found.doubtful()
+    return None

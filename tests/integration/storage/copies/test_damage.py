@@ -1,0 +1,108 @@
+"""A stored copy is compared with its listing, and its damage passes into no later copy."""
+
+import os
+import socket
+import time
+from contextlib import chdir
+
+import pytest
+
+from edgek.storage.worker.transfer import damage as comparison
+from tests.integration.storage.copies.copying import MIB, tree
+from tests.support import privileges
+from tests.support.storage.copy_workers import Point, Replica
+from tests.support.storage.damaging import KINDS, damage
+
+pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
+
+
+@pytest.fixture
+def source(tmp_path):
+    """A volume with a file, a directory and a hard link for each kind of damage."""
+    top = tmp_path / "source"
+    for kind in KINDS:
+        (top / f"{kind}.d/below").mkdir(parents=True)
+        (top / f"{kind}.d/below/file").write_text(kind)
+        (top / f"{kind}\n\udcff").write_text(kind)
+        (top / f"{kind}.first").write_text(kind)
+        (top / f"{kind}.second").hardlink_to(top / f"{kind}.first")
+    (top / "large").write_bytes(os.urandom(MIB + 1))
+    (top / "link").symlink_to("nowhere")
+    os.mkfifo(top / "fifo")
+    with chdir(top), socket.socket(socket.AF_UNIX) as server:
+        server.bind("socket")
+    time.sleep(0.07)  # A file that changed more recently is compared by content in any case.
+    return top
+
+
+def damage_all(data):
+    names = ("{}.d", "{}\n\udcff", "{}.first")
+    return {damage(data / name.format(kind), kind) for kind in KINDS for name in names}
+
+
+def found(copy):
+    problems = comparison.Damage(str(copy.data().parent)).problems
+    return {copy.data().parent / os.fsdecode(path) for path in problems}
+
+
+def overwrite(path):
+    with path.open("r+b") as file:
+        file.write(b"rot")
+
+
+def test_the_comparison_names_each_kind_of_damage_and_changes_nothing(source, tmp_path):
+    replica = Replica(source, tmp_path / "class")
+    replica.renew()
+    whole = {"compared": len(list(source.rglob("*"))) + 1, "count": 0, "first": []}
+    assert comparison.compare(str(replica.place)) == whole
+
+    damaged = damage_all(replica.data())
+    before = tree(replica.place)
+    assert damaged <= found(replica)
+    assert all(path.name.startswith((*KINDS, "stray", "below", "file")) for path in found(replica))
+    answer = comparison.compare(str(replica.place))
+    assert (answer["count"], len(answer["first"])) == (len(found(replica)), 10)
+    assert ("chmod\n\udcff", "has another mode") in answer["first"]
+    assert tree(replica.place) == before
+
+
+def test_a_new_point_takes_what_is_damaged_from_the_volume(source, tmp_path):
+    first = Point(source, tmp_path / "class", "snapshot-1")
+    first.renew()
+    damage_all(first.data())
+    overwrite(first.data() / "large")
+    before = tree(first.data())
+
+    second = Point(source, tmp_path / "class", "snapshot-2", first.name)
+    second.renew()
+    assert tree(second.data()) == tree(source)
+    assert not found(second)
+    assert tree(first.data()) == before
+    shared = "add.d/below/file"
+    assert (second.data() / shared).samefile(first.data() / shared)
+
+
+@pytest.mark.parametrize("version", [3, 1], ids=["patcher", "rsync"])
+def test_a_replica_is_repaired_on_request_and_counts_as_damaged_until_then(
+    source, tmp_path, version
+):
+    replica = Replica(source, tmp_path / "class")
+    replica.version = version
+    replica.renew()
+    (source / "new").touch()
+    replica.renew()
+    damaged = damage_all(replica.data())
+    rotten = replica.data() / "large"
+    status = rotten.stat()
+    overwrite(rotten)
+    os.utime(rotten, ns=(status.st_atime_ns, status.st_mtime_ns))
+    (witness := tmp_path / "witness").hardlink_to(rotten)
+
+    comparison.refetch(str(replica.place), ["large"])
+    assert damaged <= found(replica)
+    for number in range(3):  # The later passes start from the spare.
+        replica.renew()
+        assert tree(replica.data()) == tree(source)
+        assert not comparison.to_refetch(str(replica.data().parent))
+        (source / f"new-{number}").touch()
+    assert witness.read_bytes().startswith(b"rot")
