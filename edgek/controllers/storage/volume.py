@@ -85,7 +85,7 @@ def _reconcile(volume: PersistentVolume, snapshot: Snapshot, me: str, now: float
     if volume.metadata.deletion_timestamp is not None:
         return Result(_finish_deletion(volume, claim, snapshot))
     uid = volume.claim_uid()
-    if claim is None and _is_abandoned(volume, snapshot):
+    if claim is None and is_abandoned(volume, snapshot):
         return Result((delete(volume, expected=True),))
     writes = superseded.dispose(volume, snapshot, now)
     if writes and volume.node() in claims.older_members(snapshot):
@@ -106,9 +106,9 @@ def _reconcile(volume: PersistentVolume, snapshot: Snapshot, me: str, now: float
     return gate.plus(Result((*edit(volume, protected), *put_status(volume, status))))
 
 
-def _is_abandoned(volume: PersistentVolume, snapshot: Snapshot) -> bool:
-    """A claim that outlived a deletion on the other side of a partition has a new uid, but still
-    names its volume."""
+def is_abandoned(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume is to follow its deleted claim. A claim that outlived a deletion on
+    the other side of a partition has a new uid, but still names its volume."""
     uid = volume.claim_uid()
     if not (uid and volume.is_deleted_with_claim() and snapshot.tombstoned(uid)):
         return False

@@ -39,6 +39,7 @@ from edgek.controllers.claims.known_copies import (
 )
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import losses, move, move_checks, promotion, recovery, switch
+from edgek.controllers.storage.volume import is_abandoned
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
@@ -88,6 +89,7 @@ async def listing(
         saved.extend(backup.copy for backup in backed_up)
         unread.extend(problems)
 
+    await _await_deletions(context, key)
     saved = list[KnownCopy]()
     unread = list[str]()
     async with trio.open_nursery() as nursery:
@@ -115,6 +117,18 @@ async def listing(
         "risk": recovery.risk(claim, snapshot),
         "failedOverWith": losses.failed_over_with(claim, snapshot),
     }
+
+
+async def _await_deletions(context: Context, key: ObjectKey) -> None:
+    """Wait a while for the volumes that follow a deleted claim of this name. Until they have, the
+    trash lacks the newest data, and an older entry would pass for it."""
+    snapshot = context.cache.snapshot
+    with trio.move_on_after(SETTLE_S), context.cache.changes((PersistentVolume,)) as changes:
+        while any(
+            is_abandoned(volume, snapshot) and not replicas.is_lost(volume.node(), snapshot)
+            for volume in snapshot.indexed(PersistentVolume, "claim", f"{key.namespace}/{key.name}")
+        ):
+            await changes.wait()
 
 
 def _listed(

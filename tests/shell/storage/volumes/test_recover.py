@@ -178,6 +178,20 @@ async def test_an_older_entry_of_the_trash_is_not_taken_for_the_volume_just_dele
             cli._choose(listing, "trash", "")
 
 
+async def test_a_volume_that_has_yet_to_follow_its_claim_is_awaited(node, autojump_clock):
+    async def follow():
+        await trio.sleep(2)
+        rig.delete_volume("pvc-new")
+
+    async with node() as rig, trio.open_nursery() as nursery:
+        await deleted(rig)
+        await made_again(rig)
+        await rig.remove("web")
+        rig.store.commit_now([Delete(CLAIM)])
+        nursery.start_soon(follow)
+        assert [item["kind"] for item in (await listed(rig))["items"]] == ["trash", "trash"]
+
+
 async def test_an_older_copy_of_a_deleted_claim_would_lose_writes(node, autojump_clock):
     async with node() as rig:
         await deleted(rig)
