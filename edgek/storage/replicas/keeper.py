@@ -1,9 +1,10 @@
 """Manages the replicas' copies on this node: reports their age, and trashes the obsolete ones.
 
 A copy's own record has its time, so this node can report the age after the volume's node has died.
-Only the status has the time of later passes that found no change.
-The state file remembers the volume and the claim of each copy, which a copy in the trash needs when
-those objects are gone. It is written only when they change.
+Only the status has the time of later passes that found no change, and a restart forgets the status
+of another node. So the state file gets that time once the volume's node is lost.
+It also remembers the volume and the claim of each copy, which a copy in the trash needs when those
+objects are gone. It is written only when these change.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from edgek.storage.layout import records
 from edgek.storage.replicas.sender import described, report
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util import files
-from edgek.util.classes import frozen
+from edgek.util.classes import evolve, frozen
 
 log = logging.getLogger(__name__)
 
@@ -50,12 +51,14 @@ class Keeper:
         self._context, self._volumes = context, volumes
         self._path = context.config.state_dir / REPLICAS_FILE
         self._records: dict[str, Any] = {}  # by the name of a copy that is or will be here
+        self._confirmed: dict[str, float] = {}  # the time of the last pass, by a copy's point
         try:
             if data := files.read_private(self._path):
-                self._records = files.load(data, FORMAT, str(self._path))["copies"]
+                state = files.load(data, FORMAT, str(self._path))
+                self._records, self._confirmed = state["copies"], state.get("confirmed", {})
         except EdgekError as error:  # Each copy's own record names its claim too.
             log.warning("replicas.state_unreadable error=%s", error)
-        self._saved = dict(self._records)
+        self._saved = self._state()
         self._listed_for: object = None
         self.copies: dict[str, Copy] = {}  # by name, as of the last listing
 
@@ -67,6 +70,7 @@ class Keeper:
         if inputs != self._listed_for:
             await self.list()
             self._listed_for = inputs
+            self._remember_times()
         for name in sorted({*self.copies, *self._records}):
             await self._discard_if_due(name)
         await self._save()
@@ -75,8 +79,11 @@ class Keeper:
 
     async def list(self) -> None:
         """Read the replicas' copies on this node's disks into `copies`."""
-        copies = await self._volumes.copies.list()
-        self.copies = {c.name: c for c in copies if c.name.startswith(replicas.PREFIX)}
+        self.copies = {
+            c.name: evolve(c, taken_at=max(c.taken_at, self._confirmed.get(c.point, 0)))
+            for c in await self._volumes.copies.list()
+            if c.name.startswith(replicas.PREFIX)
+        }
 
     @asynccontextmanager
     async def kept_point(self, namespace: str, source: str = "") -> AsyncIterator[KeptPoint | None]:
@@ -134,13 +141,27 @@ class Keeper:
             if here and volume is not None:
                 self._records[name] = records.record(volume, replicas.claim_of(replica, snapshot))
 
+    def _remember_times(self) -> None:
+        """Note the time of each copy whose source is lost, for as long as it has the same point."""
+        noted, self._confirmed = self._confirmed, {}
+        for name, copy in self.copies.items():
+            source = self.source_of(name)
+            is_lost = source is not None and replicas.is_lost(source.node(), self._context.snapshot)
+            if copy.point and is_lost:
+                self._confirmed[copy.point] = copy.taken_at
+            elif copy.point in noted:
+                self._confirmed[copy.point] = noted[copy.point]
+
+    def _state(self) -> dict[str, Any]:
+        return {"copies": dict(self._records), "confirmed": self._confirmed}
+
     async def _save(self) -> None:
-        """Write the state file if the records have changed, or remove it if there are none."""
-        if self._records == self._saved:
+        """Write the state file if it has changed, or remove it if there are no records."""
+        wanted = self._state()
+        if wanted == self._saved:
             return
-        wanted = dict(self._records)
-        if wanted:
-            data = files.dump({"copies": wanted}, FORMAT)
+        if self._records:
+            data = files.dump(wanted, FORMAT)
             await trio.to_thread.run_sync(files.write_private, self._path, data)
         else:
             await trio.Path(self._path).unlink(missing_ok=True)

@@ -4,6 +4,7 @@ import time
 
 import pytest
 import trio
+from attrs import evolve
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
@@ -97,6 +98,28 @@ async def test_the_holder_reports_the_age_from_its_own_disk(node, autojump_clock
         listings = copies.listings
         await trio.sleep(600)
         assert copies.listings == listings
+
+
+async def test_a_restart_keeps_the_time_of_a_lost_sources_last_pass(node, autojump_clock, copies):
+    async with node() as rig:
+        await holding(rig, copies)
+        ((name, (stored, path)),) = copies.here.items()
+        stored = evolve(stored, point="p1")
+        # A pass without a change has confirmed the copy, and has not written its record.
+        copies.here[name] = evolve(stored, taken_at=stored.taken_at + 60), path
+        rig.cache.present(NodeLiveness(away={"other": Away(time.time())}))
+        await trio.sleep(5)
+        copies.here[name] = stored, path
+        rig.store.commit_now([PutStatus(KEY, {"node": NODE})])
+        await rig.restart()
+        await rig.until(lambda: status(rig).copy)
+        assert status(rig).copy.time.timestamp() == stored.taken_at + 60
+
+        copies.here[name] = evolve(stored, point="p2"), path
+        rig.store.commit_now([PutStatus(KEY, {"node": NODE})])
+        await rig.restart()
+        await rig.until(lambda: status(rig).copy)
+        assert status(rig).copy.time.timestamp() == stored.taken_at
 
 
 @pytest.mark.parametrize("lost", [False, True])
