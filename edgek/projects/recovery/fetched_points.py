@@ -34,7 +34,8 @@ from edgek.controllers.claims.known_copies import problem_of
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import losses
 from edgek.projects.project import Project
-from edgek.projects.updates.points import new_points, timeline
+from edgek.projects.updates import history
+from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import saved_config, saved_files, versions
 from edgek.util.classes import evolve, frozen
 
@@ -131,7 +132,7 @@ def planned(other: OtherPoint, contents: Contents, snapshot: Snapshot) -> Restor
     meta = ObjectMeta(
         name=_local_name(other, spec, snapshot),
         namespace=other.project,
-        annotations={new_points.GAPS: gaps} if gaps else {},
+        annotations={history.GAPS: gaps} if gaps else {},
     )
     return RestorePoint(metadata=meta, spec=spec)
 

@@ -21,7 +21,7 @@ from edgek.api.pod import PodTemplateSpec
 from edgek.api.stored import digests
 from edgek.api.stored.digests import Digests
 from edgek.api.stored.group_record import PROBATION, Group
-from edgek.api.stored.point_requests import decode_image
+from edgek.api.stored.point_requests import attempt_of, decode_image
 from edgek.api.stored.update_record import OFF, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
@@ -36,6 +36,9 @@ NO_REWIND = f"{records.PREFIX}no-rewind"
 STARTED = f"{records.PREFIX}started-"  # followed by a hash of the image's name
 UNDONE = f"{records.PREFIX}undone-"  # followed by a hash of the image
 OVERTAKEN = f"{records.PREFIX}overtaken-"  # followed by a hash of the service's name
+# The `Group.gaps` of the data, one in each line: on a point, and on a history that came without its
+# attempts from another cluster.
+GAPS = f"{records.PREFIX}gaps"
 
 takes_points = policies.takes_points
 
@@ -58,6 +61,14 @@ class Overtaken:
         """Return this record as JSON, for its annotation."""
         images = {"old": asdict(self.old), "new": asdict(self.new)}
         return orjson.dumps({"service": self.service, "point": self.point, **images}).decode()
+
+
+def gaps_in(holder: Object) -> tuple[str, ...]:
+    """Return the spans that restores have cut out of the data of a point or a history."""
+    attempt = attempt_of(holder) if isinstance(holder, ProjectHistory) else None
+    if attempt and attempt.group:
+        return attempt.group.gaps
+    return tuple(holder.metadata.annotations.get(GAPS, "").splitlines())
 
 
 def of(namespace: str, snapshot: Snapshot) -> ProjectHistory | None:

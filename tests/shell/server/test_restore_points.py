@@ -12,7 +12,8 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import KINDS
-from edgek.api.stored import project_record, saved_config
+from edgek.api.stored import group_record, project_record, saved_config
+from edgek.api.stored.group_record import PASSED, PROJECT, Group
 from edgek.api.stored.point_requests import requests_of
 from edgek.client import settling
 from edgek.cluster.security import pending
@@ -21,6 +22,9 @@ from edgek.controllers.runtime.writes import delete, edit
 from edgek.controllers.storage import losses
 from edgek.errors import Conflict, EdgekError
 from edgek.projects.updates import history
+from edgek.projects.updates.attempts import project_attempts
+from edgek.projects.updates.attempts.groups import Attempt
+from edgek.projects.updates.points import timeline
 from edgek.server.context import caught_up
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import projects
@@ -230,6 +234,22 @@ async def restore_backup(it, docs, namespace):
     if made.writes:
         await commit(it, *map(delete, chosen.outdated.values()), *made.writes)
     return {write.key.name for write in made.writes}
+
+
+async def test_a_backup_brings_back_what_restores_have_taken_back():
+    group = Group(policy=PROJECT, purpose=group_record.RESTORE, gaps=("100.0 200.0",))
+    async with project() as it:
+        attempt = Attempt("shop", group, (), 1, 200.0)
+        await commit(it, *project_attempts.enter(history_in(it), attempt, PASSED, 200.0, "a"))
+        docs = [each for kind in KINDS.kinds for each in it.world.store.list(kind.name).docs]
+    async with cluster() as it:
+        await restore_backup(it, docs, "")
+        snapshot = it.world.cache.snapshot
+        backups = [timeline.Entry("backup", moment, {}) for moment in (50, 150, 250)]
+        standings = timeline.standings("shop", backups, snapshot, 300)
+        assert list(standings) == ["Good", "TakenBack", "Good"]
+        following = project_attempts.next_attempt("shop", Group(policy=PROJECT), snapshot, 300)
+        assert following.group.gaps == group.gaps
 
 
 async def test_a_backup_brings_back_the_history_without_points_or_requests():

@@ -25,6 +25,7 @@ from edgek.projects import wording
 from edgek.projects.updates.attempts import coverage, group_waits, groups
 from edgek.projects.updates.attempts.group_waits import Wait
 from edgek.projects.updates.attempts.groups import Attempt
+from edgek.projects.updates.history import gaps_in
 from edgek.util.classes import evolve
 
 POINT_PREFIX = "point-"
@@ -38,6 +39,12 @@ def last(namespace: str, snapshot: Snapshot) -> Attempt | None:
     if update is None or update.group is None:
         return None
     return Attempt(namespace, update.group, (), update.number, update.since)
+
+
+def gaps(namespace: str, snapshot: Snapshot) -> tuple[str, ...]:
+    """Return the spans that restores have cut out of the project's present data."""
+    history = snapshot.get(ProjectHistory, namespace, HISTORY)
+    return gaps_in(history) if history else ()
 
 
 def under_way(namespace: str, snapshot: Snapshot) -> Attempt | None:
@@ -58,8 +65,7 @@ def next_attempt(namespace: str, group: Group, snapshot: Snapshot, now: float) -
     """Return the attempt that follows the project's last one, with a name for its point."""
     previous = last(namespace, snapshot)
     number = previous.number + 1 if previous else 1
-    gaps = previous.group.gaps if previous else ()
-    group = evolve(group, snapshot=point_name(PROJECT, number, now), gaps=gaps)
+    group = evolve(group, snapshot=point_name(PROJECT, number, now), gaps=gaps(namespace, snapshot))
     return Attempt(namespace, group, (), number, now)
 
 

@@ -52,7 +52,7 @@ def begin(
     """Return the writes with which the restore and the project's workloads enter Reverting.
 
     The point's data may itself lack writes that the current data has. Those are lost again."""
-    inherited = point.metadata.annotations.get(new_points.GAPS, "").splitlines()
+    inherited = history.gaps_in(point)
     gaps = (*inherited, f"{new_points.taken_at(point)} {now}")[-GAPS_MAX:]
     lost = [gap for gap in gaps if gap not in restore.group.gaps]
     restore = evolve(restore, group=evolve(restore.group, gaps=gaps))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from edgek.api import records
 from edgek.api.kinds.restorepoint import ClaimSnapshot, ImageVersion, RestorePoint, RestorePointSpec
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
@@ -18,7 +17,6 @@ from edgek.projects.updates.attempts.groups import Attempt
 from edgek.projects.updates.records import overtaken, versions
 from edgek.util.classes import evolve
 
-GAPS = f"{records.PREFIX}gaps"  # on a point: the `Group.gaps` of its data, one in each line
 REUSE_S = 3600.0  # A rollback to an older point would rewind more than its owner expects.
 
 
@@ -65,9 +63,8 @@ def create_point(
     annotations = (
         {mark.key: mark.text() for mark in overtaken.pending(own, snapshot)} if own else {}
     )
-    last = project_attempts.last(namespace, snapshot)
-    if last and last.group.gaps:
-        annotations[GAPS] = "\n".join(last.group.gaps)
+    if gaps := project_attempts.gaps(namespace, snapshot):
+        annotations[history.GAPS] = "\n".join(gaps)
     meta = ObjectMeta(name=name, namespace=namespace, annotations=annotations)
     return create(RestorePoint(metadata=meta, spec=spec)), *captured.writes
 

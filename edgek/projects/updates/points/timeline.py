@@ -2,7 +2,7 @@
 
 A rollback or a restore of the whole project leaves a gap in its data, from the instant of its point
 to its own. The data takes over the gaps of that point too, so undoing a restore closes its gap.
-No gap is known from before the project was deleted, or came back from a recovery kit.
+No gap is known from before the project was deleted.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import project_attempts
-from edgek.projects.updates.points.new_points import GAPS, taken_at
+from edgek.projects.updates.points.new_points import taken_at
 from edgek.projects.updates.records import versions
 
 
@@ -53,8 +53,7 @@ def standings(
 
 def gaps_at(project: str, snapshot: Snapshot, moment: float = math.inf) -> Sequence[Gap]:
     """Return the gaps that the project's data had at a moment, by default the present ones."""
-    last = project_attempts.last(project, snapshot)
-    present = _parse(last.group.gaps if last else ())
+    present = _parse(project_attempts.gaps(project, snapshot))
     if all(gap.until < moment for gap in present):
         return present
     earlier = [gaps for gap, gaps in restores(project, snapshot).items() if gap.until < moment]
@@ -64,7 +63,7 @@ def gaps_at(project: str, snapshot: Snapshot, moment: float = math.inf) -> Seque
 def restores(project: str, snapshot: Snapshot) -> dict[Gap, Sequence[Gap]]:
     """Return the gap of each known restore or rollback, oldest first, with all gaps after it."""
     points = snapshot.list(RestorePoint, project)
-    recorded = [_parse(point.metadata.annotations.get(GAPS, "").splitlines()) for point in points]
+    recorded = [_parse(history.gaps_in(point)) for point in points]
     found = {
         gap: gaps[: index + 1]
         for gaps in (*recorded, gaps_at(project, snapshot))
