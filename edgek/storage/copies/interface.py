@@ -34,6 +34,7 @@ class Copy:
     left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
     point: str = ""  # the id of the pass that made it together with its project's other replicas
     same_as: str = ""  # If a transfer found no change and staged nothing: the stored copy's point.
+    unwatched: str = ""  # Why its transfer could not watch the files. It is not stored.
 
 
 @frozen

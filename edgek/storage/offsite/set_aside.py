@@ -71,6 +71,7 @@ class Recorder:
         self._root: Entry | None = None  # as that walk has found it
         self._has_device = False
         self._copies = dict[str, tuple[Any, ...]]()  # the version that each copy certainly has
+        self._fingerprints = dict[str, dict[int, int]]()  # of each large copy's chunks, by offset
         self._extras = dict[bytes, Extras]()
         self._in_walk = Changes()  # what the last walk has found to set aside
         self._since_walk = Changes()
@@ -245,6 +246,7 @@ class Recorder:
         """Make or renew the copy of a regular file."""
         path = copy_path(entry)
         if self._copies.pop(path, None) != entry[1:8] or entry.unstable:
+            known = self._fingerprints.pop(path, {})
             with ExitStack() as stack:
                 source = os.open(entry.path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
                 stack.callback(os.close, source)
@@ -255,7 +257,9 @@ class Recorder:
                     fcntl.ioctl(target, _FICLONE, source)
                 except OSError:
                     self._require_room(entry.used - os.fstat(target).st_blocks * 512)
-                    _write_differences(source, target, entry.size)
+                    known = _write_differences(source, target, entry.size, known)
+                    if entry.size >= blocks.LARGE:
+                        self._fingerprints[path] = known
         if not entry.unstable and _is_unchanged(entry):
             self._copies[path] = entry[1:8]
 
@@ -297,15 +301,21 @@ def copy_path(entry: Entry) -> str:
     return f"{_FILES}/{hashlib.blake2b(key, digest_size=16).hexdigest()}"
 
 
-def _write_differences(source: int, target: int, size: int) -> None:
-    """Make two files of one size equal. Only chunks that differ are written, so holes stay."""
+def _write_differences(
+    source: int, target: int, size: int, known: dict[int, int]
+) -> dict[int, int]:
+    """Make two files of one size equal, and return the fingerprints of their chunks. The target is
+    not read where it is `known` to match. Only chunks that differ are written, so holes stay."""
+    found = dict[int, int]()
     at = 0
     while True:
         at = min(blocks.next_data(source, at, size), blocks.next_data(target, at, size))
         if at >= size:
-            return
+            return found
         count = min(_CHUNK_BYTES, size - at)
         data = os.pread(source, count, at)
-        if data != os.pread(target, count, at) and os.pwrite(target, data, at) != len(data):
+        found[at] = blocks.fingerprint(data)
+        differs = found[at] != known.get(at) and data != os.pread(target, count, at)
+        if differs and os.pwrite(target, data, at) != len(data):
             raise Failed("its disk is full", "")
         at += count

@@ -10,6 +10,8 @@ import fcntl
 import hashlib
 import mmap
 import os
+import sys
+from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, groupby
@@ -24,9 +26,12 @@ LARGE = 1 << 20  # A smaller file is simply read or written again.
 _DIGEST = 32  # hexadecimal digits of SHA-256; they are zero for a block of zeros
 _ZEROS, _ZERO_PAGE = memoryview(bytes(BLOCK)), bytes(PAGE)
 _READ_AHEAD = 16  # segments
+_HAS_SIPHASH_64 = sys.hash_info.width >= 64 and sys.hash_info.algorithm.startswith("siphash")
 _FIDEDUPERANGE = 0xC0189436  # ioctl_fideduperange(2)
 
 Sums = dict[int, str]  # by the offset of each segment that is no hole: the digests of its blocks
+# By the offset of each segment that this process has read: its blocks' fingerprints and digests.
+Seen = dict[int, tuple[Sequence[int], str]]
 _T = TypeVar("_T")
 
 
@@ -46,11 +51,24 @@ def sums(fd: int, offsets: Iterable[int] | None = None) -> Sums:
     return dict(zip(wanted, digests, strict=True))
 
 
-def differences(fd: int, status: os.stat_result, theirs: Sums) -> Iterator[Piece]:
-    """Read a file once, and yield in order the blocks that differ from these digests."""
+def fingerprint(data: bytes) -> int:
+    """Return a hash of 64 bits that is valid only in this process.
+
+    Python's own is SipHash with a random key, and several times as fast as SHA-256."""
+    if _HAS_SIPHASH_64:
+        return hash(data)
+    return int.from_bytes(hashlib.sha256(data).digest()[:8], signed=True)
+
+
+def differences(
+    fd: int, status: os.stat_result, theirs: Sums, seen: Seen | None = None
+) -> Iterator[Piece]:
+    """Read a file once, and yield in order the blocks that differ from these digests.
+
+    `seen` is kept up to date, and saves the next call the digests of the unchanged blocks."""
     size = status.st_size
     offsets = _segments(fd, status)
-    if not theirs:
+    if not theirs and seen is None:
         for offset in offsets:
             yield from _pieces(offset, _read(fd, offset, size), zeros=False)
         return
@@ -58,14 +76,14 @@ def differences(fd: int, status: os.stat_result, theirs: Sums) -> Iterator[Piece
     def compare(offset: int) -> Iterator[Piece]:
         """Yield the pieces of one segment whose digests differ from the other version's."""
         data = _read(fd, offset, size)
-        ours = _digests(data)
+        ours = _digests(data) if seen is None else _renewed_digests(data, offset, seen)
         other = theirs.get(offset, "").ljust(len(ours), "0")
         if ours != other:
             for at in range(0, len(data), BLOCK):
                 first = at // BLOCK * _DIGEST
                 digest = slice(first, first + _DIGEST)
                 if ours[digest] != other[digest]:
-                    yield from _pieces(offset + at, data[at : at + BLOCK], zeros=True)
+                    yield from _pieces(offset + at, data[at : at + BLOCK], zeros=bool(theirs))
 
     wanted = sorted({*offsets, *(offset for offset in theirs if offset < size)})
     yield from chain.from_iterable(_map(lambda offset: list(compare(offset)), wanted))
@@ -144,6 +162,20 @@ def _digests(data: bytes) -> str:
         else hashlib.sha256(view[at : at + BLOCK]).hexdigest()[:_DIGEST]
         for at in range(0, len(data), BLOCK)
     )
+
+
+def _renewed_digests(data: bytes, offset: int, seen: Seen) -> str:
+    """Return the `_digests` of a segment, and compute only those of the blocks that are new."""
+    parts = [data[at : at + BLOCK] for at in range(0, len(data), BLOCK)]
+    new = array("q", map(fingerprint, parts))
+    old, digests = seen.get(offset, ((), ""))
+    if new != old:
+        digests = "".join(
+            digests[n * _DIGEST : (n + 1) * _DIGEST] if new[n] in old[n : n + 1] else _digests(part)
+            for n, part in enumerate(parts)
+        )
+        seen[offset] = new, digests
+    return digests
 
 
 def _map(function: Callable[[int], _T], offsets: Sequence[int]) -> Iterator[_T]:

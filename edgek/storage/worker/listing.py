@@ -1,8 +1,8 @@
 """Lists a tree with enough detail to tell later, without reading them, which files have changed.
 
 Any change of a file sets its ctime, which no program can set back, with two exceptions. A second
-change in the same tick of the clock leaves it as it is, and so do writes through a shared mapping.
-Files that have just changed or are open for writing are therefore listed as `unstable`.
+change in the same tick of the clock leaves it as it is, and so do some writes to a file that is
+already open (`writers.py`). Files to which either may happen are listed as `unstable`.
 
 Listings are streamed in the order of the walk, so their size does not matter.
 """
@@ -20,11 +20,11 @@ import struct
 import time
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import suppress
 from typing import IO, Any, NamedTuple
 
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import Failed
+from edgek.storage.worker.writers import Writers
 
 ROOT = b"data"  # the first part of every path
 SNAPSHOTS = ".edgek-snapshots"  # At the top of a folder that is a whole disk, it has the copies.
@@ -83,12 +83,13 @@ class Walker:
         self._only = only
         self._skipped = {*left_out, root + b"/" + SNAPSHOTS.encode()}
         self._began = time.time_ns()
-        self.writable = _open_for_writing()
+        self.writers = Writers()
 
     def walk(self, top: bytes, visit: Callable[[bytes], None] | None = None) -> Iterator[Entry]:
         """List `top` and all that is below it. `visit` gets each path before it is read."""
         root = self._root
         long_ago = self._began - _TICK_NS - _ROUNDING_NS_MAX
+        in_use = self.writers.inodes
         waiting = [top]
         while waiting:
             path = waiting.pop()
@@ -106,17 +107,17 @@ class Walker:
                 if path != root and (is_gone(error) or path == root + b"/lost+found"):
                     continue
                 raise
-            ctime = status.st_ctime_ns
-            recent = ctime >= long_ago and _is_recent(ctime, self._began)
-            yield entry(path, status, recent or status.st_ino in self.writable)
+            is_in_doubt = status.st_ctime_ns >= long_ago or status.st_ino in in_use
+            yield entry(path, status, is_in_doubt and self._is_unstable(path, status))
 
     def look(self, path: bytes) -> Entry | None:
         """Return the entry of one path, or None if it is gone."""
         status = lstat(path)
-        if status is None:
-            return None
-        recent = _is_recent(status.st_ctime_ns, self._began)
-        return entry(path, status, recent or status.st_ino in self.writable)
+        return None if status is None else entry(path, status, self._is_unstable(path, status))
+
+    def _is_unstable(self, path: bytes, status: os.stat_result) -> bool:
+        is_recent = _is_recent(status.st_ctime_ns, self._began)
+        return is_recent or self.writers.may_change_unnoticed(path, status)
 
 
 def updated(entries: Iterable[Entry], changes: Changes) -> Iterator[Entry]:
@@ -281,28 +282,3 @@ def path_key(path: bytes) -> bytes:
 def _rounding_ns(time_ns: int) -> int:
     """Return how far a file system that keeps no nanoseconds may have rounded this time."""
     return 0 if time_ns % 100_000 else _ROUNDING_NS_MAX
-
-
-def _open_for_writing() -> set[int]:
-    """Return the inodes that a process has open for writing or in a shared mapping. Devices are
-    ignored, because /proc and stat(2) disagree about them on btrfs."""
-    inodes = set[int]()
-    for pid in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError):
-            with open(f"/proc/{pid}/maps", "rb") as file:
-                rows = (line.split(None, 5) for line in file)
-                inodes.update(int(row[4]) for row in rows if row[1].endswith(b"s"))
-            for fd in os.listdir(f"/proc/{pid}/fd"):
-                with suppress(OSError):
-                    link = f"/proc/{pid}/fd/{fd}"  # That of a socket or a pipe is no path.
-                    if os.readlink(link)[0] == "/" and os.lstat(link).st_mode & stat.S_IWUSR:
-                        inodes.add(_inode(pid, fd))
-    return inodes
-
-
-def _inode(pid: str, fd: str) -> int:
-    """Return the inode of a file that a process has open. fdinfo (Linux 5.14) is preferred, because
-    stat(2) would wait for a file server that is down."""
-    with open(f"/proc/{pid}/fdinfo/{fd}", "rb") as file:
-        number = next((line[4:] for line in file if line.startswith(b"ino:")), None)
-    return int(number) if number else os.stat(f"/proc/{pid}/fd/{fd}").st_ino

@@ -54,6 +54,7 @@ class Watch:
         self._root = root
         self._only = only
         self._left_out = left_out
+        self.obstacle = ""  # why the tree cannot be watched, as a clause for the user
         self._is_sure = False
         self._is_walked = False
         self._watches_max = 0
@@ -82,17 +83,23 @@ class Watch:
             instance, self._inotify = self._inotify, None
         if instance:
             instance.close()
-            for share in self._shares:
-                share.close()
+        for share in self._shares:
+            share.close()
 
-    def walk(self) -> Iterator[Entry]:
-        """List the tree as `listing.walk` does, and watch it from then on. Call this once."""
-        with suppress(OSError):  # The user may have no inotify instance left.
-            if not self._only and _is_one_local_disk(self._root):
+    def walk(self, expected: int = 0) -> Iterator[Entry]:
+        """List the tree as `listing.walk` does, and watch it from then on. Call this once.
+
+        If the `expected` number of entries exceeds the budget, no watch takes memory in vain."""
+        try:
+            self.obstacle = "" if self._only else _obstacle(self._root)
+            if not (self._only or self.obstacle):
                 self._watches_max = _watches_max()
+                self._reserve(expected)
                 self._inotify = inotify.BlockingInotify()
                 self._is_sure = True
                 threading.Thread(target=self._keep_draining, daemon=True).start()
+        except OSError:  # The user may also have no inotify instance left.
+            self._give_up()
         for entry in Walker(self._root, self._only, self._left_out).walk(self._root, self._add):
             if self._is_sure:
                 self._paths.append(entry.path)
@@ -108,12 +115,12 @@ class Watch:
 
         Setting only an access time gives a file a new ctime unheard. All names of the `inodes`
         are therefore listed again in any case."""
-        if not (self._is_walked and self._inotify and _is_one_local_disk(self._root)):
+        if not (self._is_walked and self._inotify) or _obstacle(self._root):
             return None
         # The open files come first, because one that is closed meanwhile then has its event.
         walker = Walker(self._root, self._only, self._left_out)
         touched, replaced = self._reported()
-        wanted = walker.writable.union(inodes)
+        wanted = walker.writers.inodes.union(inodes)
         touched.update(compress(self._paths, map(wanted.__contains__, self._inodes)))
         if not self._is_sure:
             return None
@@ -139,18 +146,26 @@ class Watch:
             return
         try:
             number = self._inotify.add(path, _MASK)
-            while number * _SHARES > len(self._shares) * self._watches_max:
-                self._shares.append(_take_share())
+            self._reserve(number)
         except OSError as error:
             if listing.is_gone(error) or error.errno == errno.EACCES:
                 self._unwatched.append(path)
             else:
-                self.close()
+                self._give_up()
             return
         if number == len(self._first_names):
             self._first_names.append(path)
         else:
             self._other_names.setdefault(number, []).append(path)
+
+    def _reserve(self, watches: int) -> None:
+        """Take enough of the host's budget for so many watches, or raise OSError."""
+        while watches * _SHARES > len(self._shares) * self._watches_max:
+            self._shares.append(_take_share())
+
+    def _give_up(self) -> None:
+        self.obstacle = "the host has too little free memory or too few inotify watches for them"
+        self.close()
 
     def _keep_draining(self) -> None:
         """Read events as they come, because a busy database would soon fill the kernel's queue."""
@@ -219,10 +234,13 @@ def _topmost(paths: Collection[bytes]) -> Iterator[bytes]:
             yield path
 
 
-def _is_one_local_disk(root: bytes) -> bool:
+def _obstacle(root: bytes) -> str:
+    """Return why a tree can change without an event, or "" if it is on one local disk."""
     mounts = table.Table(table.entries())
     path = Path(os.fsdecode(os.path.realpath(root)))
-    return mounts.holding(path).type in _LOCAL and not mounts.below(path)
+    if (kind := mounts.holding(path).type) not in _LOCAL:
+        return f"their file system ({kind}) does not report every change"
+    return "another file system is mounted among them" if mounts.below(path) else ""
 
 
 def _watches_max() -> int:

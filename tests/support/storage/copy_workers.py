@@ -122,6 +122,11 @@ def _run(first, do, **job):
         raise Broken(done.stderr.decode() or f"code {done.returncode}")
 
 
+def read_bytes(pid="self"):
+    """Return how much a process has read so far, also from the page cache and from pipes."""
+    return int(Path(f"/proc/{pid}/io").read_text().split()[1])
+
+
 def frames(file):
     while head := file.read(wire.HEAD.size):
         is_message, length = wire.HEAD.unpack(head)

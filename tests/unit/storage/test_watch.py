@@ -15,7 +15,7 @@ LEFT_OUT = {b"data/cache"}
 
 @pytest.fixture(autouse=True)
 def tree(tmp_path, monkeypatch):
-    if not watch._is_one_local_disk(os.fsencode(tmp_path)):
+    if watch._obstacle(os.fsencode(tmp_path)):
         pytest.skip("the temporary directory is not on a local disk")
     monkeypatch.chdir(tmp_path)
     for name in ("a/file", "a/deep/\udcff", "a.b", "b/file", "still/file"):
@@ -111,3 +111,13 @@ def test_all_watches_have_one_budget(monkeypatch):
         first.close()
         with watch.Watch() as later:
             assert is_sure(later)
+
+
+def test_a_tree_that_is_expected_not_to_fit_gets_no_watch(monkeypatch):
+    monkeypatch.setattr(watch, "_watches_max", lambda: 25)
+    with watch.Watch() as large, watch.Watch() as small:
+        walk = large.walk(expected=26)
+        next(walk)
+        assert (large._inotify, "memory" in large.obstacle) == (None, True)
+        list(small.walk(expected=10))
+        assert (small.changes() is None, small.obstacle) == (False, "")

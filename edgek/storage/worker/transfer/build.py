@@ -73,6 +73,7 @@ class Build:
         self._total = 0
         self._shown = 0.0
         self.written = 0  # bytes
+        self.received = 0  # bytes
         self._syncing: Future[None] | None = None
         self.unsure = set[bytes]()
         self._damaged = set[bytes]()
@@ -224,6 +225,7 @@ class Build:
 
     def advance(self, size: int | None = None) -> None:
         """Count bytes that have arrived, or without a size all that were expected."""
+        self.received += size or 0
         self._done = self._total if size is None else min(self._done + size, self._total)
         if size is None or time.monotonic() - self._shown >= PROGRESS_S:
             self._show()

@@ -53,13 +53,19 @@ class Lister:
         if not request["last"]:
             self._watch.close()
             self._watch = Watch(only=self._only, left_out=self._left_out)
-            self._send_pages(self._watch.walk(), digests)
+            expected = len(digests) // DIGEST_BYTES * pages.ENTRIES
+            self._send_pages(self._watch.walk(expected), digests)
         elif (changes := self._watch.changes()) is None:
             self._send_pages(listing.walk(only=self._only, left_out=self._left_out), digests)
         else:
             changed = (entry or GONE._replace(path=path) for path, entry in changes.items())
             wire.send("changes")
             wire.write_run(b"".join(map(listing.pack, changed)))
+
+    @property
+    def obstacle(self) -> str:
+        """Why the volume cannot be watched, or ""."""
+        return self._watch.obstacle
 
     def stop_watching(self) -> None:
         """End the watches in the background, while the receiver completes its copy."""

@@ -18,7 +18,7 @@ from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.listing import Changes, Entry, path_key
 
 DIGEST_BYTES = 16
-_ENTRIES = 128
+ENTRIES = 128  # on average
 _BYTES_MAX = 128 << 10
 _BRIEF = struct.Struct(">H12xQ24x??Q")  # of `listing.HEAD`: length, size, linked, unstable, used
 
@@ -41,7 +41,7 @@ def split(entries: Iterable[Entry]) -> Iterator[bytes]:
     """Yield the content of each page of a listing."""
     content = bytearray()
     for entry in entries:
-        if (not zlib.crc32(entry.path) % _ENTRIES or len(content) > _BYTES_MAX) and content:
+        if (not zlib.crc32(entry.path) % ENTRIES or len(content) > _BYTES_MAX) and content:
             yield bytes(content)
             content.clear()
         content += listing.pack(entry)

@@ -17,16 +17,18 @@ from typing import Any, NamedTuple
 from edgek.storage.layout import on_disk
 from edgek.storage.layout.on_disk import FREE_SPACE
 from edgek.storage.worker import host
+from edgek.storage.worker.blocks import PAGE
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT
 from edgek.storage.worker.transfer import damage, first_copy, sharing, spare, spare_note, stored
 from edgek.storage.worker.transfer.build import Build
 from edgek.storage.worker.transfer.patcher import Patcher
 from edgek.storage.worker.transfer.rsync import BASIS, Rsync
-from edgek.storage.worker.wire import Failed, Wire
+from edgek.storage.worker.wire import Failed, Message, Wire
 
 PASSES_AHEAD_MAX = 3
 SHORT_PASS_S = 2.0  # After a pass that copied for no longer, the rest is left to the last one.
+LITTLE_BYTES = 4 << 20  # So it is after one that found no more, as another would only read again.
 
 
 class Job(NamedTuple):
@@ -73,8 +75,8 @@ def receive(wire: Wire, job: Job) -> None:
         build.resume = partial(first_copy.resume, unconfined, job.record)
     fetcher = Patcher(wire, build, bool(job.source)) if job.version > 1 else Rsync(wire, build)
     try:
-        taken_at = _copy(wire, build, fetcher, job.pauses)
-        record = _commit(job, build, previous, taken_at, spec)
+        answer = _copy(wire, build, fetcher, job.pauses)
+        record = _commit(job, build, previous, float(answer["taken_at"]), spec)
         if not is_staged:
             on_disk.trash_replaced(unconfined, job.name)
             if job.guarded and build.is_new:
@@ -91,7 +93,7 @@ def receive(wire: Wire, job: Job) -> None:
         raise Failed(f"the disk of {job.directory} is full", FREE_SPACE) from None
     # The switch may come before this process has ended, and needs the lock to fill the trash.
     fcntl.flock(lock, fcntl.LOCK_UN)
-    wire.send("done", copy=record)
+    wire.send("done", copy=record | {"unwatched": answer.get("unwatched", "")})
 
 
 def _seed(job: Job, place: str) -> set[bytes] | None:
@@ -163,31 +165,33 @@ def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
     return previous
 
 
-def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> float:
-    """Transfer the files in repeated passes, and return when the last one began."""
+def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> Message:
+    """Transfer the files in repeated passes, and return the sender's answer to `commit`."""
 
-    def run_pass(*, last: bool) -> float:
-        """Compare the listings and fetch what differs. Return the seconds that fetching took."""
+    def run_pass(*, last: bool) -> bool:
+        """Compare the listings and fetch what differs. Return whether that was much, and slow."""
         gone, wanted = build.compare(last=last)
         began = time.monotonic()
+        before = build.received
         with gone.file, wanted.file:
             fetcher.fetch(gone, wanted, last=last, paused=last and pauses)
-        return time.monotonic() - began
+        found = build.received - before + (gone.count + wanted.count) * PAGE
+        return found > LITTLE_BYTES and time.monotonic() - began > SHORT_PASS_S
 
     for _ in range(PASSES_AHEAD_MAX if pauses else 0):
-        took_s = run_pass(last=False)
+        found_much = run_pass(last=False)
         fetcher.finish(last=False)
         build.advance()
         if build.is_new:
             build.sync()  # so that little is left to sync at the end
-        if took_s <= SHORT_PASS_S:
+        if not found_much:
             break
     run_pass(last=True)
     wire.send("commit")  # This ends the pause.
-    taken_at = float(wire.receive()["taken_at"])
+    answer = wire.receive()
     fetcher.finish(last=True)
     build.advance()
-    return taken_at
+    return answer
 
 
 def _is_disk_full(error: OSError | Failed) -> bool:
