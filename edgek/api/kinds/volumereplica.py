@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from urllib.parse import unquote
 
 from edgek.api.duration import Duration
 from edgek.api.kind import Kind, fill
@@ -13,6 +14,7 @@ from edgek.util.classes import evolve, field, frozen
 INTERVAL, FREEZE_LIMIT = Duration.parse("5m"), Duration.parse("10s")
 FREEZE_LIMIT_MAX = Duration.parse("10m")
 RESTORED = "edgek.dev/restored"  # the epoch that its volume got in the restore that created it
+COPY_ANEW = "edgek.dev/copy-anew-"  # begins an annotation that names a differing file by a hash
 
 
 @frozen(kw_only=True)
@@ -56,6 +58,31 @@ class ReplicaCopy:
 
 
 @frozen(kw_only=True)
+class DifferingFile:
+    """A file whose content differs between the volume and the copy, though neither was changed."""
+
+    path: str  # Its path in the volume, percent-encoded.
+    offset: int = 0  # The start of a piece that differs.
+
+    def name(self) -> str:
+        return unquote(self.path, errors="surrogateescape")
+
+
+@frozen(kw_only=True)
+class ReplicaCheck:
+    """What the comparisons of the copy with its listing and with the live files have found."""
+
+    node: str  # The node whose copy was checked.
+    epoch: int  # Of the volume that it was compared with.
+    time: datetime | None = None  # When the last check ended.
+    files: int = 0  # How many files that check has compared by content.
+    next_tenth: int = 0  # The tenth of the contents that the next weekly check compares, 0 to 9.
+    damage: str | None = None  # The files that differ from the copy's listing.
+    differing: tuple[DifferingFile, ...] = ()  # At most ten.
+    unnamed: int = 0  # How many more files differed.
+
+
+@frozen(kw_only=True)
 class VolumeReplicaStatus:
     """Where the passes go, and what they have achieved."""
 
@@ -66,6 +93,7 @@ class VolumeReplicaStatus:
     # anew when the agent of the volume's node does.
     written_bytes_per_day: int | None = None
     longest_freeze: Duration | None = None  # Of the last day, including passes that failed.
+    check: ReplicaCheck | None = None
 
 
 @frozen(kw_only=True)

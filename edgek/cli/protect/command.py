@@ -13,7 +13,7 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.projects import common
-from edgek.cli.protect import report
+from edgek.cli.protect import checking, report
 from edgek.client import cluster
 from edgek.client.causes import message_lines
 from edgek.client.console import say_lines
@@ -30,6 +30,7 @@ edgek protect --to /mnt/usb/edgek                      back up to a disk
 edgek protect --to sftp:pi@nas:backups --replicas      to a server, and copy to the other host
 edgek protect --to s3:https://s3.example.org/bucket
 edgek protect --kit /media/stick/kit.txt               write the recovery kit again
+edgek protect --check                                  read all copies back now
 """)
 )
 @click.option(
@@ -46,6 +47,7 @@ edgek protect --kit /media/stick/kit.txt               write the recovery kit ag
     type=click.Path(exists=True, file_okay=False),
     help="A folder with a file for each key of the repository's Secret that you already have.",
 )
+@click.option("--check", is_flag=True, help="Check all restore points, replicas and backups now.")
 @common.yes_option
 @common.dry_run_option
 @options.timeout_option("0")
@@ -56,6 +58,7 @@ def protect(
     replicas: bool,
     kit: str | None,
     credentials: str | None,
+    check: bool,
     yes: bool,
     dry_run: bool,
     timeout_s: float,
@@ -66,8 +69,14 @@ def protect(
     It asks for what it needs, tries the repository from every host, and makes the first copies.
     It writes a recovery kit, and proves it by reading from the backup. Keep the kit away from the
     hosts. You can run it again at any time; with the same --to, it makes another backup at once.
-    It exits with 1 if one of the first copies has failed.
+    It exits with 1 if one of the first copies has failed, or if --check finds a fault.
     """
+    if check:
+        if replicas or dry_run or (address, kit, credentials) != (None, None, None):
+            others = "--to, --replicas, --kit, --credentials and --dry-run"
+            raise click.UsageError(f"--check goes with none of {others}")
+        checking.run(timeout_s, form)
+        return
     if "" in (address, kit):
         raise click.UsageError(f"--{'to' if address == '' else 'kit'} needs a value")
     if not address and (credentials or (kit and replicas)):

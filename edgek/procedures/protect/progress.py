@@ -74,7 +74,7 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
         return State([], [f"{lack}; see: edgek why backupschedule/{name}"])
     if progress := status.get("progress"):
         title = titles.get(progress["source"], progress["source"])
-        return State([f"backup of {title}{_amount(progress)}"], [])
+        return State([f"backup of {title}{amount(progress)}"], [])
     if site.has_begun(schedule) and status.get("point"):
         return State(["backup: checking the repository"], [])
     verdict = site.verdict(client, "backupschedules", "", name)
@@ -83,7 +83,7 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
     return State(["backup: a run is in progress"], [])
 
 
-def _amount(progress: Doc) -> str:
+def amount(progress: Doc) -> str:
     """Return the bytes that are done in parentheses, with their total once that is known."""
     done = progress.get("doneBytes")
     total = progress.get("totalBytes")

@@ -9,6 +9,7 @@ DELETE trash?node=&directory=&entry=    removes one of those
 POST restore?node=&entry=           makes one of those the volume of the claim
 POST promote?force=&node=, resume   go on from a replica, or without hearing its node
 GET  snapshots                      those of a claim or a namespace, from all nodes
+POST check[?timeout=]               checks the snapshots and the replicas of all nodes now
 GET  recover[?backups=false]        the copies, best first, and the nodes that did not answer
 GET  import                         a WebSocket; the query may have `replace`, `uid`, `gid`,
     `bandwidth` and `archiveBytes`, and for a new claim `node`, `size` and `storageClass`
@@ -26,15 +27,17 @@ GET  export[?snapshot=&offset=]     a tar archive; of these, only it takes a `vo
 from __future__ import annotations
 
 from functools import partial
+from math import inf
 
 import orjson
+import trio
 
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies
-from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, UnknownRoute
+from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, Unavailable, UnknownRoute
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.rest.events import cluster_events
@@ -64,6 +67,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return await _entry(context, request)
         case "POST", ("promote" | "resume" as action,):
             return await _replica(context, request, action)
+        case "POST", ("check",):
+            return Reply.json(await _check(context, request))
         case "GET" | "POST", ("recover",):
             return await _recover(context, request)
         case "GET", ("snapshots",):
@@ -93,6 +98,16 @@ def _others(context: Context, request: Request) -> Others:
         return list(answer["items"])
 
     return {node: partial(ask, node) for node in cluster_events.others(context, request)}
+
+
+async def _check(context: Context, request: Request) -> Document:
+    from edgek.storage.operations import checks
+
+    if request.peer.node:
+        return {"items": await checks.of_node(context), "silent": []}
+    with trio.move_on_after(request.query.integer("timeout") or inf):
+        return await checks.of_cluster(context, _others(context, request))
+    raise Unavailable("timed out before all copies were checked", hint="allow it more time")
 
 
 def _status(context: Context, query: Query) -> Document:

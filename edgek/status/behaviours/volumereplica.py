@@ -30,6 +30,7 @@ from edgek.controllers.settled import (
 from edgek.controllers.storage import promotion, replica_points, stops
 from edgek.projects.updates.points import replica_holds
 from edgek.status.behaviours.base import Behaviour
+from edgek.status.explain import replica_checks
 from edgek.status.printers.ages import age, human
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
@@ -112,6 +113,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         if not (causes or replicas.target(replica, volume, snapshot, now)[0]):
             remedy = _awaited_host(snapshot) or remedy
         return Settled(UNSETTLED, f"{failure}; {line}", since_s, remedy=remedy, causes=causes)
+    if verdict := replica_checks.verdict(replica, snapshot, now):
+        return verdict
     waiting = _waiting(replica, volume, snapshot, now, since_s)
     if waiting:
         return waiting
@@ -189,6 +192,7 @@ def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str
         return
     yield f"{_copy_line(replica, snapshot, now)} and holds {binary_size(copy.size_bytes)}"
     yield from _point_lines(replica, snapshot)
+    yield from replica_checks.lines(replica, snapshot, now)
     if (written := replica.status.written_bytes_per_day) is not None:
         yield f"its passes write {binary_size(written)} a day"
     if replica.status.longest_freeze is not None:

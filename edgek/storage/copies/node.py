@@ -266,6 +266,20 @@ class NodeCopies:
         place = str((await self.path(name)).parents[1])
         await self.run(f"prepare the repair of {name}", "refetch", place=place, paths=paths)
 
+    async def ask_for_check(self, node: str, name: str, step: str, **job: Any) -> Any:
+        """Have another node do one step of a check on its replica `name`, and return the answer."""
+        async with self._connect({"check": step, "name": name, "job": job}, node) as holder:
+            return (await relay.await_done(holder, f"check the copy on node {node}"))["answer"]
+
+    async def _check(self, step: str, name: str, job: Mapping[str, Any]) -> Any:
+        """Do what `ask_for_check` asks for."""
+        if step == "damage":
+            return (await self.compare(name)).summary(shown=3)
+        if step == "refetch":
+            return await self.refetch(name, job["paths"])
+        place = str((await self.path(name)).parents[1])
+        return await self.query(f"read the copy {name}", "digests", job, place=place)
+
     async def require_room(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
     ) -> None:
@@ -389,6 +403,10 @@ class NodeCopies:
             if "switch" in offer:
                 await self._switch(offer["switch"], offer["point"], offer.get("unchanged", {}))
                 await relay.confirm(sender)
+                return
+            if "check" in offer:
+                answer = await self._check(offer["check"], offer["name"], offer["job"])
+                await relay.confirm(sender, answer=answer)
                 return
             self._refuse_superseded(offer, node)
             directory = await self._directory(offer, "")
@@ -577,10 +595,16 @@ class NodeCopies:
                 await progress(Progress(phase="Restoring", done_bytes=done, total_bytes=total))
                 message = await frames.message()
 
-    async def query(self, what: str, do: str, **job: Any) -> Any:
-        """Return a worker's answer to one of `worker.QUERIES`."""
+    async def query(self, what: str, do: str, more: Mapping[str, Any] = {}, /, **job: Any) -> Any:
+        """Return a worker's answer to one of `worker.QUERIES`. `more` is the part of the job that
+        is too large for a command line."""
+        if more:
+            job["has_input"] = True
         async with await self._start(do, **job) as session:
             worker = relay.Worker(session)
+            if more:
+                with suppress(trio.BrokenResourceError):  # Its failure tells why.
+                    await worker.send(wire.message("input", job=more))
             answer = b""
             while chunk := await worker.receive():
                 answer += chunk
@@ -596,7 +620,7 @@ class NodeCopies:
 def worker_command(do: str, **job: Any) -> list[str]:
     """Return the command line that runs `worker.py` with the job `do`."""
     confines = do in ("send", "receive", "put", "rewind", "rewind_cost", "snapshot_cost")
-    confines |= do in ("make_draft", "put_draft")
+    confines |= do in ("make_draft", "put_draft", "compare_digests")
     own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
     python = [sys.executable, "-I", "-S", "-c", _START, LOCATION]
     return [*own_mounts, *python, json.dumps({"do": do, **job})]

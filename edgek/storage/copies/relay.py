@@ -203,18 +203,19 @@ async def refuse(sender: Connection, error: EdgekError) -> None:
         await sender.send(wire.message("error", **fields))
 
 
-async def confirm(sender: Connection) -> None:
+async def confirm(sender: Connection, **fields: object) -> None:
     """Tell the other node that its request is done, and give it the time to read that."""
     with suppress(trio.BrokenResourceError), trio.move_on_after(LINGER_S):
-        await sender.send(wire.message("done"))
+        await sender.send(wire.message("done", **fields))
         await sender.receive()
 
 
-async def await_done(target: End, what: str) -> None:
-    """Wait for the answer of `confirm`, or raise that of `refuse`."""
+async def await_done(target: End, what: str) -> Message:
+    """Return the answer of `confirm`, or raise that of `refuse`."""
     message = await Frames(target, what).message()
     if message.get("do") != "done":
         raise _error(what, message)
+    return message
 
 
 def _ended(what: str) -> EdgekError:

@@ -30,6 +30,7 @@ from edgek.errors import Conflict, EdgekError
 from edgek.status.printers.ages import human
 from edgek.storage.context import Context
 from edgek.storage.replicas.boot import POLL_S, BootGate
+from edgek.storage.replicas.checker import Checker
 from edgek.storage.replicas.failover import Failovers, Found
 from edgek.storage.replicas.keeper import Keeper, KeptPoint
 from edgek.storage.replicas.sender import Sender, described
@@ -62,6 +63,7 @@ class Replicas:
         self._started = trio.Event()
         self._lock = trio.Lock()  # A copy is not freed while it is being promoted.
         self.boot = BootGate(context, self._gate_changed, at_start=at_start)
+        self.checker = Checker(context, volumes)
 
     async def run(self) -> None:
         """Send, keep and promote copies and watch the replicated volumes, until cancelled."""
@@ -87,6 +89,7 @@ class Replicas:
 
             nursery.start_soon(self._repeat, send)
             nursery.start_soon(self._repeat, self._stopper.step)
+            nursery.start_soon(self._repeat, self.checker.step)
             await self._repeat(self._keep)
 
     async def shut_down(self, budget_s: float) -> None:

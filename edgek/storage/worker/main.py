@@ -13,6 +13,7 @@ from collections.abc import Callable
 
 from edgek.storage.worker import host
 from edgek.storage.worker.folders import (
+    contents,
     differences,
     draft,
     in_place,
@@ -30,6 +31,8 @@ QUERIES: dict[str, Callable[..., object]] = {
     "differing": differences.differing,
     "compare": differences.compare,
     "damage": damage.compare,
+    "digests": contents.digests,
+    "compare_digests": contents.compare,
     "open_files": open_files.find,
     "sub_folders": sub_folders.measure,
     "snapshot_cost": rewind.snapshot_cost,
@@ -46,6 +49,8 @@ def main() -> None:
     host.widen(0)
     host.widen(1)
     try:
+        if job.pop("has_input", False):
+            job |= wire.receive()["job"]
         if do == "send":
             sender.send(wire, **job)
         elif do == "receive":

@@ -8,6 +8,7 @@ import os
 import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -18,9 +19,10 @@ from edgek.storage.layout import on_disk
 from edgek.storage.worker import host, wire
 from edgek.storage.worker.folders import differences, in_place, rewind
 from edgek.storage.worker.main import QUERIES
-from edgek.storage.worker.transfer import receiver, stored
+from edgek.storage.worker.transfer import damage, receiver, stored
+from edgek.storage.worker.transfer.build import REFETCH
 from edgek.storage.worker.wire import Failed
-from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
+from tests.simulation.storage.drive import CONTENT, WRITE_BYTES, Drive, fill, modified_at, read
 
 COPY_S = (0.05, 0.3, 4.0)  # the longest that a pass takes; one is chosen each time
 
@@ -77,6 +79,40 @@ def _keep(directory: str, name: str, source: str, only: str, record: dict[str, A
     on_disk.write(f"{place}/{on_disk.COPY_RECORD}", {**record, **sizes, "generation": 1})
 
 
+def _damage(place: str) -> damage.Answer:
+    """As `damage.compare`. The size in the copy's record stands for its listing."""
+    size = len(read(f"{damage.complete(place)}/data")) * WRITE_BYTES
+    first = (
+        [] if size == on_disk.read_copy(place)["size_bytes"] else [(CONTENT, "has another size")]
+    )
+    return damage.Answer(compared=1, count=len(first), first=first)
+
+
+def _refetch(place: str, paths: list[str]) -> None:
+    Path(damage.complete(place), REFETCH).touch()
+
+
+def _digests(place: str, tenth: int | None, only: Any, after: Any) -> list[Any]:
+    """As `contents.digests`. The one file is in the last tenth, and its time is its version."""
+    data = f"{damage.complete(place)}/data"
+    if after or tenth not in (None, 9) or not read(data) or _damage(place)["count"]:
+        return []
+    return [(CONTENT, 0, WRITE_BYTES, Path(data, CONTENT).read_text(), modified_at(data))]
+
+
+def _compare_digests(source: str, pieces: list[Any]) -> list[str]:
+    """As `contents.compare`. White space stands for bits that have rotted."""
+    ((*_, text, version),) = pieces
+    if modified_at(source) != version or read(source) != set(map(int, text.split())):
+        return ["changed"]
+    return [
+        "same" if Path(source, CONTENT).read_text().count(" ") == text.count(" ") else "differs"
+    ]
+
+
+_CHECKS = {"damage": _damage, "digests": _digests, "compare_digests": _compare_digests}
+
+
 class _Worker:
     """A process, as its `Session` shows it."""
 
@@ -106,6 +142,8 @@ class _Worker:
         """As `worker.main`."""
         do = job.pop("do")
         try:
+            if job.pop("has_input", False):
+                job |= (await self._hear())["job"]
             if do in ("send", "receive"):
                 await (self._send if do == "send" else self._take)(**job)
             elif do == "make_draft":  # A draft only saves time, so none is modelled.
@@ -119,6 +157,11 @@ class _Worker:
                 _keep(**job)
             elif do in ("snapshot_cost", "rewind_cost"):
                 self._stdout.send_nowait(json.dumps(_cost(job["folder"])).encode())
+            elif do in _CHECKS:
+                await self._drive.work()
+                self._stdout.send_nowait(json.dumps(_CHECKS[do](**job)).encode())
+            elif do == "refetch":
+                _refetch(**job)
             elif do in QUERIES:
                 answer = _compare(**job) if do == "compare" else QUERIES[do](**job)
                 self._stdout.send_nowait(json.dumps(answer).encode())
@@ -207,7 +250,7 @@ class _Worker:
         taken_at = (await self._hear())["taken_at"]
         generation = previous["generation"] + 1 if previous else 1
         os.listdir(place)  # Its disk may have died meanwhile.
-        if skips_unchanged and previous:
+        if skips_unchanged and previous and REFETCH not in os.listdir(f"{place}/{generation - 1}"):
             again = {**record, **spec, "taken_at": taken_at, "atomic": pauses}
             has_same_files = sorted(read(f"{place}/{generation - 1}/data")) == files["writes"]
             if has_same_files and receiver._repeats(previous, again):

@@ -106,10 +106,15 @@ def _problem(entry: Entry, status: os.stat_result | None, skipped: set[bytes]) -
 def compare(place: str) -> Answer:
     """Compare the complete generation of a replica or snapshot. A running pass ends first."""
     with locked(place):
-        record = on_disk.read_copy(place)
-        if record is None:
-            raise Failed("the copy is incomplete", "make it again")
-        return Damage(f"{place}/{record['generation']}").answer()
+        return Damage(complete(place)).answer()
+
+
+def complete(place: str) -> str:
+    """Return the directory of a copy's complete generation."""
+    record = on_disk.read_copy(place)
+    if record is None:
+        raise Failed("the copy is incomplete", "make it again")
+    return f"{place}/{record['generation']}"
 
 
 def refetch(place: str, paths: Sequence[str]) -> None:

@@ -1,0 +1,81 @@
+"""Says what the checks of a replica have found, and what a person can do about it."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from collections.abc import Iterator
+
+from edgek.api.advice import command
+from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import replica_checks, replicas
+from edgek.controllers.settled import UNSETTLED, Settled, seconds_since
+from edgek.projects import wording
+from edgek.status.printers.ages import human
+from edgek.util.humanize import counted
+
+
+def findings(replica: VolumeReplica, snapshot: Snapshot) -> Iterator[tuple[str, list[str]]]:
+    """Yield each finding with the steps that end it."""
+    check, volume = replica_checks.current(replica), replicas.volume_of(replica, snapshot)
+    if check is None or volume is None or volume.epoch() != check.epoch:
+        return
+    project, claim, node = replica.key.namespace, replica.spec.claim_name, check.node
+    for file in check.differing:
+        inside = claim if volume.only() else f"{claim}/{file.name()}"
+        name = _shell_word(wording.place_name(project, inside, snapshot))
+        path = _shell_word(f"{claim}:{file.name()}")
+        take = f"edgek project restore {project} replica-{node} --file {path}"
+        anew = command("annotate", replica.key, f"{replica_checks.request_for(file)}=true")
+        yield (
+            f"{name} differs from its replica on node {node}, though neither was changed; "
+            "both stay as they are",
+            [
+                f"to take the replica's version, run `{take}`",
+                f"to copy the live one anew, run `{anew}`",
+            ],
+        )
+    if check.damage:
+        step = f"check the disk of node {node}; the next pass copies these files anew by itself"
+        yield f"the copy on node {node} is damaged: {check.damage}", [step]
+    if check.unnamed:
+        text = f"{counted(check.unnamed, 'more file')} differed from the replica on node {node}"
+        yield text, ["once the named files are mended, `edgek protect --check` names the next"]
+
+
+def verdict(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled | None:
+    """Return the verdict of a replica with findings, or None."""
+    found, check = list(findings(replica, snapshot)), replica_checks.current(replica)
+    if not (found and check):
+        return None
+    (reason, steps), *others = found
+    if others:
+        reason += f"; `{command('why', replica.key)}` has {counted(len(others), 'more finding')}"
+    return Settled(UNSETTLED, reason, seconds_since(check.time, now), remedy="; ".join(steps))
+
+
+def lines(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str]:
+    """Yield what `why` says: the age of the last check, and the findings that the verdict lacks."""
+    check = replica_checks.current(replica)
+    if check and check.time:
+        age, files = human(seconds_since(check.time, now)), counted(check.files, "file")
+        yield f"it was checked {age} ago, against its listing and by the contents of {files}"
+    else:
+        yield "it has not been checked yet; that is done weekly, and by `edgek protect --check`"
+    if obstacle := replica_checks.obstacle(replica, snapshot):
+        yield f"it cannot be checked now: {obstacle}"
+    for text, steps in list(findings(replica, snapshot))[1:]:
+        yield "; ".join((text, *steps))
+
+
+def _shell_word(name: str) -> str:
+    """Quote a file's name such that it is safe in a shell, on a terminal and between backticks."""
+    if name.isprintable() and set(name).isdisjoint("`'\\"):
+        return shlex.quote(name)
+    plain = (c if c.isalnum() or c in " ./:-_" else _escaped(c) for c in name)
+    return f"$'{''.join(plain)}'"
+
+
+def _escaped(character: str) -> str:
+    return "".join(f"\\x{byte:02x}" for byte in os.fsencode(character))
