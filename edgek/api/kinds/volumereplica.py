@@ -93,6 +93,7 @@ class VolumeReplicaStatus:
     # anew when the agent of the volume's node does.
     written_bytes_per_day: int | None = None
     longest_freeze: Duration | None = None  # Of the last day, including passes that failed.
+    unwatched: str | None = None  # Why each freeze has to list all files, which makes it longer.
     check: ReplicaCheck | None = None
 
 

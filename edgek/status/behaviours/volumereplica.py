@@ -197,6 +197,8 @@ def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str
         yield f"its passes write {binary_size(written)} a day"
     if replica.status.longest_freeze is not None:
         yield f"its longest freeze of the last day took {replica.status.longest_freeze}"
+    if cause := replica.status.unwatched:
+        yield f"each freeze lists all files: they cannot be watched, because {cause}"
     claim = replicas.claim_of(replica, snapshot)
     if claim is None or not _why_no_source(claim, volume, snapshot):
         return

@@ -32,9 +32,10 @@ def seconds(replicas: Sequence[VolumeReplica]) -> float:
     return max((replica.spec.freeze_limit or FREEZE_LIMIT).seconds for replica in replicas)
 
 
-def refusal(replicas: Sequence[VolumeReplica], needed_s: float) -> Unavailable:
+def refusal(replicas: Sequence[VolumeReplica], needed_s: float, unwatched: str) -> Unavailable:
     """Return the error for a pass that does not fit. A status has no hint, so its message has the
-    remedy."""
+    remedy. `unwatched` is any reason why a volume's files cannot be watched."""
+    cause = f"; the files cannot be watched, because {unwatched}" if unwatched else ""
     remedy = "no limit is that long, so put the volume on a faster disk or on one with reflinks"
     if needed_s < FREEZE_LIMIT_MAX.seconds:
         advised_s = ceil(min(2 * needed_s, FREEZE_LIMIT_MAX.seconds))
@@ -43,5 +44,5 @@ def refusal(replicas: Sequence[VolumeReplica], needed_s: float) -> Unavailable:
         remedy = f"to allow it, as an administrator run `{raising}`"
     return Unavailable(
         f"finding and copying the last changes takes {ceil(needed_s)} s, which is more than the "
-        f"freezeLimit of {seconds(replicas):g} s, so nothing was frozen; {remedy}"
+        f"freezeLimit of {seconds(replicas):g} s, so nothing was frozen{cause}; {remedy}"
     )

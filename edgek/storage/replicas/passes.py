@@ -90,7 +90,7 @@ class Pass:
         self._snapshot = snapshot
         self._pause = pause
         self._freezes = freezes
-        self._refusal: Unavailable | None = None
+        self._refused_s = 0.0  # what the last passes took, if that exceeds the limit
         self._made = dict[str, Copy]()  # by the replica's uid
         self.failed: Member | None = None  # whose transfer failed first, if one did
 
@@ -107,8 +107,9 @@ class Pass:
             last_passes = partial(self._last_passes, stage, trio.current_time())
             if await together.copy(transfers, last_passes, keeps_fresh=True):
                 return await self._complete(stage)
-            if self._refusal:  # The round has ended, so the next pass resumes from its copies.
-                raise self._refusal
+            if self._refused_s:  # The round has ended, so the next pass resumes from its copies.
+                unwatched = max(copy.unwatched for copy in self._made.values())
+                raise freeze_limit.refusal(batch.replicas, self._refused_s, unwatched)
         raise Conflict("the project kept changing its versions", hint="try again")
 
     def _may_skip_unchanged(self) -> bool:
@@ -151,7 +152,7 @@ class Pass:
             took_s = trio.current_time() - ready_at
             freezes.has_fitted = took_s < limit_s
             if not freezes.has_fitted:
-                self._refusal = freeze_limit.refusal(self._batch.replicas, took_s)
+                self._refused_s = took_s
             return False
         async with self._pause():
             is_held = replica_holds.of(self._batch.namespace, self._snapshot()) is not None

@@ -60,6 +60,7 @@ class Project:
             size_bytes=writes,
             atomic=True,
             point=stage.point,
+            unwatched="they are on a pool",
         )
 
     async def switch(self, _node, names, *_):
@@ -102,6 +103,7 @@ async def test_a_pass_that_cannot_fit_freezes_nothing(autojump_clock):
         with pytest.raises(Unavailable, match="takes 15 s") as refusal:
             await project.renew(freezes)
     assert (project.freezes, project.switched) == (0, [])
+    assert "cannot be watched, because they are on a pool" in refusal.value.message
     words = shlex.split(refusal.value.message.split("`")[1])
     assert words[:3] == ["edgek", "patch", "volumereplica/uploads"]
     project.limit = Duration.parse(json.loads(words[words.index("-p") + 1])["spec"]["freezeLimit"])
