@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 from urllib.parse import urlencode
@@ -29,6 +30,14 @@ def ask(
     text = urlencode({name: value for name, value in query.items() if value}, errors="replace")
     state: State = client.request(method, f"{BASE}/{path}?{text}").json()
     return state
+
+
+def dropped_lines(client: Client, namespace: str, node: str, claim: str) -> Iterator[str]:
+    """Name the metadata that a move from `node` would drop, if that node can and may tell."""
+    query = urlencode({"namespace": namespace, "node": node, "claim": claim})
+    with suppress(Failure):
+        if skipped := client.get(f"/apis/edgek.dev/v1/data/unportable?{query}").get("skipped"):
+            yield f"The move of {claim} drops {escaped(skipped)}."
 
 
 def finish(

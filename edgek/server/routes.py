@@ -184,7 +184,7 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("updates", "pull" | "history" | "next" as part):
             _allow(method, ("GET",) if part == "next" else ("POST",))
             return Route("pulls", rest=rest)
-        case ("data", "next-point" | "point-size"):
+        case ("data", "next-point" | "point-size" | "unportable"):
             _allow(method, ("GET",))
         case ("loops", *_):
             _allow(method, ("GET", "HEAD"))

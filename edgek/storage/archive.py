@@ -492,12 +492,16 @@ def _remove_special_files(directory: str) -> None:
 
 
 def _set_xattr(path: str, key: str, value: bytes) -> None:
-    """Set an extended attribute, unless the file system has none."""
+    """Set an extended attribute, or skip it by the rules of `worker/attributes.py`."""
     try:
         os.setxattr(path, key, value)
     except OSError as error:
-        if error.errno != errno.EOPNOTSUPP:
+        from edgek.storage.worker import attributes
+
+        if not attributes.is_refusal(error, os.fsencode(path)):
             raise
+        if os.fsencode(key) == attributes.ACL:
+            os.chmod(path, attributes.without_acl(stat.S_IMODE(os.stat(path).st_mode), value))
 
 
 def _relative(name: str) -> str:
@@ -539,4 +543,5 @@ def main(verb: str, root: str | None = None, *numbers: str) -> None:
 
 
 if __name__ == "__main__":
+    sys.path.append(str(Path(__file__).parents[2]))
     main(*sys.argv[1:])

@@ -54,6 +54,7 @@ INTO_FOLDER = "edgek.dev/into-folder"  # the path at which its node still has to
 INTO_PARTS = "edgek.dev/into-parts"  # the only paths there that it replaces, as JSON
 PLACING = "edgek.dev/placing"  # the path that its node has begun to overwrite
 PLACED = "edgek.dev/placed"  # for people: the differing files that this spared or replaced
+SKIPPED = "edgek.dev/skipped"  # "NAME TEXT": the metadata that its newest point's snapshot lacks
 IN_DIRECTORY = "in-directory"  # the FROM_COPY of such a volume if its directory is filled already
 REWINDING = "edgek.dev/rewinding"  # what its node still has to restore in place, as JSON
 REWOUND = "edgek.dev/rewound"  # "3 NAME": its epoch 3 began with the data of that restore point

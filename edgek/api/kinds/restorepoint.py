@@ -59,6 +59,7 @@ class ClaimSnapshot:
     size_bytes: int | None = None  # The size of its files.
     written_bytes: int | None = None  # The part of that size which no earlier snapshot had.
     left_out: tuple[str, ...] = ()  # The sub-folders that it lacks. A restore leaves them alone.
+    skipped: str | None = None  # The metadata that could not be copied, with the first few files.
 
 
 @frozen(kw_only=True)

@@ -55,6 +55,7 @@ class ReplicaCopy:
     size_bytes: int = 0  # The total size of its files.
     # The id of the pass that made it. A project's copies with the same id are of one instant.
     point: str | None = None
+    skipped: str | None = None  # The metadata that could not be copied, with the first few files.
 
 
 @frozen(kw_only=True)

@@ -10,7 +10,7 @@ from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.volume_moves import ask, finish, follow, report
+from edgek.client.volume_moves import ask, dropped_lines, finish, follow, report
 from edgek.client.watching import Deadline
 
 
@@ -63,6 +63,10 @@ def move(
     if cancel:
         state = ask(client, "POST", namespace, claims, path="move/cancel", **query)
     else:
+        plan = ask(client, "POST", namespace, claims, node=names[-1], **query | {"dryRun": "All"})
+        for claim in claims if plan["node"] != plan["target"] and not plan["progress"] else ():
+            for line in dropped_lines(client, namespace, plan["node"], claim):
+                output.write(f"{line}\n")
         state = ask(client, "POST", namespace, claims, node=names[-1], **query)
     source, target = state["node"], state["target"]
     if source == target and not state["progress"]:

@@ -168,6 +168,8 @@ def parse_claim(text: str, namespace: str) -> Place:
 
 def atomicity(snapshot: Record) -> str:
     text = "atomic" if snapshot["atomic"] else "NOT atomic: files may have changed during the copy"
+    if skipped := snapshot.get("skipped"):
+        text += f"; without {escaped(skipped)}"
     left_out = ", ".join(snapshot.get("leftOut", ()))
     return f"{text}; WITHOUT {left_out}" if left_out else text
 

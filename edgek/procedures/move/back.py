@@ -68,7 +68,8 @@ def plan(
             target = home.reach(stack, client, console, node, login)
         if name not in planned.problems:
             with _noting_failure(name, planned.problems):
-                planned.moves.append(planning.plan_on(client, options, target))
+                move = planning.plan_on(client, options, target)
+                planned.moves.append(planning.with_dropped_metadata(client, move))
     return planned
 
 

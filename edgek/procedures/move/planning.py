@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from edgek.api.answers.moves import Destination, MovePlan
 from edgek.api.document import Doc
-from edgek.client import moves, projects
+from edgek.client import moves, projects, volume_moves
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -74,11 +74,22 @@ def plan(stack: ExitStack, client: Client, options: MoveOptions, console: Consol
             why_copied = rename
         _require_portable(client, outline)
         if target:
-            return plan_on(client, options, target)._replace(why_copied=why_copied)
+            planned = plan_on(client, options, target)._replace(why_copied=why_copied)
+            return with_dropped_metadata(client, planned)
     planned = plan_on(client, options, None)
-    if not (planned.answer["path"] and planned.is_new):
-        return planned
-    return plan_on(client, options, home.reach(stack, client, console, options.node, options.login))
+    if planned.answer["path"] and planned.is_new:
+        target = home.reach(stack, client, console, options.node, options.login)
+        planned = plan_on(client, options, target)
+    return with_dropped_metadata(client, planned)
+
+
+def with_dropped_metadata(client: Client, planned: Plan) -> Plan:
+    """Return the plan with a note for each claim whose files have metadata that cannot move."""
+    project = planned.answer["project"]
+    notes = list(planned.notes)
+    for claim in planned.answer["claims"] if planned.is_new else ():
+        notes += volume_moves.dropped_lines(client, project, claim["node"], claim["name"])
+    return planned._replace(notes=tuple(notes))
 
 
 def _require_portable(client: Client, outline: MovePlan) -> None:

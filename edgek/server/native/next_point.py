@@ -3,6 +3,7 @@
 GET next-point?namespace=                   what the point would cover and lack
     [&take=true&workload=KIND/NAME...]      the same once the newer images are taken
 GET point-size?namespace=&node=&claim=...   what one node would write, and whether that fits
+GET unportable?namespace=&node=&claim=      the metadata that a copy or a move of it would drop
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from edgek.api.answers.projects import NextPoint
+from edgek.api.document import Document
 from edgek.api.meta import Object, ObjectKey
 from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import Access
@@ -32,8 +34,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     for kind in DATA_KINDS:
         context.require("list", ObjectKey(kind, project, ""))
     await caught_up(context)
-    if route.rest == ("point-size",):
-        return await _size(context, request, project)
+    if route.rest != ("next-point",):
+        return await _measure(context, request, project, route.rest[0])
     changed: Sequence[Object] = ()
     if request.query.flag("take"):
         from edgek.server.native import image_updates
@@ -48,10 +50,10 @@ def of_apply(context: Context, objects: Sequence[Object]) -> list[NextPoint]:
     return [point for point in points if may_see_data(context, point["project"])]
 
 
-async def _size(context: Context, request: Request, project: str) -> Answer:
+async def _measure(context: Context, request: Request, project: str, what: str) -> Answer:
     """Measure the named claims on their node. The answer names folders, as `volume du` does."""
     from edgek.server.volumes.answers import is_elsewhere
-    from edgek.storage.operations import point_size
+    from edgek.storage.operations import lookup, point_size
     from edgek.storage.operations.context import node_volumes
 
     names = request.query.all("claim")
@@ -65,6 +67,13 @@ async def _size(context: Context, request: Request, project: str) -> Answer:
         return forward.stream(context, request, node)
     volumes = await node_volumes(context)
     snapshot = context.cache.snapshot
+
+    async def unportable() -> Document:
+        key = ObjectKey("PersistentVolumeClaim", project, request.query.get("claim"))
+        return {"skipped": await volumes.points.unportable(lookup.volume(snapshot, key))}
+
+    if what == "unportable":
+        return await slow_answer(unportable)
     covered = coverage.of(project, snapshot).claims
     claims = [claim for claim in covered if claim.name in names and claim.volume.node() == node]
     return await slow_answer(partial(point_size.measure, volumes, claims, snapshot))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from edgek.api.codec import structure_lenient
 from edgek.api.document import Document
@@ -48,6 +48,12 @@ def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settl
         return Settled(UNSETTLED, f"{work} waits: {state.awaited}", since_s, remedy=state.remedy)
     detail = f": {state.awaited}" if state and state.awaited else ""
     return Settled(SETTLING, f"{work} is under way{detail}", since_s)
+
+
+def _why_point(point: RestorePoint, _snapshot: Snapshot, _now: float) -> Iterator[str]:
+    for claim in point.spec.claims:
+        if claim.skipped:
+            yield f"its snapshot of the claim {claim.name} lacks {claim.skipped}"
 
 
 def _images_cell(doc: Document, _now: float) -> str:
@@ -96,6 +102,7 @@ RESTORE_POINT = Behaviour(
     kind=RestorePoint,
     columns=(NAME, Column("Reason", at("spec", "reason")), _IMAGES, AGE),
     describe=_describe_point,
+    why=_why_point,
 )
 PROJECT_HISTORY = Behaviour(
     kind=ProjectHistory,

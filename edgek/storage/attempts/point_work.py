@@ -185,6 +185,7 @@ class PointWork:
         """Return the commit that records the snapshots. A discard has no `copies`."""
         self._check_due()
         by_claim = {}
+        skipped = {}
         for claim, volume in self._volumes.items():
             taken = Taken(
                 name=self._group.snapshot, epoch=volume.epoch(), at=time.time(), attempt=1
@@ -192,6 +193,7 @@ class PointWork:
             if claim not in self._present:
                 taken = evolve(taken, is_removed=True)
             if copy := copies.get(volume.claim_uid()):
+                skipped[claim] = copy.skipped
                 taken = evolve(
                     taken,
                     at=copy.taken_at,
@@ -200,7 +202,9 @@ class PointWork:
                     left_out=copy.left_out,
                 )
             by_claim[claim] = taken
-        return point_steps.record_snapshots(self._attempt, by_claim, self._context.snapshot)
+        return point_steps.record_snapshots(
+            self._attempt, by_claim, self._context.snapshot, skipped
+        )
 
     def _precedes_new_images(self) -> bool:
         """Return whether the point is for an update, or for a `run` that begins one."""

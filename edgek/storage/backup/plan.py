@@ -59,6 +59,7 @@ _DROPPED_MARKS = (
     pv.FOUND_AT,
     pv.GRANT_AT,
     pv.PLACED,
+    pv.SKIPPED,
 )
 # They are about the old cluster's volumes.
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX, pvc.FAILED_OVER_FROM)

@@ -32,6 +32,7 @@ class Copy:
     size_bytes: int
     written_bytes: int | None = None  # by its latest renewal; 2026.12.1 does not count them
     left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
+    skipped: str = ""  # for people: the metadata that it lacks, as in "metadata of './a' (owner)"
     point: str = ""  # the id of the pass that made it together with its project's other replicas
     same_as: str = ""  # If a transfer found no change and staged nothing: the stored copy's point.
     unwatched: str = ""  # Why its transfer could not watch the files. It is not stored.

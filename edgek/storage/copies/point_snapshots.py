@@ -227,6 +227,12 @@ class Points:
         folder = await self._directory(volume)
         return list(await self._copies.query(what, "sub_folders", folder=folder, left_out=left_out))
 
+    async def unportable(self, volume: PersistentVolume) -> str:
+        """Describe the volume's metadata that no copy can have, or return ""."""
+        what = f"examine the volume {volume.key.name}"
+        folder = await self._directory(volume)
+        return str(await self._copies.query(what, "unportable", folder=folder, only=volume.only()))
+
     # --- rewinding -----------------------------------------------------------------------------
 
     async def bytes_to_restore(
@@ -337,6 +343,9 @@ class Points:
         saved_epoch = stored[saved].copy.epoch if saved else volume.epoch()
         abandoned = rewinds.targets_since(volume, saved_epoch)
         scope = await self._folders.rewound_scope(volume, directory, (name, saved, *abandoned))
+        note = await self._folders.spared_note(volume.path(), directory, source, scope)
+        if skipped := stored[name].copy.skipped:
+            note += f" The point lacks {skipped}. Only files that were not replaced still have it."
         return Rewind(
             target=name,
             saved=saved,
@@ -345,7 +354,7 @@ class Points:
             own=scope.own,
             spared=scope.spared,
             left_out=sorted(lacking),
-            note=await self._folders.spared_note(volume.path(), directory, source, scope),
+            note=note.strip(),
         )
 
     async def _job(

@@ -73,6 +73,8 @@ def _described(name: str, copy: Copy) -> Document:
     about: dict[str, object] = {"name": name, "node": copy.node, "takenAt": taken_at}
     if copy.left_out:
         about["leftOut"] = list(copy.left_out)
+    if copy.skipped:
+        about["skipped"] = copy.skipped
     return {**about, "atomic": copy.atomic, "sizeBytes": copy.size_bytes}
 
 

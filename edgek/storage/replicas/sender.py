@@ -60,6 +60,7 @@ def described(copy: Copy) -> ReplicaCopy:
         epoch=copy.epoch,
         size_bytes=copy.size_bytes,
         point=copy.point or None,
+        skipped=copy.skipped or None,
     )
 
 

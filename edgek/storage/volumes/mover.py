@@ -233,7 +233,7 @@ class Mover:
             attempt.done_bytes = now.done_bytes
             attempt.total_bytes = now.total_bytes
 
-        await self._volumes.copies.send(
+        copy = await self._volumes.copies.send(
             volume,
             attempt.move.node,
             attempt.move.copy_name(volume),
@@ -243,6 +243,8 @@ class Mover:
             progress=progress,
             folder=attempt.move.directory(volume),
         )
+        if pause and copy.skipped:
+            self._event(volume, "Warning", "MetadataSkipped", f"The move drops {copy.skipped}")
 
     @asynccontextmanager
     async def _paused(self, attempt: _Attempt, index: int) -> AsyncIterator[None]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import subprocess
 from contextlib import suppress
 from pathlib import Path
@@ -30,15 +31,15 @@ class ProgramFailed(Failed):
     """Another program has failed. The message is its error output."""
 
 
-def run(*argv: str, fds: tuple[int, ...] = ()) -> None:
-    """Run a program that inherits `fds`. Raises Failed with its errors if it fails."""
+def run(*argv: str, fds: tuple[int, ...] = (), benign: re.Pattern[bytes] | None = None) -> None:
+    """Run a program that inherits `fds`. Raises Failed with its errors if it fails, unless it has
+    run to its end and all of those are `benign`."""
     done = subprocess.run(
         argv, stdin=subprocess.DEVNULL, capture_output=True, pass_fds=fds, check=False
     )
-    if done.returncode:
-        raise ProgramFailed(
-            summary(done.stderr) or f"{argv[0]} ended with code {done.returncode}", ""
-        )
+    errors = benign.sub(b"", done.stderr) if benign else done.stderr
+    if done.returncode and not (done.returncode == 1 and done.stderr and not errors):
+        raise ProgramFailed(summary(errors) or f"{argv[0]} ended with code {done.returncode}", "")
 
 
 def summary(errors: bytes) -> str:

@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-VERSION = 3  # in the offer, where 2026.12.1 has none
+VERSION = 4  # in the offer, where 2026.12.1 has none
 HEAD = struct.Struct(">?I")  # whether it is a message, and its length
 CHUNK_BYTES = 256 << 10
 FRAME_BYTES_MAX = 4 * CHUNK_BYTES
@@ -31,7 +31,8 @@ Message = dict[str, Any]
 
 # A file's run is empty if it is gone. It is a LINK to a name that was sent before, or else has any
 # EXTENDED attributes, the ENTRY, the pieces that differ, and CHANGED if it changed meanwhile. In
-# place of its path, the entry has that other name, a symlink's target or a device's number.
+# place of its path, the entry has that other name, a symlink's target or a device's number. If
+# `fetch` has `names_unread` (version 4), an EXTENDED frame without a value names what was not read.
 LINK, EXTENDED, ENTRY, CHANGED = b"L", b"X", b"E", b"C"
 PIECE = struct.Struct(">QI")  # offset and length; the data follows unless it is zeros
 

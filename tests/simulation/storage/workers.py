@@ -25,6 +25,7 @@ from edgek.storage.worker.wire import Failed
 from tests.simulation.storage.drive import CONTENT, WRITE_BYTES, Drive, fill, modified_at, read
 
 COPY_S = (0.05, 0.3, 4.0)  # the longest that a pass takes; one is chosen each time
+SKIPPED = ""  # A test may set what every copy lacks, since the simulated files have no metadata.
 
 
 class Workers:
@@ -162,6 +163,8 @@ class _Worker:
                 self._stdout.send_nowait(json.dumps(_CHECKS[do](**job)).encode())
             elif do == "refetch":
                 _refetch(**job)
+            elif do == "unportable":  # The real one mounts file systems.
+                self._stdout.send_nowait(json.dumps(SKIPPED).encode())
             elif do in QUERIES:
                 answer = _compare(**job) if do == "compare" else QUERIES[do](**job)
                 self._stdout.send_nowait(json.dumps(answer).encode())
@@ -228,6 +231,7 @@ class _Worker:
         """As `receiver.receive`."""
         drive, rng = self._drive, self._drive.world.rng
         spec = {"spec": (await self._hear())["spec"]} if "point" in record else {}
+        record = {**record, "skipped": SKIPPED} if SKIPPED else record
         place = stored.lock(directory, name)
         previous = on_disk.read_copy(place)
         if previous is not None and previous["claim_uid"] != record["claim_uid"]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from edgek.api.kinds.persistentvolume import SKIPPED
 from edgek.api.kinds.restorepoint import ClaimSnapshot, ImageVersion, RestorePoint, RestorePointSpec
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
@@ -39,6 +40,7 @@ def create_point(
         taken = groups.snapshot_record(volume, attempt.group)
         assert taken is not None
         moments.append(taken.at)
+        noted, _, skipped = volume.metadata.annotations.get(SKIPPED, "").partition(" ")
         claims.append(
             ClaimSnapshot(
                 name=claim,
@@ -47,6 +49,7 @@ def create_point(
                 size_bytes=taken.size_bytes,
                 written_bytes=taken.written_bytes,
                 left_out=tuple(taken.left_out or ()),
+                skipped=skipped if noted == taken.name else None,
             )
         )
     captured = versions.capture(namespace, name, snapshot)

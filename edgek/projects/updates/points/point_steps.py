@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.persistentvolume import SKIPPED, PersistentVolume
 from edgek.api.stored.group_record import REVERTING, STOPPING, Group
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.cache.update_marks import Taken
 from edgek.cluster.store.api import Write
-from edgek.controllers.runtime.writes import edit
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import switch
 from edgek.projects.updates.attempts import groups, project_attempts
 from edgek.projects.updates.attempts.groups import Attempt
@@ -29,11 +29,15 @@ def is_due(claim: str, volume: PersistentVolume, group: Group) -> bool:
 
 
 def record_snapshots(
-    attempt: Attempt, taken: Mapping[str, Taken], snapshot: Snapshot
+    attempt: Attempt,
+    taken: Mapping[str, Taken],
+    snapshot: Snapshot,
+    skipped: Mapping[str, str] = {},
 ) -> list[Write]:
     """Return the commit that records the snapshots, which are given by the names of their claims.
 
-    A volume's record keeps only the snapshots that an open attempt needs. The points list all."""
+    A volume's record keeps only the snapshots that an open attempt needs. The points list all.
+    What a snapshot has `skipped` is noted apart, since older members refuse a record with more."""
     needed = point_requests.points_in_use(attempt.namespace, snapshot) - {attempt.group.snapshot}
     volumes = attempt.volumes(snapshot)
     writes = list[Write]()
@@ -42,7 +46,9 @@ def record_snapshots(
         marks = groups.marks_of(volume, attempt.group).without_problem()
         earlier = (other for other in marks.snapshots if other.name in needed)
         marks = evolve(marks, snapshots=(*earlier, newest))
-        writes += edit(volume, groups.with_marks(volume, attempt.group, marks), expected=True)
+        note = f"{newest.name} {skipped[claim]}" if skipped.get(claim) else None
+        marked = with_annotations(groups.with_marks(volume, attempt.group, marks), {SKIPPED: note})
+        writes += edit(volume, marked, expected=True)
     return writes
 
 

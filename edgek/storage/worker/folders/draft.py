@@ -20,7 +20,7 @@ import struct
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from edgek.storage.worker import attributes, host, listing
+from edgek.storage.worker import attributes, cp, host, listing
 from edgek.storage.worker.folders import in_place
 from edgek.storage.worker.folders.late_edits import Guard
 from edgek.storage.worker.listing import Entry
@@ -46,7 +46,7 @@ def make(folder: str, source: str, draft: str) -> None:
     host.sync_file_system(_PARENT)
     host.remove(place)
     os.mkdir(place, 0o700)
-    host.run("cp", "--archive", "--reflink=auto", "-t", place, "--", "data")
+    cp.archive({"data": f"{place}/data"}, "-t", place, "--", "data")
     listing.write(versions(), f"{place}/unfinished")
     host.sync_file_system(place)
     os.rename(f"{place}/unfinished", f"{place}/listing")
@@ -138,8 +138,8 @@ def _copy(place: str, wanted: Sequence[Entry], first_names: dict[int, bytes]) ->
         first_names.setdefault(entry.inode, entry.path)
     paths = [os.fsdecode(e.path) for e in wanted if first_names[e.inode] == e.path]
     for at in range(0, len(paths), _PATHS_MAX):
-        batch = paths[at : at + _PATHS_MAX]
-        host.run("cp", "--archive", "--parents", "--reflink=auto", "-t", place, "--", *batch)
+        batch = {path: f"{place}/{path}" for path in paths[at : at + _PATHS_MAX]}
+        cp.archive(batch, "--parents", "-t", place, "--", *batch)
     top = os.fsencode(f"{place}/")
     for entry in wanted:
         if first_names[entry.inode] != entry.path:

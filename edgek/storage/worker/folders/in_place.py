@@ -14,14 +14,14 @@ import stat
 import zlib
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
+from itertools import chain
 
-from edgek.storage.worker import host
+from edgek.storage.worker import attributes, cp, host, listing
 from edgek.storage.worker.folders.late_edits import DRAFT, Guard, is_partial_copy
 from edgek.storage.worker.listing import SNAPSHOTS, lstat
 from edgek.storage.worker.wire import Failed
 
 _LOST = "lost+found"  # At the top of a part, it may belong to the file system.
-_NOBODY = 65534  # is also shown for an owner that the user namespace does not have
 _NAMES_MAX = 2000  # in one command
 
 
@@ -146,14 +146,43 @@ def _copy_attributes(new: str, old: str) -> None:
 
 def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
     """Remove the names and copy them again. A file that is saved in between is not overwritten."""
-    ordered = sorted(names)
+    ordered = [name for name in sorted(names) if not _keep(f"{new}/{name}", f"{old}/{name}", guard)]
     for name in ordered:
         remove(f"{old}/{name}", guard)
     for at in range(0, len(ordered), _NAMES_MAX):
-        batch = (f"{new}/{name}" for name in ordered[at : at + _NAMES_MAX])
-        paths = [path for path in batch if lstat(path)]
-        if paths:
-            host.run("cp", "--archive", "--no-clobber", "--reflink=auto", "-t", old, "--", *paths)
+        batch = (name for name in ordered[at : at + _NAMES_MAX] if lstat(f"{new}/{name}"))
+        if copies := {f"{new}/{name}": f"{old}/{name}" for name in batch}:
+            cp.archive(copies, "--no-clobber", "-t", old, "--", *copies)
+
+
+def _keep(new: str, old: str, guard: Guard) -> bool:
+    """Restore a tree or an unchanged file where it is, if it has metadata that a new file could not
+    get. Return whether that was done. Hard links only survive if one cp makes all of them."""
+    wanted, status = lstat(new), lstat(old)
+    if status is None or not any(attributes.irreplaceable(*file) for file in _tree(old)):
+        return False
+    is_directory = stat.S_ISDIR(status.st_mode)
+    if wanted is None and not is_directory:
+        return attributes.is_device(status)
+    files = chain(_tree(new), [(b"", status)])
+    if (wanted and not is_same(new, old)) or any(listing.entry(*file).linked for file in files):
+        return False
+    if is_directory:
+        _replace(new, old, {*names_in(new), *names_in(old)}, guard)
+    if wanted:
+        path = os.fsencode(old)
+        entry = listing.entry(path, wanted)
+        attributes.apply(path, entry, attributes.restorable(os.fsencode(new), path))
+    return wanted is not None or bool(names_in(old))
+
+
+def _tree(top: str) -> Iterator[tuple[bytes, os.stat_result]]:
+    """Yield the path and status of a file, and of all that is below it."""
+    waiting = [top]
+    while waiting:
+        if status := lstat(path := waiting.pop()):
+            yield os.fsencode(path), status
+            waiting += (f"{path}/{name}" for name in names_in(path))
 
 
 def remove(top: str, guard: Guard) -> None:
@@ -183,7 +212,7 @@ def _copy_atomically(new: str, old: str, guard: Guard) -> None:
     directory, name = os.path.split(old)
     draft = f"{directory}/{DRAFT}-{zlib.crc32(os.fsencode(name)):08x}"
     host.remove(draft)
-    host.run("cp", "--archive", "--reflink=auto", "-T", "--", new, draft)
+    cp.archive({new: draft}, "-T", "--", new, draft)
     host.sync_file_system(directory)
     guard.check(old)
     os.rename(draft, old)
@@ -243,13 +272,9 @@ def may_replace(path: str, status: os.stat_result) -> bool:
 
     A file of a user whom containers do not have would come back with another owner.
     """
-    is_directory = stat.S_ISDIR(status.st_mode)
-    if status.st_uid == _NOBODY and (is_directory or stat.S_ISREG(status.st_mode)):
-        try:  # Only the file's owner and its root may use O_NOATIME.
-            os.close(os.open(path, os.O_RDONLY | os.O_NOATIME | os.O_NOFOLLOW | os.O_NONBLOCK))
-        except PermissionError:
-            return False
-    return not is_directory or os.access(path, os.R_OK | os.W_OK | os.X_OK)
+    if attributes.has_unmapped_owner(path, status):
+        return False
+    return not stat.S_ISDIR(status.st_mode) or os.access(path, os.R_OK | os.W_OK | os.X_OK)
 
 
 def is_same(one: str, other: str) -> bool:

@@ -93,7 +93,7 @@ def rewind_cost(
             _check_disk_was_there(row, wanted)
         if not looks_unchanged(row.live, row.wanted):
             _check_replaceable(row, scope)
-            if row.wanted:
+            if row.wanted and not wanted.has_skipped(row.path):
                 _check_stored(row.path, wanted)
             written.add(row.wanted)
             if row.live and not row.live.linked:
@@ -192,7 +192,8 @@ class _Writer:
             assert row.live is not None
             is_renamed_over = row.path in own and row.wanted and not stat.S_ISDIR(row.wanted.mode)
             if stat.S_ISDIR(row.live.mode):
-                os.rmdir(row.path)
+                if row.path not in self._plan.above_devices:
+                    os.rmdir(row.path)
             elif not is_renamed_over:
                 self.check_saved(row.path, row.saved)
                 os.unlink(row.path)
@@ -223,9 +224,9 @@ class _Writer:
     def describe(self, scope: Scope) -> None:
         """Give the kept files and the changed directories the snapshot's attributes."""
         for path in self._plan.to_describe:
-            if lstat(path) and lstat(self._target.file(path)):
+            if lstat(path) and (stored := lstat(self._target.file(path))):
                 try:
-                    self._copy_attributes(path, path)
+                    attributes.apply(path, *self._target.for_kept_file(listing.entry(path, stored)))
                 except PermissionError:
                     if path not in scope.parts:  # The folder itself may be another user's.
                         raise

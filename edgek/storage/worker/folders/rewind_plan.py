@@ -8,14 +8,17 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import zip_longest
 from typing import NamedTuple
 
 from edgek.storage.worker import attributes, host, listing
+from edgek.storage.worker.attributes import ACL, DEVICE, Extended
 from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
 from edgek.storage.worker.transfer import listing_file, pages
 from edgek.storage.worker.transfer.build import LISTING, read_unsure
+from edgek.storage.worker.transfer.skipped import read_skipped
 
 
 class Generation:
@@ -24,6 +27,7 @@ class Generation:
     def __init__(self, directory: str) -> None:
         self._directory = directory
         self._unsure = read_unsure(directory)
+        self._skipped = read_skipped(directory)
 
     def entries(self) -> Iterator[Entry]:
         """Yield the listing. A file that changed while it was copied is described as stored."""
@@ -45,6 +49,25 @@ class Generation:
     def file(self, path: bytes) -> bytes:
         """Return where the snapshot has its version of a path of the volume."""
         return os.fsencode(self._directory) + b"/" + path
+
+    def has_skipped(self, path: bytes) -> bool:
+        """Return whether the path is listed as a device node that the snapshot could not make."""
+        return DEVICE in self._skipped.get(path, ())
+
+    def for_kept_file(self, entry: Entry) -> tuple[Entry, Extended]:
+        """Return the attributes for a file that stays in the volume, and keeps what was skipped.
+        Only with an ACL may it have the listed mode. The stored one is for a file without."""
+        path = entry.path
+        skipped = self._skipped.get(path, ())
+        wanted = attributes.restorable(self.file(path), path, skipped)
+        if ACL in skipped:
+            stored_mode = os.lstat(self.file(path)).st_mode
+            entry = entry._replace(mode=self._listed_modes[path] if ACL in wanted else stored_mode)
+        return entry, wanted
+
+    @cached_property
+    def _listed_modes(self) -> dict[bytes, int]:
+        return {entry.path: entry.mode for entry in self.entries() if entry.path in self._skipped}
 
 
 class Scope:
@@ -149,14 +172,20 @@ class Plan:
         # For files with several names: one name that stays, by the inode in the snapshot.
         self.kept_names = dict[int, bytes]()
         self._kept_inodes = dict[int, int]()  # from the volume's inode to the snapshot's
+        self.above_devices = set[bytes]()  # the directories that stay because of a device node
+        self._become_files = set[bytes]()  # the directories in whose place the snapshot has a file
         for row in compared:
-            self._add(row)
+            self._add(row._replace(wanted=None) if target.has_skipped(row.path) else row)
 
     def _add(self, row: Row) -> None:
         """Decide whether a path stays, is removed, is created, or both."""
         if row.live and row.wanted and self._keeps(row, row.live, row.wanted):
             return
+        if row.live and not row.wanted and self._keeps_device(row.live):
+            return
         if row.live and stat.S_ISDIR(row.live.mode):
+            if row.wanted:
+                self._become_files.add(row.path)
             is_mount_source = row.path in self._scope.parts and not row.wanted
             if is_mount_source or (row.path in self._scope.above_untouched and not row.wanted):
                 return
@@ -167,6 +196,15 @@ class Plan:
         if parent_of(row.path) in self._scope:
             self.to_describe.add(parent_of(row.path))
 
+    def _keeps_device(self, live: Entry) -> bool:
+        """Return whether this is a device node that is in no file's way. No snapshot has one."""
+        if stat.S_ISREG(live.mode) or not attributes.is_device(os.lstat(live.path)):
+            return False
+        if not self._become_files.isdisjoint(_ancestors(live.path)):
+            return False
+        self.above_devices.update(_ancestors(live.path))
+        return True
+
     def _keeps(self, row: Row, live: Entry, wanted: Entry) -> bool:
         """Return whether the volume's file stays, and note it if only its attributes differ."""
         stored = self._target.file(row.path)
@@ -175,7 +213,7 @@ class Plan:
             has_lost_holes = is_sparse(wanted) and not is_sparse(live)
             if has_lost_holes or not has_same_content(row.path, stored):
                 return False
-            is_described = attributes.match(os.lstat(row.path), wanted, attributes.extended(stored))
+            is_described = attributes.match(os.lstat(row.path), *self._target.for_kept_file(wanted))
         if live.linked or wanted.linked:  # New attributes would also reach its other names.
             return is_described and self._keeps_links(live, os.lstat(stored).st_ino)
         if not is_described:

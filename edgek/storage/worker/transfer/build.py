@@ -28,6 +28,7 @@ from edgek.storage.worker.transfer import (
     spare_note,
     stored,
 )
+from edgek.storage.worker.transfer.skipped import Skipped, read_skipped, write_skipped
 from edgek.storage.worker.wire import Failed, Wire
 from edgek.util.humanize import binary_size
 
@@ -76,6 +77,7 @@ class Build:
         self.received = 0  # bytes
         self._syncing: Future[None] | None = None
         self.unsure = set[bytes]()
+        self.skipped: Skipped = {}
         self._damaged = set[bytes]()
         self.parted = set[bytes]()  # names whose file may have other names than at the source
         self.changing = list[bytes]()  # the large files that are unstable
@@ -88,10 +90,12 @@ class Build:
         if previous:
             os.chdir(f"{PLACE}/{previous}")
             self.unsure = read_unsure(".")
+            self.skipped = read_skipped(".")
         if is_seeded:
             self.generation += 1
             os.chdir(f"{PLACE}/{self.generation}")
             self.unsure = read_unsure(".")
+            self.skipped = read_skipped(".")
             self._listing = listing_file.load(LISTING)
             self.changed = spare_note.read(PLACE, self.generation)
         elif os.path.isdir(f"{PLACE}/{previous + 1}") or not previous:
@@ -130,9 +134,12 @@ class Build:
         old = f"{PLACE}/{self._previous}/"
         before = listing.read(old + LISTING) if self._previous else iter(())
         after = listing.walk() if os.path.lexists(ROOT) else iter(())
+        skipped, self.skipped = self.skipped, {}
         for known, entry in listing.pairs(before, after):
             twin = listing.lstat(os.fsencode(old) + known.path) if known else None
             if known and entry and twin and twin.st_ino == entry.inode:
+                if known.path in skipped:
+                    self.skipped[known.path] = skipped[known.path]
                 yield known
             elif entry:
                 yield entry._replace(inode=0, unstable=True)
@@ -176,6 +183,8 @@ class Build:
             # The last field, `used`, can change while the file does not.
             is_same = old is not None and new is not None and old[:-1] == new[:-1]
             differs = differs or not is_same
+            if old and not (new and old.is_same_version(new) and old.path not in self.unsure):
+                self.skipped.pop(old.path, None)  # Its metadata is tried again.
             if new is None:
                 assert old is not None
                 gone.add(old)
@@ -291,6 +300,7 @@ class Build:
             host.remove(REFETCH)  # The directory may be that of an earlier generation.
             with open(UNSURE, "wb") as file:
                 file.writelines(path + b"\0" for path in self.unsure)
+            write_skipped(".", self.skipped)
             self.sync()
         size = pages.size(self._listing)
         record = {**record, "size_bytes": size, "generation": self.generation}

@@ -22,7 +22,7 @@ from typing import NamedTuple
 from edgek.storage.layout.on_disk import FICLONE
 from edgek.storage.worker import attributes, blocks, host, listing
 from edgek.storage.worker import wire as frames
-from edgek.storage.worker.attributes import Extended
+from edgek.storage.worker.attributes import DEVICE, Extended
 from edgek.storage.worker.blocks import LARGE, SEGMENT, Piece, Sums
 from edgek.storage.worker.listing import Entry
 from edgek.storage.worker.transfer import spare
@@ -44,7 +44,8 @@ class _Head(NamedTuple):
 
 
 class Patcher:
-    def __init__(self, wire: Wire, build: Build, local: bool) -> None:
+    def __init__(self, wire: Wire, build: Build, local: bool, version: int) -> None:
+        self._options = {"names_unread": True} if version >= 4 else {}
         self._wire = wire
         self._build = build
         self._reflinks = local
@@ -150,7 +151,7 @@ class Patcher:
                 entry.path.decode("latin-1"): self._sums_of(entry.path, status)
                 for entry, status in batch
             }
-            self._wire.send("fetch")
+            self._wire.send("fetch", **self._options)
             self._wire.write_run(json.dumps(asked).encode())
             for entry, status in batch:
                 reply = self._wire.chunks()
@@ -203,8 +204,14 @@ class Patcher:
             unsure.add(path)
         if entry.linked:
             self._linked.add(path)
+        skipped = self._build.skipped
+        if DEVICE in skipped.get(path, ()):
+            return  # It is as it was when it could not be made.
         if kind == frames.LINK:
-            if not (status and os.path.samestat(status, os.lstat(target))):
+            self._note_skipped(path, skipped.get(target, set()))
+            if DEVICE in skipped.get(target, ()):
+                self._remove(path)
+            elif not (status and os.path.samestat(status, os.lstat(target))):
                 self._remove(path)
                 os.link(target, path, follow_symlinks=False)
         elif stat.S_ISREG(entry.mode) and path not in self._cloned:
@@ -215,16 +222,24 @@ class Patcher:
         elif status and (stat.S_ISDIR(entry.mode) or path in self._cloned):
             if path in self._times:
                 self._times[path] = entry.mtime_ns
-            if not attributes.match(status, entry, extended):
+            if not attributes.match(status, entry, extended, skipped.get(path, ())):
                 self._build.will_change(path)
                 self._set_attributes(path, entry, extended)
         else:
             self._remove(path)
-            if stat.S_ISLNK(entry.mode):
-                os.symlink(target, path)
-            else:
-                os.mknod(path, entry.mode, int(target))
-            self._set_attributes(path, entry, extended)
+            self._add_special(entry, extended, target)
+
+    def _add_special(self, entry: Entry, extended: Extended, target: bytes) -> None:
+        """Create a symlink, a pipe, a socket or a device node. The last may have to be skipped."""
+        if stat.S_ISLNK(entry.mode):
+            os.symlink(target, entry.path)
+        else:
+            try:
+                os.mknod(entry.path, entry.mode, int(target))
+            except PermissionError:
+                self._note_skipped(entry.path, {DEVICE})
+                return
+        self._set_attributes(entry.path, entry, extended)
 
     def _pieces(self, path: bytes, reply: Iterator[bytes]) -> Iterator[Piece]:
         """Yield the pieces of content in a reply, and note if the file changed meanwhile."""
@@ -260,7 +275,7 @@ class Patcher:
         build = self._build
         first = list(islice(new, 1))
         may_stay = not first and path not in build.parted
-        if may_stay and attributes.match(status, entry, extended):
+        if may_stay and attributes.match(status, entry, extended, build.skipped.get(path, ())):
             return
         sums = self._sums.get(path)
         self._touch(path)
@@ -321,9 +336,17 @@ class Patcher:
 
     def _set_attributes(self, file: bytes | int, entry: Entry, extended: Extended) -> None:
         """Set a file's attributes, and mark the file as unsure if it does not keep them."""
-        attributes.apply(file, entry, extended)
-        if not entry.describes(os.stat(file, follow_symlinks=isinstance(file, int))):
+        skipped = attributes.apply(file, entry, extended)
+        self._note_skipped(entry.path, skipped)
+        status = os.stat(file, follow_symlinks=isinstance(file, int))
+        if not (attributes.with_access_of(status, entry) if skipped else entry).describes(status):
             self._build.unsure.add(entry.path)
+
+    def _note_skipped(self, path: bytes, names: set[bytes]) -> None:
+        if names:
+            self._build.skipped[path] = names
+        else:
+            self._build.skipped.pop(path, None)
 
     def _touch(self, path: bytes) -> None:
         """Prepare for a change at a path, which must never be made without this. It calls
@@ -351,8 +374,8 @@ def _head(reply: Iterator[bytes], listed: Entry) -> _Head:
             _, *fields, _, used = listing.HEAD.unpack_from(frame, 1)
             entry = Entry._make((listed.path, *fields, listed.unstable, used))
             return _Head(frame[:1], frame[1 + listing.HEAD.size :], entry, extended)
-        name, _, value = frame[1:].partition(b"\0")
-        extended[name] = value
+        name, was_read, value = frame[1:].partition(b"\0")
+        extended[name] = value if was_read else None
     return _Head(b"", b"", None, extended)
 
 

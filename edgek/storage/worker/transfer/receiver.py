@@ -20,7 +20,15 @@ from edgek.storage.worker import host
 from edgek.storage.worker.blocks import PAGE
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT
-from edgek.storage.worker.transfer import damage, first_copy, sharing, spare, spare_note, stored
+from edgek.storage.worker.transfer import (
+    damage,
+    first_copy,
+    sharing,
+    skipped,
+    spare,
+    spare_note,
+    stored,
+)
 from edgek.storage.worker.transfer.build import Build
 from edgek.storage.worker.transfer.patcher import Patcher
 from edgek.storage.worker.transfer.rsync import BASIS, Rsync
@@ -73,7 +81,8 @@ def receive(wire: Wire, job: Job) -> None:
     build.refetch(damaged or damage.to_refetch(f"{PLACE}/{replaced}"))
     if job.guarded and not replaced:
         build.resume = partial(first_copy.resume, unconfined, job.record)
-    fetcher = Patcher(wire, build, bool(job.source)) if job.version > 1 else Rsync(wire, build)
+    is_local = bool(job.source)
+    fetcher = Patcher(wire, build, is_local, job.version) if job.version > 1 else Rsync(wire, build)
     try:
         answer = _copy(wire, build, fetcher, job.pauses)
         record = _commit(job, build, previous, float(answer["taken_at"]), spec)
@@ -127,6 +136,8 @@ def _commit(
         hint = "stop whatever writes to the volume outside of its pods, and try again"
         raise Failed(f"the copy of {path} differs from the volume", hint)
     record = {**job.record, "taken_at": taken_at, "atomic": job.pauses and not build.unsure}
+    if build.skipped:
+        record["skipped"] = skipped.summary(build.skipped)
     if job.guarded and previous is not None:
         build.guard(previous, record, job.moved, job.is_inbox)
     host.remove(BASIS.decode())  # An older sender's unfinished pass may have left it.

@@ -107,6 +107,8 @@ class Rsync:
             code, errors = self._rsync(names.fileno(), checksum)
         # Errors before the last pass may come from changes. If they stay, that pass reports them.
         if code not in (0, _VANISHED) and (last or code != _PARTIAL):
+            if any(call in errors for call in ("rsync_xal_set", "set_acl", "mknod")):
+                raise Failed(errors, "upgrade edgek on the other node, which then skips metadata")
             raise host.ProgramFailed(errors or f"rsync ended with code {code}", "")
         for entry in entries:
             status = listing.lstat(entry.path)

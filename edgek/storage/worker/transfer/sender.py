@@ -42,7 +42,7 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
             reader = _Reader(wire)
             lister.answer(message)
         elif message["do"] == "fetch":
-            reader.answer(b"".join(wire.chunks()))
+            reader.answer(b"".join(wire.chunks()), names_unread="names_unread" in message)
         elif message["do"] == "hold":
             paths = b"".join(wire.chunks()).split(b"\0")
             wire.write_run(b"\0".join(path for path in paths if reader.hold(path)))
@@ -75,19 +75,19 @@ class _Reader:
                         os.close(clone)
         return False
 
-    def answer(self, request: bytes) -> None:
+    def answer(self, request: bytes, *, names_unread: bool) -> None:
         """Send the reply for each path of a `fetch` request."""
         for path, sums in json.loads(request).items():
             by_offset = None if sums is None else {int(at): sums[at] for at in sums}
             try:
-                self._send(path.encode("latin-1"), by_offset)
+                self._send(path.encode("latin-1"), by_offset, names_unread)
             except OSError as error:
                 error.filename = path.encode("latin-1")
                 raise
             self._wire.queue(b"")
         self._wire.flush()
 
-    def _send(self, path: bytes, sums: Sums | None) -> None:
+    def _send(self, path: bytes, sums: Sums | None, names_unread: bool) -> None:
         """Queue a file's attributes, and the blocks that differ from these digests."""
         queue = self._wire.queue
         is_held = path in self._held
@@ -105,7 +105,8 @@ class _Reader:
             queue(frames.LINK + listing.pack(entry._replace(path=first)))
         else:
             for name, value in extended.items():
-                queue(frames.EXTENDED + name + b"\0" + value)
+                if value is not None or names_unread:
+                    queue(frames.EXTENDED + name + (b"" if value is None else b"\0" + value))
             queue(frames.ENTRY + listing.pack(entry))
             if fd is not None and sums is not None:
                 for offset, length, data in blocks.differences(fd, status, sums):
@@ -121,7 +122,7 @@ def _open(path: bytes) -> _File:
     listing.check(path)
     status = os.lstat(path)
     if not stat.S_ISREG(status.st_mode):
-        return _File(status, attributes.extended(path), None)
+        return _File(status, attributes.extended(path) | _unread_owner(path, status), None)
     try:
         fd = os.open(path, os.O_RDONLY | os.O_NOCTTY | os.O_NONBLOCK)  # It may be a FIFO by now.
     except BlockingIOError:  # A file server has a lease on it, and gives that up.
@@ -130,7 +131,12 @@ def _open(path: bytes) -> _File:
     if not stat.S_ISREG(status.st_mode):
         os.close(fd)
         raise _REPLACED
-    return _File(status, attributes.extended(fd), fd)
+    return _File(status, attributes.extended(fd) | _unread_owner(path, status), fd)
+
+
+def _unread_owner(path: bytes, status: os.stat_result) -> Extended:
+    """Name the owner as unread if the user namespace shows "nobody" in its place."""
+    return {attributes.OWNER: None} if attributes.has_unmapped_owner(path, status) else {}
 
 
 def _target(path: bytes) -> bytes:

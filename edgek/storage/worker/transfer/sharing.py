@@ -14,6 +14,7 @@ from edgek.storage.layout import on_disk
 from edgek.storage.worker import host
 from edgek.storage.worker.transfer import damage, spare
 from edgek.storage.worker.transfer.build import LISTING, UNSURE
+from edgek.storage.worker.transfer.skipped import read_skipped, write_skipped
 
 _NO_LINK = (errno.EMLINK, errno.EPERM, errno.EOPNOTSUPP, errno.EXDEV, errno.ENAMETOOLONG)
 
@@ -37,6 +38,7 @@ def seed(place: str, basis: str) -> set[bytes] | None:
             spare.link_tree(model, first)
             for name in (LISTING, UNSURE):
                 shutil.copyfile(f"{model}/{name}", f"{first}/{name}")
+            write_skipped(first, read_skipped(model))
         except OSError as error:
             host.remove(first)
             if error.errno in _NO_LINK:

@@ -1,16 +1,22 @@
 """The record of the metadata that a generation lacks, because it could not be read, set or made.
 
 The file has pairs of a listing's path and a name, each ended by a zero byte. The name is that of an
-extended attribute or an ACL, or else DEVICE or OWNER. A generation that lacks nothing has no file.
+extended attribute or an ACL, or else OWNER, or DEVICE if the file itself is absent from the copy.
+A generation of an earlier release has no such file.
 """
 
 from __future__ import annotations
 
+import heapq
+import os
 from contextlib import suppress
 
+from edgek.storage.worker import attributes, host, listing
+from edgek.storage.worker.attributes import DEVICE as DEVICE
+from edgek.storage.worker.listing import ROOT
+
 SKIPPED = "skipped"  # in a generation
-DEVICE = b"device node"  # The file itself is absent from the copy.
-OWNER = b"owner"
+SHOWN_MAX = 3
 
 # With any name, the copy's owner may differ from the listing, and its mode may give fewer rights.
 Skipped = dict[bytes, set[bytes]]
@@ -24,3 +30,37 @@ def read_skipped(generation: str) -> Skipped:
         for path, name in zip(fields[::2], fields[1::2], strict=False):
             skipped.setdefault(path, set()).add(name)
     return skipped
+
+
+def write_skipped(generation: str, skipped: Skipped) -> None:
+    """Store the record in a generation that is not complete yet."""
+    with open(f"{generation}/{SKIPPED}", "wb") as file:
+        for path in sorted(skipped):
+            file.writelines(b"%s\0%s\0" % (path, name) for name in sorted(skipped[path]))
+
+
+def unportable(folder: str, only: str) -> str:
+    """Return the `summary` of what every copy of a volume will skip, whatever its file system."""
+    host.confine(data=folder)
+    os.chdir(host.SCRATCH)
+    found: Skipped = {}
+    for entry in listing.walk(only=os.fsencode(only)):
+        with suppress(FileNotFoundError, NotADirectoryError):
+            status = os.lstat(entry.path)
+            names = attributes.irreplaceable(entry.path, status)
+            if attributes.has_unmapped_owner(entry.path, status):
+                names.add(attributes.OWNER)
+            if names:
+                found[entry.path] = names
+    return summary(found)
+
+
+def summary(skipped: Skipped) -> str:
+    """Return a line of bounded length with the count and the first names, or "" for none."""
+    shown = []
+    for path in heapq.nsmallest(SHOWN_MAX, skipped):
+        file = os.fsdecode(b"." + path.removeprefix(ROOT))
+        names = os.fsdecode(b", ".join(sorted(skipped[path])))
+        shown.append(f"{file[:100]!r} ({repr(names[:80])[1:-1]})")
+    count = f"{len(skipped):,} files, such as " if len(skipped) > SHOWN_MAX else ""
+    return f"metadata of {count}{', '.join(shown)}" if skipped else ""

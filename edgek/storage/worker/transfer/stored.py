@@ -23,7 +23,7 @@ from typing import Any
 
 from edgek.storage.layout import on_disk
 from edgek.storage.layout.on_disk import COPIES, COPY_RECORD, STAGED_RECORD
-from edgek.storage.worker import host
+from edgek.storage.worker import cp, host
 from edgek.storage.worker.transfer import spare_note
 from edgek.storage.worker.wire import Failed
 
@@ -170,9 +170,9 @@ def duplicate(source: str, draft: str) -> None:
     """Replace `draft` with a synced copy of a tree. A failure leaves no draft."""
     host.remove(draft)
     try:
-        host.run("cp", "--archive", "--reflink=auto", "--", source, draft)
+        cp.archive({source: draft}, "--", source, draft)
         host.sync_file_system(draft)
-    except Failed:
+    except (Failed, OSError):
         host.remove(draft)
         raise
 

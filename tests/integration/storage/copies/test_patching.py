@@ -305,7 +305,7 @@ def test_the_workers_of_2026_12_1_take_turns_with_the_new_ones(replica, tmp_path
         renewed(replica)
 
 
-@pytest.mark.parametrize("version", [2, 3])
+@pytest.mark.parametrize("version", [2, 3, 4])
 def test_the_recorded_stream_is_understood(replica, version):
     """EDGEK_REWRITE=1 records it anew, which only a new version of the stream may need."""
     replica.version = version

@@ -1,0 +1,32 @@
+"""Copies trees with cp, and then mends their metadata by the rules of `attributes.py`.
+
+cp fails at an ACL or a device node that it cannot make, and ignores any error of an attribute.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Mapping
+
+from edgek.storage.worker import attributes, host, listing
+
+_REFUSAL = re.compile(
+    rb"^cp: (cannot create special file .*: Operation not permitted"
+    rb"|preserving permissions for .*: (Invalid argument|Operation not supported))\n",
+    re.MULTILINE,
+)
+
+
+def archive(copies: Mapping[str, str], *arguments: str) -> None:
+    """Run cp with these arguments, which make the `copies`: their paths, by those of the trees."""
+    host.run("env", "LC_ALL=C", "cp", "--archive", "--reflink=auto", *arguments, benign=_REFUSAL)
+    waiting = [(os.fsencode(source), os.fsencode(copy)) for source, copy in copies.items()]
+    while waiting:
+        source, copy = waiting.pop()
+        wanted = attributes.extended(source)
+        if wanted and (status := listing.lstat(copy)) and wanted != attributes.extended(copy):
+            attributes.apply(copy, listing.entry(copy, status), wanted)
+        if stat.S_ISDIR(os.lstat(source).st_mode):
+            waiting += ((source + b"/" + name, copy + b"/" + name) for name in os.listdir(source))
