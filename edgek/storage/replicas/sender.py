@@ -351,6 +351,7 @@ class Sender:
                 costs = job.costs[member.uid]
                 costs.passed(copy.written_bytes, now)
                 fields = {"node": batch.node, "copy": described(copy), "problem": None}
+                fields["unwatched"] = copy.unwatched or None
                 changes.append((member.replica, fields | costs.status(now)))
             await report(context, changes)
         except EdgekError as error:

@@ -35,6 +35,7 @@ class FakeCopies:
     def __init__(self):
         self.here, self.sent, self.listings, self.failure = {}, [], 0, ""
         self.trashed, self.freeze_s = [], 0.25
+        self.unwatched = ""
 
     async def send(self, volume, node, name, *, pause):
         self.sent.append(trio.current_time())
@@ -43,7 +44,8 @@ class FakeCopies:
         await trio.sleep(1 - self.freeze_s)
         if self.failure:
             raise Unavailable(self.failure)
-        return copy_of(volume, node, name, time.time() + len(self.sent))
+        copy = copy_of(volume, node, name, time.time() + len(self.sent))
+        return evolve(copy, unwatched=self.unwatched)
 
     def freeze(self, volume, limit_s):
         return nullcontext()

@@ -9,15 +9,17 @@ import stat
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cached_property
 from typing import NamedTuple
 
 from edgek.storage.worker import attributes, blocks, host, listing
 from edgek.storage.worker import wire as frames
 from edgek.storage.worker.attributes import Extended
-from edgek.storage.worker.blocks import Sums
+from edgek.storage.worker.blocks import Seen, Sums
 from edgek.storage.worker.transfer import rsync
 from edgek.storage.worker.transfer.listing_exchange import Lister
 from edgek.storage.worker.wire import Wire
+from edgek.storage.worker.writers import IDLE_NS, Writers
 
 _REPLACED = FileNotFoundError(errno.ENOENT, "it has become another kind of file")
 
@@ -34,12 +36,13 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
     os.chdir(host.SCRATCH)
     lister = Lister(wire, os.fsencode(only), set(map(listing.path_of, left_out)))
     taken_at = 0.0
-    reader = _Reader(wire)
+    seen = dict[bytes, Seen]()
+    reader = _Reader(wire, seen, is_ahead=False)
     while True:
         message = wire.receive()
         if message["do"] == "list":
             taken_at = time.time()
-            reader = _Reader(wire)
+            reader = _Reader(wire, seen, is_ahead=not message["last"])
             lister.answer(message)
         elif message["do"] == "fetch":
             reader.answer(b"".join(wire.chunks()), names_unread="names_unread" in message)
@@ -49,15 +52,17 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
         elif message["do"] == "rsync":
             rsync.serve(wire, checksum=message["checksum"])
         else:
-            wire.send("commit", taken_at=taken_at)
+            wire.send("commit", taken_at=taken_at, unwatched=lister.obstacle)
             lister.stop_watching()
 
 
 class _Reader:
     """Reads the files of one pass."""
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: Wire, seen: dict[bytes, Seen], *, is_ahead: bool) -> None:
         self._wire = wire
+        self._seen = seen  # of the large files that the last pass will probably read again
+        self._is_ahead = is_ahead
         self._held = dict[bytes, _File]()
         self._first_names = dict[tuple[int, int, int], bytes]()  # of files that have several
 
@@ -109,12 +114,22 @@ class _Reader:
                     queue(frames.EXTENDED + name + (b"" if value is None else b"\0" + value))
             queue(frames.ENTRY + listing.pack(entry))
             if fd is not None and sums is not None:
-                for offset, length, data in blocks.differences(fd, status, sums):
+                if self._is_ahead and status.st_size >= blocks.LARGE and self._is_active(status):
+                    self._seen.setdefault(path, {})
+                seen = self._seen.get(path)
+                for offset, length, data in blocks.differences(fd, status, sums, seen):
                     queue(frames.PIECE.pack(offset, length) + data)
                 if not is_held and _has_changed(fd, status):
                     queue(frames.CHANGED)
         if fd is not None:
             os.close(fd)
+
+    def _is_active(self, status: os.stat_result) -> bool:
+        return status.st_ctime_ns > time.time_ns() - IDLE_NS or status.st_ino in self._in_use
+
+    @cached_property
+    def _in_use(self) -> set[int]:
+        return Writers().inodes
 
 
 def _open(path: bytes) -> _File:

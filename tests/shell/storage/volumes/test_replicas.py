@@ -6,12 +6,14 @@ import pytest
 import trio
 from attrs import evolve
 
+from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.replication.copies import Copies
 from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.claims import known_copies
 from edgek.status.behaviours import registry
+from edgek.status.behaviours.volumereplica import VOLUME_REPLICA
 from edgek.storage.replicas import task  # noqa: F401  (An import would let virtual time pass.)
 from edgek.storage.replicas.sender import Costs
 from tests.support.objects.storagekit import storage
@@ -48,6 +50,21 @@ async def test_the_status_has_the_bytes_a_day_and_the_longest_freeze(node, autoj
         copies.freeze_s, copies.failure = 0.75, "the freeze ran out"
         await trio.sleep(60)
         assert status(rig).longest_freeze.ms == pytest.approx(750, abs=1)
+
+
+async def test_why_says_that_the_files_cannot_be_watched_for_as_long_as_that_holds(
+    node, autojump_clock, copies
+):
+    copies.unwatched = "they are on a pool"
+    async with node() as rig:
+        await replicated(rig)
+        await rig.until(lambda: status(rig).copy)
+        replica = structure_lenient(rig.store.get(KEY))
+        lines = "\n".join(VOLUME_REPLICA.why(replica, rig.cache.snapshot, 0))
+        assert "cannot be watched, because they are on a pool" in lines
+        assert "longest freeze of the last day took 25" in lines
+        copies.unwatched = ""
+        await rig.until(lambda: not status(rig).unwatched)
 
 
 def test_costs_are_forgotten_after_a_day():
