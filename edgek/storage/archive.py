@@ -492,16 +492,16 @@ def _remove_special_files(directory: str) -> None:
 
 
 def _set_xattr(path: str, key: str, value: bytes) -> None:
-    """Set an extended attribute, or skip it by the rules of `worker/attributes.py`."""
+    """Set an extended attribute, or skip it by the rules of `refusals.py`."""
     try:
         os.setxattr(path, key, value)
     except OSError as error:
-        from edgek.storage.worker import attributes
+        from edgek.storage import refusals
 
-        if not attributes.is_refusal(error, os.fsencode(path)):
+        if not refusals.is_refusal(error, os.fsencode(path)):
             raise
-        if os.fsencode(key) == attributes.ACL:
-            os.chmod(path, attributes.without_acl(stat.S_IMODE(os.stat(path).st_mode), value))
+        if os.fsencode(key) == refusals.ACL:
+            os.chmod(path, refusals.without_acl(stat.S_IMODE(os.stat(path).st_mode), value))
 
 
 def _relative(name: str) -> str:

@@ -9,27 +9,18 @@ from __future__ import annotations
 import errno
 import os
 import stat
-import struct
 import time
 from collections.abc import Collection
 
-from edgek.storage.layout.on_disk import SPARE_BYTES
+from edgek.storage.refusals import ACL as ACL
+from edgek.storage.refusals import ACLS, REFUSALS, is_irreplaceable, is_refusal
+from edgek.storage.refusals import without_acl as without_acl
 from edgek.storage.worker.listing import Entry
 
 Extended = dict[bytes, bytes | None]  # None stands for a value that cannot be read.
-ACL = b"system.posix_acl_access"
 DEVICE, OWNER = b"device node", b"owner"  # are named like attributes when they are skipped
-_ACLS = (ACL, b"system.posix_acl_default")
 _NOT_COPIED = (b"system.", b"security.selinux")
-_REFUSALS = (
-    *(errno.EPERM, errno.EACCES, errno.EOPNOTSUPP),
-    *(errno.EINVAL, errno.EOVERFLOW),  # as for an id that the user namespace lacks
-    *(errno.E2BIG, errno.ERANGE),
-)
 _NOBODY = 65534  # is also shown for an owner that the user namespace does not have
-# An ACL is a version, and entries of a tag, rights and an id. See linux/posix_acl_xattr.h.
-_ACL_ENTRY = struct.Struct("<HHI")
-_NAMED_TAGS, _GROUP_TAG, _UNMAPPED = (0x02, 0x08), 0x04, 0xFFFFFFFF
 
 
 def extended(file: bytes | int) -> Extended:
@@ -39,16 +30,16 @@ def extended(file: bytes | int) -> Extended:
     try:
         names = os.listxattr(file, follow_symlinks=follow)
     except OSError as error:
-        if error.errno not in _REFUSALS:
+        if error.errno not in REFUSALS:
             raise
         return {} if error.errno == errno.EOPNOTSUPP else {b"all attributes": None, ACL: None}
     found: Extended = {}
     for name in map(os.fsencode, names):
-        if name in _ACLS or not name.startswith(_NOT_COPIED):
+        if name in ACLS or not name.startswith(_NOT_COPIED):
             try:
                 found[name] = os.getxattr(file, name, follow_symlinks=follow)
             except OSError as error:
-                if error.errno in _REFUSALS:
+                if error.errno in REFUSALS:
                     found[name] = None
                 elif error.errno != errno.ENODATA:  # It was removed meanwhile.
                     raise
@@ -121,33 +112,6 @@ def _set(file: bytes | int, name: bytes, value: bytes | None) -> bool:
     return True
 
 
-def is_refusal(error: OSError, file: bytes | int) -> bool:
-    """Return whether an error in setting a file's attribute is about that attribute alone. ext4 and
-    Btrfs report one that is too large like a full disk."""
-    if error.errno != errno.ENOSPC:
-        return error.errno in _REFUSALS
-    disk = os.statvfs(file if isinstance(file, int) else os.path.dirname(file) or b".")
-    has_inodes = disk.f_favail > 0 or not disk.f_files
-    return has_inodes and disk.f_bavail * disk.f_frsize >= SPARE_BYTES
-
-
-def without_acl(mode: int, acl: bytes) -> int:
-    """Return the mode for a file that has lost its access ACL, which is b"" if it is not known.
-
-    With an ACL, a mode's group bits are its mask. Anyone whom the ACL names may now count as the
-    group or as the others, so those keep only the rights that all named entries had."""
-    mask = mode >> 3 & 7
-    if len(acl) % _ACL_ENTRY.size != 4:
-        return mode & ~0o77
-    group, others = mask, mode & 7
-    for tag, rights, _ in _ACL_ENTRY.iter_unpack(acl[4:]):
-        if tag in _NAMED_TAGS:
-            others &= rights & mask
-        if tag in (*_NAMED_TAGS, _GROUP_TAG):
-            group &= rights
-    return mode & ~0o77 | group << 3 | others
-
-
 def is_device(status: os.stat_result) -> bool:
     """Return whether a file is a device node, other than the whiteout that anyone may make."""
     return stat.S_ISBLK(status.st_mode) or (stat.S_ISCHR(status.st_mode) and status.st_rdev != 0)
@@ -157,23 +121,14 @@ def irreplaceable(path: bytes, status: os.stat_result) -> set[bytes]:
     """Return the names of a file's metadata that no user namespace can give to another file."""
     if is_device(status):
         return {DEVICE}
-    return {name for name, value in extended(path).items() if _is_irreplaceable(name, value)}
-
-
-def _is_irreplaceable(name: bytes, value: bytes | None) -> bool:
-    if value is None:
-        return True
-    if name in _ACLS:
-        entries = _ACL_ENTRY.iter_unpack(value[4:])
-        return any(tag in _NAMED_TAGS and id_ == _UNMAPPED for tag, _, id_ in entries)
-    return name.startswith(b"security.") and name != b"security.capability"
+    return {name for name, value in extended(path).items() if is_irreplaceable(name, value)}
 
 
 def restorable(source: bytes, live: bytes, skipped: Collection[bytes] = ()) -> Extended:
     """Return the attributes that a live file is to get from its copy. It keeps those that the copy
     has `skipped`, and those that could not be set again."""
     present = extended(live).items()
-    kept = {key: value for key, value in present if key in skipped or _is_irreplaceable(key, value)}
+    kept = {key: value for key, value in present if key in skipped or is_irreplaceable(key, value)}
     return extended(source) | kept
 
 

@@ -172,7 +172,11 @@ def _keep(new: str, old: str, guard: Guard) -> bool:
     if wanted:
         path = os.fsencode(old)
         entry = listing.entry(path, wanted)
-        attributes.apply(path, entry, attributes.restorable(os.fsencode(new), path))
+        extended = attributes.restorable(os.fsencode(new), path)
+        acl = extended.get(attributes.ACL)
+        if acl and entry.mode == attributes.without_acl(status.st_mode, acl):
+            entry = entry._replace(mode=status.st_mode)  # The copy's is narrower for lack of it.
+        attributes.apply(path, entry, extended)
     return wanted is not None or bool(names_in(old))
 
 

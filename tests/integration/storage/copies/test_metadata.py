@@ -161,7 +161,6 @@ async def test_data_that_is_put_into_a_folder_leaves_its_metadata(pair, tmp_path
     top, source = pair.source, tmp_path / "source"
     mark(top)
     await pair.near.copies.run("copy", "duplicate", source=str(top), draft=str(source))
-    (source / "share/private").chmod(0o664)
     (source / "dev").rmdir()
     before = pair.near.tree(top)
     (top / "plain").write_text("two")
