@@ -36,6 +36,8 @@ async def test_edit_reaches_only_its_namespace_and_view_nothing():
         for user in ("ed", "vera"):
             path = f"{NATIVE}/volumes/trash?namespace=shop&claim=x&entry=pvc-x"
             assert await it.code(user, "DELETE", path) == 403
+            check = f"{NATIVE}/volumes/check?namespace=shop&claim=x"
+            assert await it.code(user, "POST", check) == 403
 
 
 @pytest.mark.parametrize(

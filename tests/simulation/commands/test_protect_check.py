@@ -10,6 +10,8 @@ import pytest
 
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.controllers.claims import replica_checks
+from edgek.projects.project import Project
+from edgek.server.dashboard import project_data
 from tests.simulation.commands.site import FILES
 from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive
@@ -61,6 +63,13 @@ def has_rotted(file):
 
 def status(site):
     return " ".join(site.attempt("edgek status").output.split())
+
+
+def on_dashboard(site):
+    """Return the row of the project's page that is about its replica."""
+    agent = site.world.agents[0]
+    project = Project("shop", agent.snapshot)
+    return project_data._replica(agent.volumes.api, project, project.places())
 
 
 def step(output, words):
@@ -120,12 +129,15 @@ def test_a_rotted_live_file_is_taken_from_the_replica(site):
     next_pass(site)
     assert has_rotted(live)
     assert DIFFERS in status(site)
+    assert on_dashboard(site)["state"] == "Failing"
+    assert DIFFERS in on_dashboard(site)["text"]
 
     site.run(step(output, "to take the replica's version"), answer=lambda: "y")
 
     assert not has_rotted(live)
     next_pass(site)
     assert DIFFERS not in status(site)
+    assert on_dashboard(site)["state"] == "Protected"
 
 
 def test_a_damaged_replica_is_told_until_a_pass_has_repaired_it(site):

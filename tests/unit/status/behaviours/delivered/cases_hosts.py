@@ -3,14 +3,17 @@
 from pathlib import Path
 
 import trio
+from attrs import evolve
 
 from edgek.api.core import Node
 from edgek.api.kinds.node import BACKED_UP, MANIFESTS_APPLIED, OLD_CONTAINERS_STOPPED
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
+from edgek.api.kinds.volumereplica import DifferingFile, ReplicaCheck, VolumeReplica
 from edgek.api.meta import Condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.membership import BadLink, LinkFault
+from edgek.controllers.runtime.writes import put_status
 from edgek.host.facts import disk
 from edgek.host.facts.health import HIDES_LAN, MEMORY, NETWORK, RUNTIME
 from tests.support.benches.replicated_claims import copied, replica_yaml
@@ -85,6 +88,15 @@ def with_replica(cluster):
     cluster.edit(PersistentVolume, name, lambda d: d["metadata"]["annotations"].update(mark), "")
     cluster.apply(replica_yaml("web"))
     copied(cluster, name="web", epoch=1)
+
+
+def checked(*differing):
+    def step(cluster):
+        found = cluster.snapshot.get(VolumeReplica, "default", "web")
+        check = ReplicaCheck(node="n3", epoch=1, differing=differing)
+        cluster.commit(*put_status(found, evolve(found.status, check=check)))
+
+    return step
 
 
 IN_USE = applied(claim_yaml(), workload_yaml(**on("n2")))
@@ -256,6 +268,12 @@ CASES = (
         kind="VolumeReplica", field="`staleAfter`", when="Its passes fail, or its copy is too old.",
         healthy=with_replica, broken=later(86400), mended=lambda c: copied(c, name="web"),
         words="more than its staleAfter", remedy="edgek edit volumereplica/web",
+    ),
+    Case(
+        kind="VolumeReplica", field="`claimName`",
+        when="A check has found a damaged file, or one that differs from the live file.",
+        healthy=with_replica, broken=checked(DifferingFile(path="a.jpg")), mended=checked(),
+        words="a.jpg differs from its replica", remedy="edgek project restore default replica-n3",
     ),
     Case(
         kind="VolumeReplica", field="`claimName`",
