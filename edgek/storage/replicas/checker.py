@@ -102,7 +102,6 @@ class Checker:
             if files and self._volumes.renew_replicas:
                 await self._volumes.renew_replicas(replica.key.namespace)
         elif (check.damage or check.differing) and self._rechecked.get(uid) != replica.status.copy:
-            self._rechecked[uid] = replica.status.copy
             async with self._turns[uid]:
                 await self._recheck(replica, with_listing=bool(check.damage))
 
@@ -111,11 +110,14 @@ class Checker:
         `with_listing` also finds new damage, which it has the next pass repair."""
         latest = self._context.snapshot.find(replica.key)
         check = replica_checks.current(latest) if isinstance(latest, VolumeReplica) else None
-        if check is None:
-            raise Unavailable("its copy has been removed")
+        copy = self._rechecked[replica.metadata.uid or ""] = replica.status.copy
+        if not (check and copy and (check.node, check.epoch) == (copy.node, copy.epoch)):
+            raise Unavailable("its copy has been removed or replaced")
         if with_listing:
             check = evolve(check, damage=await self._ask(replica, "damage") or None)
             if check.damage:
+                message = f"The copy on node {check.node} is damaged: {check.damage}"
+                self._context.emit(replica, "Warning", "Damaged", message)
                 await self._store(replica, check)  # The copy's disk may refuse what follows.
                 await self._ask(replica, "refetch", paths=[])
         if check.differing:

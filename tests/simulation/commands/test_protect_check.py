@@ -148,6 +148,8 @@ def test_a_damaged_replica_is_told_until_a_pass_has_repaired_it(site):
 
     (found,) = [each for item in report["checks"] for each in item["findings"]]
     assert "is damaged: 'writes' has another size" in found["text"]
+    assert sum("Damaged VolumeReplica shop/" in line for line in site.world.log) == 1  # an Event
+    assert "is damaged: 'writes'" in status(site)
     next_pass(site)
     assert not replica(site).status.check.damage
     assert drive.read(in_replica(site).parent) == site.shop.data(FILES)
