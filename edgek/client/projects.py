@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, cast
 from urllib.parse import quote, urlencode
 
-from edgek.client import following
+from edgek.client import following, records
 from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure, one_line, tolerating
 from edgek.client.http import Client
@@ -136,6 +136,7 @@ def begin_restore(
         console.progress(())
     if "problem" in answer:
         raise Failure(f"{project} was not restored: {one_line(answer['problem'])}")
+    records.show_warnings(answer)
     return str(answer["request"])
 
 

@@ -6,10 +6,18 @@ import json
 from collections.abc import Callable, Iterator
 
 from edgek.api.document import Doc
+from edgek.client import caller
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 
+WARNINGS = "workWarnings"  # as in `util/progress.py`, which is slow to import
 Show = Callable[[str, int, int], None]  # the phase, and the bytes that are done and in all
+
+
+def show_warnings(answer: Doc) -> None:
+    """Tell the caller what long work has warned of."""
+    for warning in answer.get(WARNINGS, ()):
+        caller.current.warn(escaped(warning))
 
 
 def read_records(
@@ -39,6 +47,7 @@ def read_records(
         if record["op"] == "progress":
             show(record["phase"], record.get("done", 0), record.get("total", 0))
             continue
+        show_warnings(record)
         yield record
         if record["op"] == "done":
             return

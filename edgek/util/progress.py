@@ -7,9 +7,10 @@ follows, such as a nightly backup, reports in the same way and costs nothing mor
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from typing import Any
 
 from edgek.util.classes import define
 
@@ -17,6 +18,7 @@ from edgek.util.classes import define
 HEADER = "edgek-progress"
 CHANNEL = 5  # A WebSocket gets it on this channel, which older clients ignore.
 INTERVAL_S = 1.0
+WARNINGS = "workWarnings"  # in the answer of such work
 
 
 @define(eq=False)
@@ -39,6 +41,23 @@ class _Follower:
 
 
 _followers = ContextVar[tuple[_Follower, ...]]("followers", default=())
+_warnings = ContextVar[list[str]]("warnings")
+
+
+def warn(text: str) -> None:
+    """Have the client told of something beside the result, if its answer has room for that."""
+    _warnings.get([]).append(text)
+
+
+async def with_warnings(work: Awaitable[Mapping[str, Any]]) -> dict[str, Any]:
+    """Return the answer of `work`, with what it has warned of under WARNINGS."""
+    told = list[str]()
+    token = _warnings.set(told)
+    try:
+        answer = dict(await work)
+    finally:
+        _warnings.reset(token)
+    return answer | {WARNINGS: told} if told else answer
 
 
 @contextmanager

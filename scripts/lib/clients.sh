@@ -1,6 +1,7 @@
 # Sourced: the programs that the tests take from conda-forge, kept in .clients. rclone is an S3 server.
+# The newest restic is tested beside the one that is installed.
 
-CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone prometheus k9s=0.50"
+CLIENTS="kubernetes-helm=4 kubernetes-client=1.34 rclone prometheus k9s=0.50 restic"
 
 # clients_ensure: without micromamba, the tests use what is on PATH or skip.
 clients_ensure() {

@@ -21,7 +21,14 @@ pytestmark = [
 
 FOLDER = "/home/pi/apps/blog"
 KIT = "/home/pi/edgek-kit-offsite.txt"
-CONTENT = f"cd {FOLDER}/data; stat -c '%n %u:%g %a' *; md5sum *"
+FILES = "find . -type f ! -name video -printf '%p %U:%G %m ' -exec md5sum {} ';'"
+CONTENT = f"cd {FOLDER}/data; {FILES} | sort"
+UPLOAD = f"{FOLDER}/data/in/video"
+APPENDING = f"while :; do echo frame; sleep 0.01; done >> {UPLOAD}"
+# The files in this folder are what a file server and a copied system leave in a project.
+UNUSUAL = f"""set -e; cd {FOLDER}/data/in; echo scan > scan; mknod null c 1 3
+python3 -c "import os; os.setxattr('scan', 'security.NTACL', bytes(200))"
+touch video; chown pi: video"""
 SERVICE = {
     "image": sample.IMAGE,
     "init": True,
@@ -64,12 +71,13 @@ def hosts(boot):
     cellar.run("edgek image import image.tar")
     project = {"services": {"app": SERVICE}, "volumes": {"cache": {}}}
     project["x-edgek"] = {"nodeName": "cellar"}
-    files = f"mkdir -p {FOLDER}/data; cd {FOLDER}; cat > compose.yaml; echo TITLE=one > .env"
+    files = f"mkdir -p {FOLDER}/data/in; cd {FOLDER}; cat > compose.yaml; echo TITLE=one > .env"
     cellar.run(as_pi(files), json.dumps(project))
     cellar.run(f"cd {FOLDER}/data; echo first > post; chown 33:33 post; chmod 600 post")
     say(cellar, f"sudo edgek host folder {FOLDER} --keep-owners")
     say(cellar, f"cd {FOLDER}; edgek compose up -d --wait")
     say(cellar, f"cd {FOLDER}; edgek compose exec -T app sh -c 'echo warm > /cache/state'")
+    cellar.run(UNUSUAL)
     return cellar, attic
 
 
@@ -90,7 +98,11 @@ def test_one_command_protects_the_site_and_can_be_repeated(hosts):
     cellar, attic = hosts
     attic.run("install -d -o pi /srv/backups")  # as the refusal above advises
     command = f"edgek protect --to sftp:pi@{attic.address}:/srv/backups --replicas --yes"
+    cellar.run(f"systemd-run --unit=upload --uid=pi sh -c {shlex.quote(APPENDING)}")
     said = say(cellar, f"sudo {command}")
+    assert "saved as read: ./in/video" in said
+    assert "device node (./in/null), security.NTACL (./in/scan)" in said
+    assert "restored and compared" in say(cellar, "edgek why backupschedule/offsite")
     assert attic.run("ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub").split()[1] in said
     assert "a failover ends that wait" in said
     assert "Not protected" not in said
@@ -109,6 +121,8 @@ def test_one_command_protects_the_site_and_can_be_repeated(hosts):
 def test_a_bare_host_of_another_name_starts_again(hosts):
     cellar, attic = hosts
     before = cellar.run(CONTENT)
+    cellar.run("systemctl stop upload")
+    uploaded = cellar.run(f"cat {UPLOAD}")
     attic.run(as_pi("cat > kit.txt"), cellar.run(f"cat {KIT}"))
     cellar.attempt("systemctl poweroff")
     attic.run("edgek uninstall --purge --yes")
@@ -118,7 +132,10 @@ def test_a_bare_host_of_another_name_starts_again(hosts):
     install(attic)
     assert "add --yes" in say(attic, "sudo edgek restore --kit kit.txt", 1)
     assert not attic.exists(FOLDER)
-    say(attic, "sudo edgek restore --kit kit.txt --yes")
+    said = say(attic, "sudo edgek restore --kit kit.txt --yes")
+    assert "device node (./in/null), security.NTACL (./in/scan)" in said
+    assert (restored := attic.run(f"cat {UPLOAD}"))
+    assert uploaded.startswith(restored)
     assert attic.run(CONTENT) == before
     in_project = f"cd {FOLDER}; edgek compose"
     assert say(attic, f"{in_project} exec -T app cat /cache/state") == "warm\n"

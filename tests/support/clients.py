@@ -11,6 +11,7 @@ CACHED = ROOT / ".clients" / "bin"
 _PATH = os.pathsep.join((str(CACHED), os.environ.get("PATH", os.defpath)))
 KUBECTL, HELM = shutil.which("kubectl", path=_PATH), shutil.which("helm", path=_PATH)
 PROMETHEUS = shutil.which("prometheus", path=_PATH)
+NEWEST_RESTIC = shutil.which("restic", path=CACHED)
 RCLONE = shutil.which("rclone", path=_PATH)
 K9S = shutil.which("k9s", path=_PATH)
 needs_busybox = pytest.mark.skipif(not shutil.which("busybox"), reason="needs busybox")

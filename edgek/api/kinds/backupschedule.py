@@ -31,6 +31,9 @@ PARTIAL = "Partial"  # The run lacks only what is on part-time hosts, and goes o
 AWAITED = "awaitedHosts"  # in the status's facts: those hosts, with spaces between them
 CLEANUP_PROBLEM = "cleanupProblem"  # in the status's facts: what failed after all was saved
 REMEDY = "remedy"  # in the status's facts: what to do about a full repository
+# In the status's facts: the time of the last complete point, and then each of its claims' uids and
+# each NODE:QUOTED_PATH, with spaces between them.
+SAVED = "saved"
 NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 # It admits no password, no option and no backend that runs a command.
@@ -114,6 +117,7 @@ class BackupScheduleStatus:
     point: str | None = None  # The restic snapshot that is the run's point in time.
     problems: tuple[str, ...] = ()  # Why it failed. They stay until a run succeeds.
     warnings: tuple[str, ...] = ()  # What it leaves out.
+    changing: tuple[str, ...] = ()  # Files that changed in the freeze, and are saved as read.
     last_success_time: datetime | None = None  # When the last complete point was written.
     last_check_time: datetime | None = None  # When data was last read back without an error.
     checks: int | None = None  # How often that was done.
@@ -132,6 +136,12 @@ class BackupScheduleStatus:
         """Return whether the run saved everything before its problem. The fact repeats that
         problem, because an older member leaves the fact in place when it reports another."""
         return self.problems == (self.facts.get(CLEANUP_PROBLEM),)
+
+    def saved(self) -> list[str] | None:
+        """Return the fact SAVED without its time, or None if an older member has made the point."""
+        time, *held = self.facts.get(SAVED, "").split(" ")
+        last = self.last_success_time
+        return held if last and time == str(int(times.to_epoch(last))) else None
 
     def empty_paths(self) -> list[str]:
         """Return the listed paths that had no files. An older node names them only in warnings."""

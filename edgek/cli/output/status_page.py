@@ -115,6 +115,8 @@ def _data(part: Part) -> list[str]:
     if part.get("failingSchedules"):
         faults.append("a scheduled backup has not succeeded")
     saved = ", and ".join(faults) or "all with scheduled backups"
+    if unsaved := part.get("notYetSaved"):
+        saved += f", {unsaved} in no backup yet"
     step = "see `edgek data -A`"
     if bare:
         step = "see `edgek protect`" if part.get("mayProtect", True) else "ask an administrator"

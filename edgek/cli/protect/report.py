@@ -82,6 +82,8 @@ def _gaps(project: Doc, report: Doc) -> Iterator[str]:
             remedy = place["toInclude"] or place["toClaim"] or f"see `edgek data -n {name}`"
             end = " (waived)" if place["waived"] else f"; {remedy}"
             yield f"{title} has no {' and no '.join(lacks)}{end}"
+        elif place["scheduled"] and place["lastBackupKnown"] and not place["lastBackup"]:
+            yield f"{title} is in no backup yet; the next run saves it"
         elif place["scheduled"] and not place["crashConsistent"]:
             yield f"{title} is saved while it is written, which is not safe for a database"
     if project["lacksFiles"]:
@@ -105,6 +107,12 @@ def _site(report: Doc, has_backed_up: bool) -> Iterator[str]:
             continue
         when = _NIGHTLY.get(each["schedule"], f"on the schedule `{each['schedule']}`")
         yield f"Backups go to {each['repository']} {when}."
+        yield from (f"  Note: {note}" for note in each.get("changing", ()))
+        for last in each.get("rehearsals", ()):
+            if "problem" in last:
+                yield f"  The rehearsal of {last['project']} failed; `edgek status` says why."
+            elif "skipped" in last:
+                yield f"  Note: a restore skips this metadata of {last['skipped']}"
         if each["problems"] and each["savedAll"]:
             yield "  The last one was made, but its check failed; `edgek status` says why."
         elif each["problems"]:

@@ -10,6 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
+from urllib.parse import unquote
 
 from edgek.api import levels, selectors
 from edgek.api.advice import command
@@ -24,9 +25,10 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP, PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod, unkept_paths
-from edgek.api.kinds.pod_state import is_one_off
+from edgek.api.kinds.pod_state import created_at, is_one_off
 from edgek.api.kinds.replicaset import ReplicaSet
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
+from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
 from edgek.api.share import nfs_path, normal_path
@@ -89,6 +91,25 @@ class Place:
     def is_saved_by(self, schedule: BackupSchedule) -> bool:
         is_listed = self.kind != CLAIM and self.is_within(schedule.spec.paths)
         return is_listed or self.is_copied_by(schedule)
+
+    def is_in_backup_of(self, schedule: BackupSchedule) -> bool:
+        """Return whether the schedule's last complete backup has it. Without that backup's list,
+        and for a claim that has no data yet, it counts if it is older than the run."""
+        status = schedule.status
+        held = status.saved()
+        if held is None or (self.claim and not self.volume):
+            ends = filter(None, (status.start_time, status.last_success_time))
+            made = created_at(self.claim) if self.claim else 0
+            return bool(status.last_success_time) and made < times.to_epoch(min(ends))
+        pairs = (each.partition(":") for each in held)
+        paths = [BackupPath(node=node, path=unquote(path)) for node, _, path in pairs if path]
+        is_listed = self.kind != CLAIM and self.is_within(paths)
+        return is_listed or (self.claim is not None and self.claim.metadata.uid in held)
+
+    def is_backed_up(self, snapshot: Snapshot) -> bool:
+        """Return whether a schedule that saves it has it in a backup already."""
+        own = (each for each in snapshot.list(BackupSchedule) if each.key.name in self.schedules)
+        return any(map(self.is_in_backup_of, own))
 
     def is_copied_by(self, schedule: BackupSchedule) -> bool:
         """Return whether the schedule saves it as a volume, which is crash-consistent."""

@@ -64,7 +64,8 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
     schedule = cluster.get(client, f"backupschedules/{name}")
     status = schedule.get("status", {})
     if site.has_begun(schedule) and status.get("phase") == "Succeeded":
-        return State([], [])
+        failed = (last for last in status.get("rehearsals", ()) if "problem" in last)
+        return State([], [f"the backup did not come back: {last['problem']}" for last in failed])
     if site.has_begun(schedule) and status.get("phase") == "Failed":
         is_complete = site.has_saved_all(schedule)
         outcomes = (outcome(each, is_complete=is_complete) for each in status["problems"])
@@ -74,7 +75,8 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
         return State([], [f"{lack}; see: edgek why backupschedule/{name}"])
     if progress := status.get("progress"):
         title = titles.get(progress["source"], progress["source"])
-        return State([f"backup of {title}{amount(progress)}"], [])
+        title = title if title.startswith("rehearsal of ") else f"backup of {title}"
+        return State([f"{title}{amount(progress)}"], [])
     if site.has_begun(schedule) and status.get("point"):
         return State(["backup: checking the repository"], [])
     verdict = site.verdict(client, "backupschedules", "", name)

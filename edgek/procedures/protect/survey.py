@@ -37,6 +37,8 @@ def gather(client: Client) -> Doc:
             "lastSuccess": each.get("status", {}).get("lastSuccessTime"),
             "savedAll": site.has_saved_all(each),
             "problems": each.get("status", {}).get("problems", []),
+            "changing": each.get("status", {}).get("changing", []),
+            "rehearsals": each.get("status", {}).get("rehearsals", []),
         }
         for each in site.every(client, "BackupSchedule")
     ]

@@ -12,7 +12,6 @@ from functools import partial
 from edgek.api.core import Node
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import BackupSchedule
-from edgek.api.kinds.pod_state import created_at
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
@@ -44,7 +43,7 @@ def in_brief(context: Context, project: Project, every_place: Sequence[Place]) -
     if counted and _may_see(context, project):
         row = _backup(context, counted)
         last = _last_success(_schedules(context, counted))
-        has_run = last and not _newer(counted, last)
+        has_run = last and not _newer(context, counted)
         time = times.epoch_to_wire(last) if has_run else None
         backup = {"state": row["state"], "tone": row["tone"], "time": time}
     lost = _lost_nodes(project, places) if is_administrator(context) else []
@@ -132,7 +131,7 @@ def _replica(context: Context, project: Project, places: Sequence[Place]) -> Doc
     if _lost_nodes(project, places):
         return row("Available", text)
     if faults:
-        return row("Failing", f"{text} It is not being renewed: {faults[0]}.")
+        return row("Failing", f"{text} It has a problem: {faults[0]}.")
     return row("Partial", text, _TO_REVIEW) if lacking else row("Protected", text)
 
 
@@ -154,8 +153,8 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     live = [place for place in saved if not any(map(place.is_copied_by, schedules))]
     if live:
         text += f" It reads {_names(live)} during writes, which is not safe for a database."
-    newer = _newer(places, last)
-    if newer:
+    newer = _newer(context, places)
+    if newer and last:
         text += f" The next run is the first to save {_names(newer)}."
     verdicts = (settled(schedule, snapshot, context.now()) for schedule in schedules)
     if faults := [verdict.reason for verdict in verdicts if verdict.state == UNSETTLED]:
@@ -166,10 +165,10 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     return row("Not yet" if newer or not last else "Protected", text)
 
 
-def _newer(places: Sequence[Place], last: float) -> list[Place]:
-    """Return the places with a schedule that came after the last successful run."""
+def _newer(context: Context, places: Sequence[Place]) -> list[Place]:
+    """Return the places with a schedule that no complete backup has yet."""
     saved = (place for place in places if place.schedules)
-    return [place for place in saved if place.claim and 0 < last < created_at(place.claim)]
+    return [place for place in saved if not place.is_backed_up(context.cache.snapshot)]
 
 
 def _schedules(context: Context, places: Sequence[Place]) -> list[BackupSchedule]:

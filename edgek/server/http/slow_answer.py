@@ -24,7 +24,7 @@ async def slow_answer(work: Callable[[], Awaitable[Document]]) -> Answer:
 
     async def fill_answer() -> None:
         try:
-            answer.update(await work())
+            answer.update(await progress.with_warnings(work()))
         except (EdgekError, OSError) as error:
             answer["problem"] = str(error)
         done.set()

@@ -157,6 +157,8 @@ def _data(context: Context) -> Document:
     schedules = filter(None, map(snapshot.find, keys))
     if failing := sum(settled(it, snapshot, context.now()).state == UNSETTLED for it in schedules):
         counts["failingSchedules"] = failing
+    if unsaved := sum(not p.is_backed_up(snapshot) for p in found if p.schedules):
+        counts["notYetSaved"] = unsaved
     if context.rights is not None and not context.rights.is_administrator:
         counts["mayProtect"] = False
     return {"data": counts} if found else {}

@@ -65,7 +65,7 @@ def record(op: str, **fields: object) -> bytes:
 
 async def outcome(work: Callable[[], Awaitable[Document]]) -> bytes:
     try:
-        return record("done", **await work())
+        return record("done", **await progress.with_warnings(work()))
     except EdgekError as error:
         return record("error", message=error.message, hint=error.hint)
 

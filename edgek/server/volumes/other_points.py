@@ -32,6 +32,7 @@ from edgek.storage.operations import former_replicas, other_points
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.snapshots import ARCHIVE
+from edgek.util import progress
 from edgek.util.classes import asdict
 
 PATH = "/apis/edgek.dev/v1/projects"
@@ -86,6 +87,8 @@ async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> Non
         answer = orjson.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
         if "problem" in answer:
             raise Unavailable(f"on node {node}: {answer['problem']}")
+        for warning in answer.get(progress.WARNINGS, ()):
+            progress.warn(warning)
 
 
 async def serve_member(

@@ -15,6 +15,7 @@ from edgek.api.kinds.backupschedule import (
     REMEDY,
     RUN,
     RUNNING,
+    BackupRehearsal,
     BackupSchedule,
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -33,10 +34,15 @@ from edgek.controllers.settled import (
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.absences import way_on
 from edgek.status.explain.loops import Action, ControlLoop
+from edgek.status.printers.ages import human
 from edgek.status.printers.tables import AGE, NAME, Column, at
+from edgek.util.humanize import counted
 
 # Part-time hosts may prevent a complete backup for this long without a warning.
 INCOMPLETE_S = 7 * 86400.0
+_AFTER_REHEARSAL = (
+    "repair the repository as `edgek help backup` says, and then run `edgek protect --check`"
+)
 
 
 def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
@@ -61,6 +67,10 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
         remedy = way_on(schedule, snapshot) if waiting else "run it less often, or save less"
         return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
+    if failed := [each for each in status.rehearsals if each.problem]:
+        more = f" (and {counted(len(failed) - 1, 'more project')})" if failed[1:] else ""
+        reason = f"the backup of {failed[0].project} did not come back in a rehearsal{more}"
+        return Settled(UNSETTLED, f"{reason}: {failed[0].problem}", remedy=_AFTER_REHEARSAL)
     if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
         return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
     if (selector := schedule.spec.selector) is not None and not any(
@@ -122,8 +132,25 @@ def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[s
     success, check = status.last_success_time, status.last_check_time
     yield f"last successful backup: {times.to_wire(success) if success else 'none'}"
     yield f"data last read back: {times.to_wire(check) if check else 'never'}"
+    yield from (_rehearsed(each, now) for each in status.rehearsals)
+    if not status.rehearsals:
+        yield "no backup has been rehearsed yet"
+    yield from status.changing
     gaps = (places.lack(schedule, *gap) for gap in places.gaps_of(schedule, snapshot))
     yield from dict.fromkeys((*status.problems[1:], *gaps, *status.warnings))
+
+
+def _rehearsed(last: BackupRehearsal, now: float) -> str:
+    parts = []
+    if last.time:
+        found = f"restored and compared {last.files or 0:,} of {last.total_files or 0:,} files"
+        age = human(max(0, int(now - times.to_epoch(last.time))))
+        parts.append(f"{age} ago, " + (f"failed: {last.problem}" if last.problem else found))
+    if last.skipped:
+        parts.append(f"a restore skips this metadata: {last.skipped}")
+    if last.not_run:
+        parts.append(f"the latest could not run: {last.not_run}")
+    return f"rehearsal of {last.project}: {'; '.join(parts) or 'none yet'}"
 
 
 def _loop(schedule: BackupSchedule, _snapshot: Snapshot, _now: float) -> ControlLoop:

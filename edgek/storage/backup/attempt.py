@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from urllib.parse import unquote
 
@@ -21,6 +22,7 @@ from edgek.api.kinds.backupschedule import (
     NO_FILES,
     PARTIAL,
     REMEDY,
+    SAVED,
     SUCCEEDED,
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -32,6 +34,7 @@ from edgek.storage.backup.cleanup import Cleanup
 from edgek.storage.backup.context import Job
 from edgek.storage.backup.hosts import Hosts
 from edgek.storage.backup.parts import Parts
+from edgek.storage.backup.rehearsals import Rehearsals
 from edgek.storage.backup.run import Run, Source
 from edgek.storage.backup.status import Reporter, listed
 from edgek.storage.backup.turns import RepositoryLost, Turns
@@ -74,6 +77,9 @@ class Attempt:
         if self._cleanup and not (self._full or skips_cleanup):
             await self._step(partial(self._cleanup.run, is_complete=not self._problems))
         cleanup_problem = listed(self._problems)[0] if has_saved_all and self._problems else ""
+        if self._cleanup and not (self._full or reporter.fact(EXTRA)):
+            with suppress(EdgekError):  # Without a listing, the next run rehearses.
+                await Rehearsals(reporter, self._hosts).when_due(await self._cleanup.own_listing())
         key = reporter.schedule.key
         awaited = " ".join(sorted({host for hosts in self._awaited.values() for host in hosts}))
         reporter.remember({AWAITED: awaited, CLEANUP_PROBLEM: cleanup_problem})
@@ -149,7 +155,7 @@ class Attempt:
             await self._reporter.report(problems=listed(self._problems))
         await self._write_point(run, parts, saved)
         if not self._problems:
-            await self._confirm(run)
+            await self._confirm()
 
     async def _send(self, *, is_limited: bool) -> tuple[Run, Parts, list[Saved]]:
         """Read the objects and send the sources, again if a project changes in between. Also return
@@ -192,6 +198,7 @@ class Attempt:
                 repository=repository,
                 last_success_time=None,
                 last_check_time=None,
+                rehearsals=(),
             )
         return saved
 
@@ -223,12 +230,12 @@ class Attempt:
             if writes := emptied.report(claim, before.time, part.time, point=point.id):
                 await reporter.store.commit(writes)
 
-    async def _confirm(self, run: Run) -> None:
+    async def _confirm(self) -> None:
         """Record the outcome, if the repository has the new point and all its snapshots."""
         assert self._cleanup is not None
         reporter = self._reporter
         status = reporter.schedule.status
-        saved = run.own(await self._cleanup.listing())
+        saved = await self._cleanup.own_listing()
         new = next((p for p in layout.points(saved) if p.saved.id == status.point), None)
         if new is None or not new.has_named_parts():
             await reporter.report(point=None)
@@ -239,11 +246,14 @@ class Attempt:
         notes += (f"path {path} {NO_FILES}" for path in empty)
         warnings = dict.fromkeys((*notes, *status.warnings))
         reporter.remember({"emptyPaths": "\n".join(listed(empty))})
+        changing = listed([*filter(None, map(layout.changing_note, new.parts))])
         if not new.complete:
-            await reporter.report(warnings=listed([*warnings]))
+            await reporter.report(warnings=listed([*warnings]), changing=changing)
             return
+        held = (part.get("origin").partition(":")[0] or part.get("path") for part in new.parts)
         await reporter.report(
-            {cleanup.INTERRUPTED: ""},
+            {cleanup.INTERRUPTED: "", SAVED: " ".join((str(int(new.saved.time)), *held))},
             last_success_time=times.from_epoch(int(new.saved.time)),
             warnings=listed([*warnings]),
+            changing=changing,
         )

@@ -59,6 +59,10 @@ class Cleanup:
             self._saved = await self._hosts.listing(self._reporter.schedule)
         return self._saved
 
+    async def own_listing(self) -> list[Saved]:
+        """Return those of them that this cluster and schedule have made."""
+        return self._own(await self.listing())
+
     async def run(self, *, is_complete: bool) -> None:
         """Verify a part of the data if that is due, and remove what has expired."""
         old = await self._expired(self._keep)
@@ -162,7 +166,7 @@ class Cleanup:
 
     async def _expired(self, keep: Keep) -> list[Saved]:
         """Return the snapshots that are not retained under the counts in `keep`."""
-        saved = self._own(await self.listing())
+        saved = await self.own_listing()
         await self._reporter.until_allowed()  # The cache then has the notes on emptied claims.
         schedule = self._reporter.schedule
         snapshot = self._reporter.cache.snapshot

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 
 import orjson
 
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.cluster.store.api import Document
+from edgek.errors import EdgekError, NoRoom
 from edgek.storage.backup import offsite
 from edgek.storage.backup.contents import contents
 from edgek.storage.backup.context import Context, Job, Members, Progress, ProjectJob
-from edgek.storage.offsite import layout, sender
+from edgek.storage.context import DIRECTORY
+from edgek.storage.offsite import layout, reader, sender
 from edgek.storage.offsite.layout import Saved
 from edgek.storage.offsite.sender import Show
+from edgek.storage.operations.context import node_volumes
 
 
 class Hosts:
@@ -52,6 +56,31 @@ class Hosts:
     async def restic(self, schedule: BackupSchedule, *args: str) -> bytes:
         """Run a restic command on the schedule's repository, and return its output."""
         return await sender.run(self._start, offsite.access(self._context, schedule), *args)
+
+    async def rehearse(
+        self,
+        schedule: BackupSchedule,
+        part: Saved,
+        sample_bytes: int,
+        show: Show,
+        *,
+        tries_all: bool,
+    ) -> Document:
+        """Rehearse a sample of a volume's snapshot on this node, or all of it if that has room."""
+        context = self._context
+        local = await node_volumes(context)
+        own = (volume for volume in local.here() if volume.key.name == part.get("volume"))
+        directory = next(map(local.directory_for, own), "")
+        directory = directory or str(context.config.state_dir / DIRECTORY)
+        access = offsite.access(context, schedule)
+        rehearse = partial(reader.rehearse, self._start, access, local, directory, part)
+        if tries_all:
+            try:
+                return await rehearse(0, show)
+            except EdgekError as error:
+                if not (isinstance(error, NoRoom) or error.facts.get("restore") == layout.NO_ROOM):
+                    raise
+        return await rehearse(sample_bytes, show)
 
     async def forget_without_lock(self, schedule: BackupSchedule, ids: Sequence[str]) -> None:
         """Remove these snapshots from a repository that has no room for restic's lock."""

@@ -9,7 +9,15 @@ import trio
 
 from edgek.api import released_texts
 from edgek.api.core import Node, Secret
-from edgek.api.kinds.backupschedule import FAILED, REMEDY, RUN, RUNNING, SUCCEEDED, BackupSchedule
+from edgek.api.kinds.backupschedule import (
+    FAILED,
+    REHEARSE,
+    REMEDY,
+    RUN,
+    RUNNING,
+    SUCCEEDED,
+    BackupSchedule,
+)
 from edgek.api.stored.home import HOME
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.cache import Cache
@@ -17,8 +25,10 @@ from edgek.cluster.store.api import Store
 from edgek.storage.backup import cleanup, rewinds
 from edgek.storage.backup.attempt import EXTRA, Attempt
 from edgek.storage.backup.hosts import Hosts
+from edgek.storage.backup.rehearsals import Rehearsals
 from edgek.storage.backup.status import Reporter
 from edgek.util.backoff import next_backoff_s
+from edgek.util.nursery import tasks
 
 __all__ = ["Hosts", "run"]
 
@@ -66,6 +76,7 @@ class _Leader:
     def __init__(self, reporter: Reporter, hosts: Hosts) -> None:
         self._reporter = reporter
         self._hosts = hosts
+        self._rehearsals = Rehearsals(reporter, hosts)
         self._large = set[str]()  # as in `Turns`
 
     async def run(self, scope: trio.CancelScope) -> None:
@@ -89,8 +100,10 @@ class _Leader:
                 else:
                     retry_s = 0.0
                     self._large.clear()
-                with trio.move_on_after(retry_s or math.inf):
-                    await self._until_needed()
+                async with tasks() as nursery:  # The next run interrupts a rehearsal.
+                    nursery.start_soon(self._rehearsals.on_request)
+                    with trio.move_on_after(retry_s or math.inf):
+                        await self._until_needed()
 
     async def _begin(self, *, is_extra: bool) -> None:
         """Record the start of a run, which uses no snapshot of an earlier one."""
@@ -103,8 +116,12 @@ class _Leader:
             facts[REMEDY] = ""
         if reporter.fact(cleanup.PRUNE) == cleanup.DONE:
             facts[cleanup.PRUNE] = ""
+        rehearsed = schedule.status.rehearsed
+        if schedule.status.phase is None:  # A restore may have brought back an old request.
+            rehearsed = schedule.metadata.annotations.get(REHEARSE)
         await reporter.report(
             facts,
+            rehearsed=rehearsed,
             phase=RUNNING,
             start_time=reporter.now(),
             requested=requested,

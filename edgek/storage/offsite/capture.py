@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import re
 import stat
 import struct
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
-from edgek.storage.offsite import layout, saving, set_aside
+from edgek.storage.offsite import layout, saved_attributes, saving, set_aside
 from edgek.storage.offsite.restic import Restic
 from edgek.storage.offsite.sizes import Tally
 from edgek.storage.offsite.view import View, make_volume_read_only
@@ -20,6 +22,7 @@ from edgek.storage.worker.wire import Failed
 
 _AT_FDCWD, _AT_SYMLINK_NOFOLLOW = -100, 0x100
 _ONLY_ATIME = struct.pack("4l", 0, (1 << 30) - 1, 0, (1 << 30) - 2)  # UTIME_NOW, UTIME_OMIT
+_CLOCK_LAG_S = 0.05  # by which a file's time may be earlier than its change
 
 
 class Capture:
@@ -52,10 +55,15 @@ class Capture:
         doubtful = recorder.compare_with_draft(watches=watches)
         files = [new for _, new in doubtful if new is not None and stat.S_ISREG(new.mode)]
         _renew_ctimes([os.path.join(self._writable, file.path) for file in files])
-        is_same = all(old and new and old.is_same_version(new) for old, new in doubtful)
+        changed = {
+            set_aside.path_of(old, new)
+            for old, new in doubtful
+            if not (old and new and old.is_same_version(new))
+        }
         return {
             "snapshot": snapshot,
-            "changed": gone or not is_same,
+            "changed": gone or bool(changed),
+            "changing": layout.changing_tags(changed or [listing.ROOT]),
             "unstable": any(entry and entry.unstable for pair in doubtful for entry in pair),
             "changed_bytes": sum(file.used for file in files if not file.unstable),
         }
@@ -63,7 +71,8 @@ class Capture:
     def record(self, spare_bytes: int, frozen_at: float | None) -> dict[str, Any]:
         """Set the changed files aside. `walk_s` is how long a freeze needs to find them."""
         differs = self._recorder.record(spare_bytes, frozen_at)
-        return {"differs": differs, "walk_s": int(self._recorder.walk_s)}
+        changing = layout.changing_tags(self._recorder.changing)
+        return {"differs": differs, "walk_s": int(self._recorder.walk_s), "changing": changing}
 
     def view(
         self, args: Sequence[str], had_files: bool, draft: str, instant: float, live: bool = True
@@ -90,11 +99,16 @@ class Capture:
         return {"snapshot": snapshot}
 
     def copy(
-        self, args: Sequence[str], had_files: bool, draft: str, instant: float
+        self, args: Sequence[str], had_files: bool, draft: str, instant: float, is_atomic: bool
     ) -> dict[str, Any]:
         """Save a temporary copy of a volume, which was completed at the instant."""
+        self._recorder.survey(watches=False)
         args = [*args, *_of_instant(draft, instant)]
-        return {"snapshot": self._save(args, Tally(listing.walk()), had_files).snapshot}
+        if not is_atomic:
+            since_ns = (instant - _CLOCK_LAG_S) * 1e9
+            late = [entry.path for entry in self._recorder.entries() if entry.mtime_ns >= since_ns]
+            args += (f"--tag={tag}" for tag in layout.changing_tags(late or [listing.ROOT]))
+        return {"snapshot": self._save(args, self._recorder.tally, had_files).snapshot}
 
     def _save_live(self, view: View, args: Sequence[str], had_files: bool, instant: float) -> str:
         """Return the snapshot of a live view, or "" if that is not worth it or has not held."""
@@ -107,6 +121,9 @@ class Capture:
         """Back up the volume in the working directory, or its single file."""
         excluded = f"{os.getcwd()}/{layout.DATA}/{listing.SNAPSHOTS}"
         args = [*args, f"--exclude={excluded}", *tally.flags()]
+        if by_path := self._recorder.attributes():
+            saved_attributes.write(by_path)
+            args.append(layout.ATTRIBUTES)
         source = f"{layout.DATA}/{self._only}" if self._only else layout.DATA
         return saving.save(self._program, args, source, tally.has_files, had_files)
 
@@ -119,10 +136,17 @@ def _of_instant(draft: str, instant: float) -> list[str]:
 
 
 def _renew_ctimes(paths: Sequence[bytes]) -> None:
-    """Give each file that still exists a new ctime, by setting its access time."""
+    """Give each file that still exists a new ctime, by setting its access time.
+
+    That needs its owner, who may be outside the user namespace. The right to write is enough for a
+    passing attribute, and a file without that right is not one that a container writes."""
     libc = ctypes.CDLL(None, use_errno=True)  # os.utime would also set the mtime.
     for path in paths:
         if libc.utimensat(_AT_FDCWD, path, _ONLY_ATIME, _AT_SYMLINK_NOFOLLOW):
             error = OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path)
-            if not listing.is_gone(error):
+            if error.errno == errno.EPERM:
+                with suppress(OSError):
+                    os.setxattr(path, "user.edgek", b"", os.XATTR_CREATE, follow_symlinks=False)
+                    os.removexattr(path, "user.edgek", follow_symlinks=False)
+            elif not listing.is_gone(error):
                 raise error

@@ -3,7 +3,7 @@
 Every snapshot has the tags `edgek`, `cluster=ID`, `schedule=NAME` and `run=TOKEN`, and these
 other tags and files:
 
-    volume=NAME claim=NS/NAME origin=CLAIM_UID:EPOCH   /data
+    volume=NAME claim=NS/NAME origin=CLAIM_UID:EPOCH   /data, and /attributes.gz if any has some
     image=ID                                           /image.tar
     path=NODE:QUOTED_PATH                              that path
     point part=ID... [partial] [extra]                 /cluster.jsonl: parts, CA and objects
@@ -14,7 +14,8 @@ consistent copy of some places has `gaps=COUNT`, and names them with `without=` 
 It is still complete, which means that it has all that its schedule asked for. An `extra` point
 follows a rollback or a restore, and does not count towards `keep`. A volume has the tag
 `size=BYTES:USED` of `sizes.py`, and `many-files` if it has thousands, unless a release up to
-2026.12.4 has saved it.
+2026.12.4 has saved it. It has `changing=QUOTED_PATH` for some of the files that a program outside
+the containers changed during the freeze, which are saved as they were read.
 
 Once every member has feature level 5, a point is also a restore point of each project:
 
@@ -29,13 +30,16 @@ The point's first line then has "projects": a RestorePointSpec for each namespac
 from __future__ import annotations
 
 import json
+import os
+import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import quote
+from urllib.parse import quote, unquote_to_bytes
 
 from edgek.api import released_texts
 from edgek.api.document import Document
+from edgek.util.safe_text import shown
 
 if TYPE_CHECKING:
     from edgek.api.kinds.restorepoint import RestorePointSpec
@@ -46,7 +50,10 @@ CONFINED = ("volume", "copy")  # These jobs of the worker need a mount namespace
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY, EXTRA = "point", "partial", "empty", "extra"
-MANY_FILES = "many-files"
+ATTRIBUTES = "attributes.gz"  # See `saved_attributes.py`.
+MANY_FILES, CHANGING = "many-files", "changing"
+NO_ROOM, UNVERIFIED = "NoRoom", "Unverified"  # reasons for which a restore fails on its own host
+FILES_NAMED_MAX = 5  # in a message
 REASON = "Backup"  # of a project's RestorePointSpec
 ID_CHARS = 8  # restic 0.14 reports no more of a new snapshot's id.
 NAMED_MAX, NAME_CHARS_MAX = 50, 200  # of a point's gaps, since its tags are one argument
@@ -133,6 +140,43 @@ def gap_tags(gaps: Sequence[tuple[str, bool]]) -> list[str]:
         for title, as_path in sorted(gaps, key=lambda gap: gap[1])[:NAMED_MAX]
     )
     return [f"gaps={len(gaps)}", *dict.fromkeys(named)] if gaps else []
+
+
+def changing_tags(paths: Collection[bytes]) -> list[str]:
+    """Return the tags that name files which were changed during the freeze, by listing path."""
+    first = sorted(paths, reverse=True)[: FILES_NAMED_MAX + 1]  # A file precedes its directory.
+    return [f"{CHANGING}={quote(path[:NAME_CHARS_MAX])}" for path in first]
+
+
+def changing_note(part: Saved) -> str:
+    """Return a sentence about the files that a volume's tags name as changing, or ""."""
+    paths = [*map(unquote_to_bytes, part.all(CHANGING))]
+    files = named(paths[:FILES_NAMED_MAX]) + " and more" * (len(paths) > FILES_NAMED_MAX)
+    what = "a program outside the containers was changing these, so they are saved as read"
+    return f"claim {part.get('claim')}: {what}: {files}" if paths else ""
+
+
+def named(paths: Collection[bytes]) -> str:
+    """Return the first few of these listing paths, safe to show, and how many more there are."""
+    first = sorted(paths)[:FILES_NAMED_MAX]
+    names = (shown(os.fsdecode(b"." + path[len(DATA) :][:NAME_CHARS_MAX])) for path in first)
+    more = len(paths) - len(first)
+    return ", ".join(names) + f" and {more:,} more" * bool(more)
+
+
+def lacking(skipped: Mapping[bytes, Collection[bytes]]) -> str:
+    """Return the metadata that a restore has skipped, each kind with its files, or ""."""
+    kinds = sorted({name for names in skipped.values() for name in names})
+    parts = [
+        f"{shown(os.fsdecode(kind))} ({named([p for p in skipped if kind in skipped[p]])})"
+        for kind in kinds[:FILES_NAMED_MAX]
+    ]
+    return ", ".join(parts) + " and more" * (len(kinds) > len(parts))
+
+
+def escaped(path: str) -> str:
+    """Return the pattern with which restic matches exactly this path."""
+    return re.sub(r"[\\*?[]", r"\\\g<0>", path)
 
 
 def other_notes(about: Document, volumes: Collection[str]) -> list[str]:

@@ -165,7 +165,7 @@ class Restic:
         done = self._complete([*argv, *args], stdin, stdout, watch)
         if done.returncode in (0, allowed):
             return done
-        failure = self._failure(done.stderr or b"restic ended with code %d" % done.returncode)
+        failure = self.failure(done.stderr or b"restic ended with code %d" % done.returncode)
         if failure.reason != "Locked":
             raise failure
         locks = self._locks()
@@ -201,7 +201,7 @@ class Restic:
                 if _waits_for_caller(stdin, stdout):
                     detector.excuse(counters, time.monotonic())
                 elif detector.is_stalled(counters, time.monotonic(), has_retried=has_retried):
-                    raise self._failure(errors, is_stalled=True)
+                    raise self.failure(errors, is_stalled=True)
         except BaseException:
             stall.kill_tree(process.pid)
             with suppress(subprocess.TimeoutExpired):  # A hung disk can keep it from ending.
@@ -252,7 +252,7 @@ class Restic:
                 locks.append(_Lock(lock["hostname"], lock["pid"], expires_at))
         return [lock for lock in locks if lock.expires_at > time.time()]
 
-    def _failure(self, errors: bytes, *, is_stalled: bool = False) -> Failure:
+    def failure(self, errors: bytes, *, is_stalled: bool = False) -> Failure:
         """Turn restic's stderr into a Failure with a reason and a remedy, and without secrets."""
         errors = self._ssh_log.read_bytes() + errors  # restic may end before it has relayed that.
         text = re.sub(r'\{"message_type".*?"message":"|"\}+', "", errors.decode(errors="replace"))

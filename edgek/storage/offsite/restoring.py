@@ -4,6 +4,8 @@ Each has a hidden folder in a class directory, named after the volume and the ba
 changes, so neither does what belongs there. The files are in `data`, and `complete` exists only
 while all of them are on the disk. `Snapshots.sweep` removes the folders once the agent has run for
 a day without a restore.
+
+A rehearsal has a folder of another name, and gives way to any restore on its node.
 """
 
 from __future__ import annotations
@@ -13,14 +15,60 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from weakref import WeakKeyDictionary
+
+import trio
 
 from edgek.errors import BadRequest, Conflict, NoRoom, Unavailable
 from edgek.storage.copies.snapshots import COMPLETE
 from edgek.storage.layout.on_disk import FREE_SPACE, MARKER
-from edgek.storage.offsite.layout import DATA
+from edgek.storage.offsite.layout import DATA, NO_ROOM
 from edgek.storage.volumes.volumes import NodeVolumes
 
 _NAME = re.compile(r"\.restoring-[0-9a-f]{16}-[0-9a-f]{16}")
+
+
+class _Activity:
+    """The restores and the rehearsal of one node."""
+
+    def __init__(self) -> None:
+        self.restores = 0
+        self.rehearsal = trio.CancelScope()
+        self.has_folder = trio.Lock()  # A rehearsal holds it until its files are removed.
+
+
+_activities = WeakKeyDictionary[NodeVolumes, _Activity]()
+
+
+@asynccontextmanager
+async def running(local: NodeVolumes) -> AsyncIterator[None]:
+    """End a rehearsal, wait until its room is free, and let none begin during the block."""
+    activity = _activities.setdefault(local, _Activity())
+    activity.restores += 1
+    try:
+        activity.rehearsal.cancel()
+        async with activity.has_folder:
+            pass
+        yield
+    finally:
+        activity.restores -= 1
+
+
+@asynccontextmanager
+async def rehearsing(local: NodeVolumes, directory: str) -> AsyncIterator[Path]:
+    """Yield a path that is removed afterwards, or after a crash. Raises Conflict for a restore."""
+    activity = _activities.setdefault(local, _Activity())
+    folder = Path(directory, MARKER, "rehearsal")
+    async with activity.has_folder:
+        if not activity.restores:
+            with trio.CancelScope() as activity.rehearsal:
+                shared = local.directories().get(directory, False)
+                await local.copies.prepare(directory, shared=shared)
+                async with local.snapshots.temporary(str(folder)):
+                    await local.disks.remove(folder)
+                    yield folder
+                return
+    raise Conflict("a restore is running")
 
 
 def name_of(volume: str, backup: str) -> str:
@@ -48,7 +96,7 @@ async def stage(
     folder = _folder(directory, name)
     snapshots = local.snapshots
     await local.copies.prepare(directory, shared=local.directories().get(directory, False))
-    async with snapshots.resumable(str(folder)):
+    async with running(local), snapshots.resumable(str(folder)):
         await snapshots.discard_unused(str(folder).rpartition("-")[0])
         if await is_complete(local, directory, name):
             return
@@ -58,7 +106,8 @@ async def stage(
         except NoRoom as error:
             raise NoRoom(error.message, hint=_room_hint(local, directory)) from None
         except Unavailable as error:
-            if "no space left" not in error.message.lower():
+            reason = error.facts.get("restore")  # Its message may have any file's name.
+            if not (reason == NO_ROOM if reason else "no space left" in error.message.lower()):
                 raise
             await snapshots.discard(str(folder))
             hint = _room_hint(local, directory)

@@ -41,6 +41,7 @@ def expired(saved: Sequence[Saved], now: float, keep: Keep, present: Present) ->
     kept = [*points[len(past) :], *_kept_for_cluster(past, keep), *_last_copies(past, now, present)]
     for project in present.projects:
         kept += _kept_for_source(past, keep, partial(_project_in, project))
+        kept += [point for point in past if _is_consistent(project, point)][-1:]
     for path in present.paths:
         kept += _kept_for_source(past, keep, partial(_path_in, path))
     needed = {each.id for point in kept for each in (point.saved, *point.parts)}
@@ -94,6 +95,12 @@ def _project_in(project: str, point: Point) -> Sequence[Saved]:
     if project in point.saved.all("project") and point.has_named_parts():
         return parts or [point.saved]
     return parts if point.complete else []
+
+
+def _is_consistent(project: str, point: Point) -> bool:
+    """Return whether the point has all of the project, and no file that changed in the freeze."""
+    parts = _project_in(project, point)
+    return bool(parts) and not any(part.get(layout.CHANGING) for part in parts)
 
 
 def _path_in(tag: str, point: Point) -> Sequence[Saved]:

@@ -76,6 +76,7 @@ class Recorder:
         self._in_walk = Changes()  # what the last walk has found to set aside
         self._since_walk = Changes()
         self.changed = Changes()  # both together, as of the last `record`
+        self.changing = set[bytes]()  # what the last `record` has seen change in the freeze
         self.has_draft = False
         self.is_written = False  # The survey has found files that are open or have just changed.
         self.tally = Tally()  # of the survey
@@ -117,9 +118,9 @@ class Recorder:
 
         def entries() -> Iterator[Entry]:
             for old, new in listing.pairs(listing.read(_DRAFTED), self._walk(watches)):
-                if not is_certainly_same(old, new) and not self._is_parent(_path_of(old, new)):
+                if not is_certainly_same(old, new) and not self._is_parent(path_of(old, new)):
                     doubtful.append((old, new))
-                    self._in_walk[_path_of(old, new)] = new
+                    self._in_walk[path_of(old, new)] = new
                 if new is not None:
                     yield new
 
@@ -132,6 +133,7 @@ class Recorder:
         It is called while the pods run, and again once they are frozen. The second call then has
         only the blocks to write that have changed in between."""
         self._spare_bytes = spare_bytes
+        self.changing = set()
         self._since_walk = self._changes(is_frozen=frozen_at is not None)
         self.changed = self._in_walk | self._since_walk
         if self._only and (parent := self.changed.pop(listing.ROOT, None)):
@@ -154,6 +156,10 @@ class Recorder:
     def extras_of(self, entry: Entry) -> Extras:
         return self._extras.get(entry.path, (b"", {}))
 
+    def attributes(self) -> dict[bytes, Extended]:
+        """Return the ACLs and extended attributes of each file that has some."""
+        return {path: extended for path, (_, extended) in self._extras.items() if extended}
+
     def end_watch(self) -> None:
         """Free the kernel's memory for the watch. That takes too long for a freeze."""
         if self._watch is not None:
@@ -163,7 +169,10 @@ class Recorder:
     def _walk(self, watches: bool) -> Iterator[Entry]:
         """Yield the volume's entries. `record` can follow only a walk that `watches`."""
         if not watches:
-            yield from listing.walk(only=self._only)
+            for entry in listing.walk(only=self._only):
+                with suppress(OSError):  # It has changed, which the next walk finds.
+                    self._save_extras(entry)
+                yield entry
             return
         self.end_watch()
         self._watch = Watch(only=self._only)
@@ -188,7 +197,7 @@ class Recorder:
         if changes is None:
             pairs = listing.pairs(listing.read(_WALKED), listing.walk(only=self._only))
             changes = {
-                _path_of(old, new): new for old, new in pairs if not is_certainly_same(old, new)
+                path_of(old, new): new for old, new in pairs if not is_certainly_same(old, new)
             }
         elif is_certainly_same(self._root, changes.get(listing.ROOT)):  # The watch always names it.
             del changes[listing.ROOT]
@@ -226,12 +235,12 @@ class Recorder:
                 raise
 
     def _save_frozen(self, entry: Entry, frozen_at: float) -> None:
-        """Copy a file. Raises Failed if it has changed during the freeze."""
+        """Copy a file as it is read, and note if it has changed during the freeze."""
         self._save_extras(entry)
         if stat.S_ISREG(entry.mode):
             self._copy(entry)
         if frozen_at <= entry.ctime_ns / 1e9 <= time.time() or not _is_unchanged(entry):
-            raise Failed(f"{os.fsdecode(entry.path)!r} has changed during the freeze", "")
+            self.changing.add(entry.path)
 
     def _save_extras(self, entry: Entry) -> None:
         """Record a file's extended attributes, and a symlink's target."""
@@ -282,7 +291,7 @@ class Recorder:
             raise Failed("its disk keeps no nanoseconds", "")
 
 
-def _path_of(old: Entry | None, new: Entry | None) -> bytes:
+def path_of(old: Entry | None, new: Entry | None) -> bytes:
     """Return the path of one of `listing.pairs`."""
     entry = new or old
     assert entry is not None

@@ -19,7 +19,7 @@ import os
 import stat
 from collections.abc import Iterable
 
-from edgek.storage.offsite import set_aside
+from edgek.storage.offsite import layout, set_aside
 from edgek.storage.offsite.set_aside import Recorder
 from edgek.storage.offsite.sizes import Tally
 from edgek.storage.worker import attributes, host, listing
@@ -116,6 +116,7 @@ class View:
         """Raise Failed unless the snapshot has the draft's content for each file without a copy.
         `differences` is the output of `restic diff --json` for the two."""
         changed = {_comparable("/" + e.path.decode(errors="replace")) for e in self._changed}
+        changed.add(f"/{layout.ATTRIBUTES}")
         *changes, statistics = map(json.loads, differences.splitlines())
         if sum("M" in change["modifier"] for change in changes) != statistics["changed_files"]:
             raise Failed("restic has not listed all differences from the draft", "")

@@ -9,6 +9,8 @@ of these ways that is possible for it:
     DIRECT   restic reads it during the freeze
 
 If ASIDE exceeds `freezeLimit`, the other ways are tried, provided that a copy of the volume fits.
+A file that changes during the freeze has a writer outside the containers. It is saved as it was
+read, and the snapshot's tags name it.
 
 With a draft, a large volume with open files is read twice. If it has been saved before, the first
 attempt therefore makes no draft of it, and relies on its other files to rest (`view.py`). If one
@@ -61,6 +63,8 @@ class Part:
     is_slow: bool = False  # Its last pass would not fit into a freeze with certainty.
     has_draft: bool = False
     walk_s: int = 0  # for which a freeze has to list it, since it cannot be watched
+    changing: Sequence[str] = ()  # the tags for the files that have changed during the freeze
+    is_atomic: bool = True  # Nothing changed during the last pass of its temporary copy.
     worker: sender.Worker = field(factory=sender.Worker)
 
     def copy_name(self) -> str:
@@ -144,6 +148,7 @@ class Sender:
         local = self._local
         part.source = await local.source_of(part.volume)
         part.aside = ""
+        part.changing = ()
         with suppress(EdgekError):  # A host whose disk is full still needs its backup.
             directory = local.directory_for(part.volume)
             if directory and part.way == ASIDE:
@@ -208,8 +213,7 @@ class Sender:
             copy = await self._local.copies.send(
                 volume, volume.node(), part.copy_name(), pause=pause
             )
-            if not copy.atomic:
-                raise _written_outside()
+            part.is_atomic = copy.atomic
 
     async def _capture_all(self, last_passes: together.LastPasses) -> bool:
         """Freeze the containers, and capture each part. Return False if no freeze is needed,
@@ -256,9 +260,9 @@ class Sender:
         if part.way == ASIDE:
             await self._record(part, self._instant)
             self._unfinished = [other for other in self._unfinished if other is not part]
-        elif (await self._pass(part, is_frozen=True))["changed"]:
-            with _blaming(part):
-                raise _written_outside()
+        elif (result := await self._pass(part, is_frozen=True))["changed"]:
+            part.changing = result["changing"]
+            await self._pass(part, is_frozen=True)  # A snapshot gets its tags before it is read.
 
     async def _record(self, part: Part, frozen_at: float | None) -> None:
         """Copy aside the files of a volume that have changed or are open."""
@@ -266,6 +270,7 @@ class Sender:
             result = await self._work("record", part, frozen_at=frozen_at)
         part.differs = result["differs"]
         part.walk_s = result["walk_s"]
+        part.changing = result.get("changing", ())
 
     async def _save_instant(self) -> None:
         """Have restic save what was set aside or copied. Raises _NotSetAside or _NeedsDraft."""
@@ -277,7 +282,10 @@ class Sender:
         for part in self._by_way(COPY):
             with _blaming(part):
                 part.source = str(await self._local.copies.path(part.copy_name()))
-                results.append((part, await self._work("copy", part, instant=self._instant)))
+                saved = await self._work(
+                    "copy", part, instant=self._instant, is_atomic=part.is_atomic
+                )
+                results.append((part, saved))
         for part, result in results:  # Another attempt would have needed the drafts.
             part.snapshot = str(result["snapshot"])
 
@@ -338,11 +346,3 @@ def _too_long_to_list(part: Part, limit_s: float) -> EdgekError:
         hint=f"set spec.freezeLimit of the BackupSchedule to {min(600, 3 * part.walk_s)}s",
     )
     return error.with_facts(volume=part.volume.key.name)
-
-
-def _written_outside() -> Unavailable:
-    """Return the error for a volume that has changed during the freeze."""
-    return Unavailable(
-        "its files changed while its containers were frozen",
-        hint="stop whatever writes to it outside of its pods",
-    )

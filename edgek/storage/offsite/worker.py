@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import json
 import os
-import re
 import shutil
 import sys
 import threading
@@ -18,9 +17,10 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from edgek.storage.offsite import layout, restic, saving, set_aside, stall, unlink
+from edgek.storage.offsite import layout, restic, sample, saving, set_aside, unlink
 from edgek.storage.offsite.capture import Capture
 from edgek.storage.offsite.restic import Failure, Restic
+from edgek.storage.offsite.unpacking import Unpacking
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import Failed
 
@@ -107,18 +107,23 @@ def _cache(repository: str, lasting: str) -> str:
     return _MEMORY
 
 
-def _restore(program: Restic, args: Sequence[str], disk: str, usable_bytes: int) -> dict[str, Any]:
-    """Run `restic restore`, and stop it once the `disk` has lost more than the usable bytes."""
-    os.makedirs(disk, exist_ok=True)
-    least_bytes = shutil.disk_usage(disk).free - usable_bytes
-
-    def watch(counters: stall.Counters) -> None:
-        if shutil.disk_usage(disk).free < least_bytes:
-            raise Failure("there is no space left for the files")
-        saving.show(counters.written_bytes, 0)
-
-    program.call(*args, watch=watch)
-    return {}
+def _restore(
+    program: Restic,
+    args: Sequence[str],
+    disk: str,
+    usable_bytes: int,
+    patterns: Sequence[str] = (),
+    sample_bytes: int | None = None,
+    first: Sequence[str] = (),
+) -> dict[str, Any]:
+    """Restore a snapshot, or with `sample_bytes` rehearse that. A failure is in the answer."""
+    unpacking = Unpacking(program, args, disk, usable_bytes)
+    try:
+        if sample_bytes is not None:
+            return sample.rehearse(program, unpacking, args[-1], disk, sample_bytes, first)
+        return {"skipped": layout.lacking(unpacking.restore(patterns))}
+    except Failure as failure:
+        return {"error": failure.message, "reason": failure.reason}
 
 
 def _confine(source: str, aside: str, access: dict[str, Any]) -> None:
@@ -165,7 +170,7 @@ def _path(
 ) -> dict[str, Any]:
     """Back up a path of the host without the `excluded` paths, and return the snapshot's id."""
     has_files = os.path.isfile(source) or any(files for _, _, files in os.walk(source))
-    patterns = ["--exclude=" + re.sub(r"[\\*?[]", r"\\\g<0>", path) for path in excluded]
+    patterns = [f"--exclude={layout.escaped(path)}" for path in excluded]
     backup = saving.save(program, [*args, *patterns], source, has_files, had_files)
     return {"snapshot": backup.snapshot}
 

@@ -64,7 +64,8 @@ class Fetch:
 
     async def stage(self, directories: Mapping[str, str]) -> None:
         """Fetch each claim into its directory, after checking the room for all of them."""
-        await self._require_room(directories)
+        async with restoring.running(self.local):  # A rehearsal may be using the room.
+            await self._require_room(directories)
         if self.other.store == BACKUP:
             for claim, directory in directories.items():
                 await self._stage_backup(claim, directory)

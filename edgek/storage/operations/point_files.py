@@ -15,7 +15,7 @@ from edgek.projects.recovery.fetched_points import OtherPoint
 from edgek.storage import programs
 from edgek.storage.context import DIRECTORY
 from edgek.storage.copies.snapshots import copy_name
-from edgek.storage.offsite import layout, read_cache, reader, sender
+from edgek.storage.offsite import layout, read_cache, reader, restoring, sender
 from edgek.storage.offsite.sizes import Size
 from edgek.storage.operations import other_points
 from edgek.storage.operations.context import Context, node_volumes
@@ -113,11 +113,11 @@ async def in_backup(
     directory = local.directory_for(volume) if volume and is_here else ""
     directory = directory or str(context.config.state_dir / DIRECTORY)
     found = await has_in_backup(context, other, claim, path)
-    pattern = re.sub(r"[\\*?[]", r"\\\g<0>", str(PurePosixPath("/", layout.DATA, path)))
-    args = f"--include={pattern}", other.parts[claim].snapshot
+    patterns = [layout.escaped(str(PurePosixPath("/", layout.DATA, path)))]
+    args = [other.parts[claim].snapshot]
     access = other_points.access_to(context, other.schedule)
     start = context.pod_io.start_as_root
     size = Size(found["size"], found["roomBytes"])
-    async with local.snapshots.staging(directory) as staged:
-        await reader.restore(start, access, local, directory, staged, args, size)
+    async with restoring.running(local), local.snapshots.staging(directory) as staged:
+        await reader.restore(start, access, local, directory, staged, args, size, patterns=patterns)
         yield staged / layout.DATA

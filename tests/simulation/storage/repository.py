@@ -125,6 +125,9 @@ class Restic:
                 return {"total_size": len(read(self._saved(id_))) * WRITE_BYTES}
             case ["restore", "--no-lock", target, id_]:
                 return await self._restore(id_, target.removeprefix("--target="))
+            case ["restore", "--no-lock", _, "--verify", id_] if "sample_bytes" in job:
+                files = len(read(self._saved(id_)))
+                return {"files": files, "total_files": files, "skipped": ""}
             case ["forget", *ids]:
                 return repository.forget(ids)
             case ["check", *_]:

@@ -84,6 +84,8 @@ class Repository:
         self.volumes, self.images, self.cluster, self.docs = volumes, [], "one", []
         self.exists, self.saved, self.files, self.failing = False, [], {}, {}
         self.project_jobs = []
+        self.rehearsed, self.rehearsal_s = [], 0
+        self.unrestorable = {}  # by claim: the reason for which its rehearsal fails
         self.missing = {}  # the facts of each image that is out of reach
         self.calls, self.jobs, self.delay_s = [], [], lambda: 1
         self.after_forget, self.empty, self.folders = lambda: None, set(), set()
@@ -220,6 +222,14 @@ class FakeHosts:
         if command == "prune" or "--prune" in args:
             it.unpruned = 0
         return b""
+
+    async def rehearse(self, schedule, part, sample_bytes, show, *, tries_all):
+        it = self.repository
+        it.rehearsed.append((part.get("claim"), "all" if tries_all else sample_bytes))
+        await trio.sleep(it.rehearsal_s)
+        if reason := it.unrestorable.get(part.get("claim")):
+            raise Unavailable("./a.jpg could not be restored").with_facts(restore=reason)
+        return {"files": 7 if tries_all else 3, "total_files": 7, "skipped": ""}
 
     async def forget_without_lock(self, schedule, ids):
         it = self.repository

@@ -42,6 +42,14 @@ def test_a_partial_point_never_replaces_a_complete_one():
     assert [p.saved.id for p in points(after(saved, saved[-1], last=2))] == ["p0", "p2"]
 
 
+def test_a_project_keeps_its_newest_point_without_a_file_that_changed_in_the_freeze():
+    saved = [each for day in range(5) for each in run(day, claim="shop/data")]
+    for index in (4, 6, 8):
+        saved[index] = saved[index]._replace(tags=(*saved[index].tags, "changing=data/video"))
+    old = expired(saved, saved[-1].time, KEEP, Present(projects=["shop"]))
+    assert [p.saved.id for p in points([s for s in saved if s not in old])] == ["p1", "p4"]
+
+
 def test_a_wrong_clock_takes_no_place_of_the_right_one():
     saved = [*run(0), *run(1), *run(900), *run(901)]
     assert after(saved, saved[3], daily=2) == saved

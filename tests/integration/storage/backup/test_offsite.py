@@ -254,18 +254,6 @@ async def test_a_slow_volume_is_copied_in_the_same_freeze_if_it_cannot_be_set_as
     assert await node.volumes.copies.list() == []
 
 
-async def test_a_writer_that_the_freeze_does_not_stop_fails_the_volume(node):
-    async def work(do, _part, **_):
-        if do == "record":
-            raise Unavailable("a file has changed during the freeze")
-        return {"snapshot": "1", "changed": True, "unstable": False, "changed_bytes": 0}
-
-    parts, freeze = [Part(node.rig.volume(), "")], partial(node.freeze, None, 600)
-    with pytest.raises(Unavailable, match="outside of its pods") as caught:
-        await Sender(node.volumes, parts, work, freeze, 600).send(keeps_drafts=True)
-    assert caught.value.facts == {"volume": "pvc-data"}
-
-
 async def test_a_repository_that_fails_after_the_thaw_causes_no_second_freeze(node):
     async def work(do, _part, **_):
         if do == "view":
@@ -472,7 +460,7 @@ def test_a_full_disk_is_named(empty, tmp_path):
 def test_a_missing_bucket_is_missing_although_restic_tried_until_it_timed_out(empty):
     said = "Stat(<config/>) returned error, retrying after 1.3s: Stat: {}\n"  # 0.18
     with restic.opened(str(empty), SECRET) as program:
-        explain = partial(program._failure, is_stalled=True)
+        explain = partial(program.failure, is_stalled=True)
         found = explain(said.format("The specified bucket does not exist").encode())
         assert found.reason == "Missing"  # The first run then creates it.
         assert explain(said.format("EOF").encode()).reason == "Unreachable"
@@ -481,7 +469,7 @@ def test_a_missing_bucket_is_missing_although_restic_tried_until_it_timed_out(em
 def test_a_failed_write_over_sftp_is_named(empty):
     said = 'Fatal: unable to save snapshot: Write: sftp: "Failure" (SSH_FX_FAILURE)'  # a full disk
     with restic.opened(str(empty), SECRET) as program:
-        assert "is probably full" in program._failure(said.encode()).message
+        assert "is probably full" in program.failure(said.encode()).message
 
 
 @pytest.mark.netns

@@ -110,7 +110,7 @@ async def test_a_volume_of_a_listed_size_takes_one_read(node, repository, monkey
 
 
 async def test_only_a_whole_volume_of_format_1_with_room_is_fetched(node, repository, monkeypatch):
-    async def no_room(*_):
+    async def no_room(*_, **__):
         raise Unavailable("no room")
 
     restore, place = Restore(node), repository.with_name("format-1")

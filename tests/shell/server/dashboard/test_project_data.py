@@ -56,6 +56,26 @@ async def test_a_backup_counts_only_for_what_a_successful_run_has_saved():
         assert (row["state"], "private" in row["text"]) == ("Failing", False)
 
 
+async def test_a_project_is_protected_only_if_the_list_of_a_backup_has_its_claim():
+    async def state(**status):
+        key = ObjectKey("BackupSchedule", "", "nightly")
+        ended = {"observedGeneration": 1, "lastSuccessTime": "2099-01-01T00:00:00Z"}
+        await it.world.store.commit([PutStatus(key, ended | status)])
+        data = (await it.ask("", "GET", f"{NATIVE}/status")).json()["data"]
+        return (await backup_row(it))["state"], data.get("notYetSaved")
+
+    async with cluster() as it:
+        spec = {"repository": "/mnt/b", "secretRef": {"name": "backup"}, "schedule": "0 3 1 1 *"}
+        await it.put(doc(CLAIM, "db", spec=SIZE | {"volumeName": "pvc-db"}))
+        await it.put(doc("BackupSchedule", "nightly", spec=spec))
+        uid = it.world.store.get(ObjectKey(CLAIM, "shop", "db"))["metadata"]["uid"]
+        assert await state(facts={"saved": "4070908800 another"}) == ("Not yet", 1)
+        assert await state(facts={"saved": f"4070908800 another {uid}"}) == ("Protected", None)
+        # An older member has made the point, in a run that began before the claim was made.
+        by_release = {"startTime": "2020-01-01T00:00:00Z", "facts": {"saved": f"1 {uid}"}}
+        assert (await state(**by_release))[1] == 1
+
+
 async def test_a_dismissal_accepts_only_the_losses_of_its_plan():
     async def lose(since):
         key = ObjectKey(CLAIM, "shop", "db")

@@ -247,7 +247,7 @@ def test_hosts_with_disks_of_one_size_get_no_repository_that_only_one_sees(fake,
     ],
 )
 def test_a_closed_folder_is_not_blamed_on_the_key(fake, monkeypatch, said, told):
-    failure = restic.Restic(GOOD, [], {}, Path(os.devnull))._failure(said.encode())
+    failure = restic.Restic(GOOD, [], {}, Path(os.devnull)).failure(said.encode())
     denied = {"state": states.UNUSABLE, "reason": failure.reason, "message": failure.message}
     monkeypatch.setattr(backups, "probe", lambda *it, **_: denied if it[-1] else fake.probe(*it))
     with pytest.raises(Failure, match=told):
