@@ -208,3 +208,18 @@ def test_ten_weeks_cover_all_contents_although_the_replicas_host_misses_some(sit
     assert all((b.time - a.time).total_seconds() >= week_s - 1 for a, b in pairwise(checks))
     assert DIFFERS in status(site)
     assert has_rotted(in_replica(site))
+
+
+def test_a_snapshot_outside_any_point_is_checked_and_so_is_one_that_has_vanished(site):
+    uid = site.shop.claim("db").metadata.uid
+    stored(site, f"snapshot-{uid}-monday").write_text("")
+    in_point = stored(site, f"snapshot-{uid}-{site.point}")
+    (in_point.parents[2] / "record.json").unlink()
+
+    output = site.attempt(CHECK).output
+
+    assert f"restore point {site.point} on node n1: it is missing" in output
+    assert "the volume db is damaged in the snapshot monday on node n1: 'writes'" in output
+    site.run(step(output, "to take a whole one").replace("NAME", "tuesday"))
+    site.run(step(output, "to give up the damaged one"), answer=lambda: "y")
+    assert "snapshot monday" not in site.attempt(CHECK).output
