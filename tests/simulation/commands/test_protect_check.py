@@ -8,10 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from edgek.api.kinds.backupschedule import BackupRehearsal
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.controllers.claims import replica_checks
+from edgek.procedures.protect import checking
 from edgek.projects.project import Project
 from edgek.server.dashboard import project_data
+from edgek.storage.backup.rehearsals import Rehearsals
 from tests.simulation.commands.site import FILES
 from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive
@@ -223,3 +226,32 @@ def test_a_snapshot_outside_any_point_is_checked_and_so_is_one_that_has_vanished
     site.run(step(output, "to take a whole one").replace("NAME", "tuesday"))
     site.run(step(output, "to give up the damaged one"), answer=lambda: "y")
     assert "snapshot monday" not in site.attempt(CHECK).output
+
+
+def test_the_backup_is_rehearsed_and_its_finding_or_its_absence_is_told(site, monkeypatch):
+    assert "nightly was not checked: node" in site.run(CHECK)
+    monkeypatch.setattr(checking, "REHEARSAL_LEVEL", 1)  # The simulated gossip has no levels.
+    assert re.search(r"^shop .* restored and compared: \d+ files$", site.run(CHECK), re.M)
+
+    async def restore(_self, project, *_):
+        if project == "shop":
+            return BackupRehearsal(project=project, problem="'a.jpg' has other bytes")
+        return BackupRehearsal(project=project, files=3, total_files=1204)
+
+    monkeypatch.setattr(Rehearsals, "_restore", restore)
+    result = site.attempt(CHECK)
+
+    assert result.failure == "the check has 1 finding"
+    assert "shop: 'a.jpg' has other bytes\n  repair the repository" in result.output
+    assert "restored and compared: 3 of 1,204 files" in result.output
+    assert "shop-two: the backup nightly was checked in part" in result.output
+    site.run("""edgek patch backupschedule/nightly --type=merge -p '{"spec":{"suspend":true}}'""")
+    assert re.search(r"^shop-two .* not checked$", site.attempt(CHECK).output, re.M)
+
+
+def test_a_check_that_is_given_up_changes_nothing_and_holds_up_no_other(site):
+    at_rest(site)
+    site.refuses(f"{CHECK} --timeout 1s", "timed out before all copies were checked")
+
+    next_pass(site)
+    assert "whole: 2 files compared" in site.run(CHECK)
