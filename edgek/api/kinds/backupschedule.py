@@ -118,6 +118,7 @@ class BackupScheduleStatus:
     problems: tuple[str, ...] = ()  # Why it failed. They stay until a run succeeds.
     warnings: tuple[str, ...] = ()  # What it leaves out.
     changing: tuple[str, ...] = ()  # Files that changed in the freeze, and are saved as read.
+    unwatched: tuple[str, ...] = ()  # Claims whose freeze had to list all files, and why.
     last_success_time: datetime | None = None  # When the last complete point was written.
     last_check_time: datetime | None = None  # When data was last read back without an error.
     checks: int | None = None  # How often that was done.

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -50,9 +52,28 @@ def gather(client: Client) -> Doc:
         "hosts": len(hosts),
         "unreachableHosts": [host["name"] for host in hosts if not site.is_reachable(host)],
         "witnesses": sum(each["witness"] for each in cluster.get(client, "membership")["members"]),
-        "warnings": data["warnings"],
+        "warnings": [*data["warnings"], *_unwatched(client)],
         "unsavedImages": backups.unsaved_images(client) if schedules else [],
     }
+
+
+def _unwatched(client: Client) -> Iterator[str]:
+    """Yield a sentence for each claim whose freezes are longer, because they list all its files."""
+    for schedule in site.every(client, "BackupSchedule"):
+        yield from (
+            f"Backup of {line}." for line in schedule.get("status", {}).get("unwatched", ())
+        )
+    for replica in site.every(client, "VolumeReplica"):
+        status = replica.get("status", {})
+        if "unwatched" in status:
+            claim = f"{replica['metadata']['namespace']}/{replica['spec']['claimName']}"
+            took = (
+                f" takes up to {status['longestFreeze']} and" if "longestFreeze" in status else ""
+            )
+            yield (
+                f"Replica of claim {claim}: each freeze{took} lists all files: "
+                f"they cannot be watched, because {status['unwatched']}."
+            )
 
 
 def title_of(place: DataPlace) -> str:

@@ -135,7 +135,7 @@ def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[s
     yield from (_rehearsed(each, now) for each in status.rehearsals)
     if not status.rehearsals:
         yield "no backup has been rehearsed yet"
-    yield from status.changing
+    yield from (*status.changing, *status.unwatched)
     gaps = (places.lack(schedule, *gap) for gap in places.gaps_of(schedule, snapshot))
     yield from dict.fromkeys((*status.problems[1:], *gaps, *status.warnings))
 

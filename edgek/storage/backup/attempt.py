@@ -247,8 +247,11 @@ class Attempt:
         warnings = dict.fromkeys((*notes, *status.warnings))
         reporter.remember({"emptyPaths": "\n".join(listed(empty))})
         changing = listed([*filter(None, map(layout.changing_note, new.parts))])
+        unwatched = listed([*filter(None, map(layout.unwatched_note, new.parts))])
         if not new.complete:
-            await reporter.report(warnings=listed([*warnings]), changing=changing)
+            await reporter.report(
+                warnings=listed([*warnings]), changing=changing, unwatched=unwatched
+            )
             return
         held = (part.get("origin").partition(":")[0] or part.get("path") for part in new.parts)
         await reporter.report(
@@ -256,4 +259,5 @@ class Attempt:
             last_success_time=times.from_epoch(int(new.saved.time)),
             warnings=listed([*warnings]),
             changing=changing,
+            unwatched=unwatched,
         )

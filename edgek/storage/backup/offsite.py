@@ -137,7 +137,8 @@ class _Work:
         else:
             own = f"volume={volume.key.name}", f"claim={claim}"
             origin = f"origin={volume.claim_uid()}:{volume.epoch()}"
-            tags = ",".join(dict.fromkeys((*self.tags.split(","), *own, origin, *part.changing)))
+            notes = *part.changing, *layout.unwatched_tags(part.unwatched, part.freeze_s)
+            tags = ",".join(dict.fromkeys((*self.tags.split(","), *own, origin, *notes)))
             task |= {"args": _args(self.context, tags, part.snapshot), "had_files": self.had_files}
         show = _no_progress if is_frozen else partial(self.show, f"claim {claim}")
         start = self.context.pod_io.start_as_root

@@ -72,7 +72,8 @@ class Capture:
         """Set the changed files aside. `walk_s` is how long a freeze needs to find them."""
         differs = self._recorder.record(spare_bytes, frozen_at)
         changing = layout.changing_tags(self._recorder.changing)
-        return {"differs": differs, "walk_s": int(self._recorder.walk_s), "changing": changing}
+        walk = {"walk_s": int(self._recorder.walk_s), "unwatched": self._recorder.unwatched}
+        return {"differs": differs, "changing": changing, **walk}
 
     def view(
         self, args: Sequence[str], had_files: bool, draft: str, instant: float, live: bool = True

@@ -15,7 +15,8 @@ It is still complete, which means that it has all that its schedule asked for. A
 follows a rollback or a restore, and does not count towards `keep`. A volume has the tag
 `size=BYTES:USED` of `sizes.py`, and `many-files` if it has thousands, unless a release up to
 2026.12.4 has saved it. It has `changing=QUOTED_PATH` for some of the files that a program outside
-the containers changed during the freeze, which are saved as they were read.
+the containers changed during the freeze, which are saved as they were read. If the freeze had to
+list all files, it has `unwatched=SECONDS:QUOTED_REASON`, with the length of that freeze.
 
 Once every member has feature level 5, a point is also a restore point of each project:
 
@@ -146,6 +147,17 @@ def changing_tags(paths: Collection[bytes]) -> list[str]:
     """Return the tags that name files which were changed during the freeze, by listing path."""
     first = sorted(paths, reverse=True)[: FILES_NAMED_MAX + 1]  # A file precedes its directory.
     return [f"{CHANGING}={quote(path[:NAME_CHARS_MAX])}" for path in first]
+
+
+def unwatched_tags(reason: str, freeze_s: float) -> list[str]:
+    return [f"unwatched={freeze_s:.2f}:{quote(reason)}"] if reason and freeze_s else []
+
+
+def unwatched_note(part: Saved) -> str:
+    """Return a sentence about a volume whose freeze had to list all its files, or ""."""
+    seconds, _, reason = shown(os.fsdecode(unquote_to_bytes(part.get("unwatched")))).partition(":")
+    what = f"the last freeze took {seconds} s and listed all files: they cannot be watched"
+    return f"claim {part.get('claim')}: {what}, because {reason}" if reason else ""
 
 
 def changing_note(part: Saved) -> str:

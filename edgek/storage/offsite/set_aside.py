@@ -80,6 +80,7 @@ class Recorder:
         self.has_draft = False
         self.is_written = False  # The survey has found files that are open or have just changed.
         self.tally = Tally()  # of the survey
+        self.unwatched = ""  # why the last walk got no watch
         self.walk_s = 0.0  # for which the last `record` had to walk
 
     def survey(self, *, watches: bool) -> None:
@@ -176,7 +177,7 @@ class Recorder:
             return
         self.end_watch()
         self._watch = Watch(only=self._only)
-        for entry in self._watch.walk():
+        for entry in self._watch.walk(self.tally.entries):
             self._has_device |= stat.S_IFMT(entry.mode) in (stat.S_IFCHR, stat.S_IFBLK)
             try:
                 self._save_extras(entry)
@@ -186,6 +187,7 @@ class Recorder:
                 self._root = entry
             yield entry
         self._was_watched = self._watch.changes() is not None
+        self.unwatched = self._watch.obstacle
 
     def _changes(self, *, is_frozen: bool) -> Changes:
         """Return what may have changed since the last walk, from the watch if that is sure."""

@@ -65,6 +65,8 @@ class Part:
     walk_s: int = 0  # for which a freeze has to list it, since it cannot be watched
     changing: Sequence[str] = ()  # the tags for the files that have changed during the freeze
     is_atomic: bool = True  # Nothing changed during the last pass of its temporary copy.
+    unwatched: str = ""  # why that is so
+    freeze_s: float = 0.0
     worker: sender.Worker = field(factory=sender.Worker)
 
     def copy_name(self) -> str:
@@ -237,12 +239,14 @@ class Sender:
                 await last_passes.run()
                 self._check()
         except Unavailable as error:
-            # Setting aside reads a large open file and its copy, where a copy's pass reads one.
+            # Setting aside reads an open file with one core, where a copy's pass has several.
             is_late = time.time() - self._instant >= self._limit_s * 0.9
             late = [p for p in self._unfinished if is_late and await self._has_room_for_copy(p)]
             if late:
                 raise _NotSetAside(late, error) from error
             raise
+        for part in self._parts:
+            part.freeze_s = time.time() - self._instant
         return True
 
     async def _record_ahead(self) -> None:
@@ -270,6 +274,7 @@ class Sender:
             result = await self._work("record", part, frozen_at=frozen_at)
         part.differs = result["differs"]
         part.walk_s = result["walk_s"]
+        part.unwatched = result.get("unwatched", "")
         part.changing = result.get("changing", ())
 
     async def _save_instant(self) -> None:

@@ -291,6 +291,18 @@ async def test_an_upload_from_the_host_is_saved_as_read_and_named(node, monkeypa
     assert (node.source / "video").read_bytes().startswith((data / "video").read_bytes() or b"?")
 
 
+async def test_a_volume_that_cannot_be_watched_is_named_with_its_freeze(node):
+    (inner := node.source / "inner").mkdir()
+    (log := node.source / "log").write_text("line")
+    enter = "nsenter", f"--target={node.pause}", "--user", "--mount"
+    await trio.run_process([*enter, "mount", "-t", "tmpfs", "tmpfs", inner])
+    with node.held_open(log):
+        (id_,) = (await node.send_project("pvc-data")).values()
+    note = layout.unwatched_note(saved(node, id_))
+    assert "the last freeze took" in note
+    assert "cannot be watched, because another file system is mounted" in note
+
+
 async def test_an_open_file_of_a_login_is_saved_and_is_read_again_next_time(node):
     (log := node.source / "log").write_text("line")
     os.chown(log, LOGIN, LOGIN)
