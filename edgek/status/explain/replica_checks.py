@@ -62,7 +62,7 @@ def lines(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[st
         age, files = human(seconds_since(check.time, now)), counted(check.files, "file")
         yield f"it was checked {age} ago, against its listing and by the contents of {files}"
     else:
-        yield "it has not been checked yet; that is done weekly, and by `edgek protect --check`"
+        yield "it has not been checked yet; that is done once a week"
     if obstacle := replica_checks.obstacle(replica, snapshot):
         yield f"it cannot be checked now: {obstacle}"
     for text, steps in list(findings(replica, snapshot))[1:]:
