@@ -198,7 +198,9 @@ class Drive:
             self.world.data.renaming(self.machine, self.real(source), self.real(target))
         _rename(source, target)
 
-    def _run(self, program: str, *argv: str) -> None:
+    def _run(self, program: str, *argv: str, **_: object) -> None:
+        if program == "env":  # It sets the locale.
+            program = argv[1]
         paths = argv[argv.index("--") + 1 :]
         if program == "rm":
             for path in paths:
