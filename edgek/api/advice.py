@@ -24,6 +24,12 @@ def command(verb: str, key: ObjectKey, arguments: str = "") -> str:
     return f"edgek {verb} {target} {arguments}".rstrip() + namespace_flag(key)
 
 
+def past_damage(command: str = "") -> str:
+    """Return the advice on how a person goes on with a damaged copy."""
+    step = f"run `{command}`" if command else "repeat this"
+    return f"to go on with it all the same, {step} in a terminal, and answer its question"
+
+
 def login_for(text: str, meta: ObjectMeta, secrets: Sequence[str]) -> str:
     """Adapt `LOGIN` in a message to a Compose service, which has no imagePullSecrets. The patch
     replaces the account's list, so it repeats the `secrets` that the service has."""

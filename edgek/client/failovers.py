@@ -7,7 +7,9 @@ from typing import Any, cast
 from urllib.parse import quote, urlencode
 
 from edgek.api.answers.failovers import Failover, Inventory
+from edgek.client import damage
 from edgek.client.cluster import BASE
+from edgek.client.console import Console
 from edgek.client.failure import Failure, explaining_older_agent
 from edgek.client.http import Client
 
@@ -15,6 +17,19 @@ from edgek.client.http import Client
 def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Failover:
     """Say what a failover would do. `keep` has the claims that stay, as NAMESPACE/NAME."""
     return cast("Failover", _call(client, "POST", node, dryRun="All", keep=",".join(keep)))
+
+
+def plan_asking(client: Client, node: str, console: Console) -> Failover:
+    """As `plan`, once a person at a terminal has decided about each damaged replica."""
+    asked = list[dict[str, str]]()
+    while True:
+        planned = plan(client, node)
+        new = [item for item in planned["projects"] if item.get("damage") not in (None, *asked)]
+        if not (new and console.can_ask):
+            return planned
+        for item in new:
+            asked.append(item["damage"])
+            damage.accept(client, console, f"{item['project']}: {item['problem']}", item["damage"])
 
 
 def start(client: Client, node: str, keep: Sequence[str], homes: Sequence[str]) -> Failover:

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, cast
 from urllib.parse import quote, urlencode
 
-from edgek.client import following, records
+from edgek.client import damage, following, records
 from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure, one_line, tolerating
 from edgek.client.http import Client
@@ -128,7 +128,8 @@ def begin_restore(
         console.progress([f"{project}: fetching {point['name']}"])
         query["takenAt"] = point["takenAt"]
     try:
-        answer = call(client, "POST", project, "restore", **query)
+        ask = partial(call, client, "POST", project, "restore", **query)
+        answer = damage.asking(client, console, ask)
     except KeyboardInterrupt:
         hint = "run the command again; it goes on with what was fetched"
         raise Failure("interrupted", hint, code=INTERRUPTED) from None

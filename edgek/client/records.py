@@ -43,7 +43,9 @@ def read_records(
             end += record["size"]
         del buffer[:end]
         if record["op"] == "error":
-            raise Failure(escaped(record["message"]), record["hint"])
+            failure = Failure(escaped(record["message"]), record["hint"])
+            failure.facts = record.get("facts", {})
+            raise failure
         if record["op"] == "progress":
             show(record["phase"], record.get("done", 0), record.get("total", 0))
             continue

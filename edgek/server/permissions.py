@@ -139,6 +139,7 @@ def _volumes(route: Route, request: Request, rights: Rights) -> Iterator[Access]
     verb |= {"recover": "get" if request.method == "GET" else "update"}
     verb |= {"snapshots": "get", "export": "get", "clone": "get"}  # `new_claims` checks a target.
     verb |= {"snapshot": "update", "rollback": "update", "import": "update"}
+    verb |= {"accept-damage": "update"}
     key = ObjectKey("PersistentVolumeClaim", query.get("namespace", "default"), query.get("claim"))
     is_in_place = query.flag("update")  # A pod could lead such an import astray with a link.
     if query.get("volume") or query.get("pod") or is_in_place or action not in (*verb, "status"):

@@ -26,7 +26,7 @@ import json
 import os
 import stat
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from pathlib import PurePosixPath
 from typing import IO, Any, NamedTuple
@@ -401,6 +401,7 @@ def send_tree(
     *,
     may_skip: bool = False,
     linked: dict[tuple[int, int], str] | None = None,
+    left_out: Container[str] = (),
 ) -> None:
     """Send a file, a link or a directory with its contents. Other files are reported as skipped,
     but at the top they are refused unless `may_skip`. `below` has the names from the top on.
@@ -433,7 +434,10 @@ def send_tree(
         elif kind == "directory":
             records.send(kind, **about)
             for child in _children(fd, path, len(below)):
-                send_tree(records, fd, child, _join(path, child), (*below, child), linked=linked)
+                names = (*below, child)
+                if "/".join(names) not in left_out:
+                    inner = _join(path, child)
+                    send_tree(records, fd, child, inner, names, linked=linked, left_out=left_out)
             records.send("end")
         elif kind == "file":
             file = stack.enter_context(opened(f"/proc/self/fd/{fd}", os.O_RDONLY | os.O_NONBLOCK))

@@ -81,7 +81,7 @@ def _read(records: Records, job: Record, _request: Record) -> None:
     path = job["path"]
     with located(job["root"], path) as (directory, name):
         records.send("found", isFolder=name == ".")
-        file_access.send_tree(records, directory, name, path)
+        file_access.send_tree(records, directory, name, path, left_out=job["left_out"])
 
 
 def _put(records: Records, job: Record, request: Record) -> None:

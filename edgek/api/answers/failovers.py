@@ -28,6 +28,7 @@ class ProjectFailover(TypedDict):
     command: str  # what the person can run next, or ""
     sizeBytes: NotRequired[int]  # This key and the next are only in a plan.
     hasLaterBackup: NotRequired[bool]
+    damage: NotRequired[dict[str, str]]  # the facts with which a person accepts a damaged replica
     home: NotRequired[dict[str, object] | None]  # The command adds this key and the next two.
     notes: NotRequired[list[str]]
     homeProblem: NotRequired[str]  # why the data is not in its folder

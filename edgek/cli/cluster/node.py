@@ -158,7 +158,7 @@ def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -
 
     client, console = Client(), Terminal(is_document=form != "text")
     with ExitStack() as stack:
-        plan = procedure.plan(stack, client, name, console)
+        plan = procedure.plan(stack, client, name, console, dry_run=dry_run)
         say_lines(console, plan.lines())
         if dry_run:
             console.say("Nothing was changed (dry run).")

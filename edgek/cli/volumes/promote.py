@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from typing import Any
 from urllib.parse import urlencode
 
 import click
 
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
+from edgek.client import damage
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.volumes import BASE
@@ -67,4 +70,6 @@ def _post(action: str, claim: str, namespace: str, **more: str) -> tuple[str, di
     if place.kind != "claim" or place.path:
         raise Failure(f"expected a claim, got {claim}", "`edgek volume status` lists the claims")
     query = urlencode({"namespace": place.namespace, "claim": place.name, **more}, errors="replace")
-    return place.name, Client().request("POST", f"{BASE}/{action}?{query}", b"").json()
+    client = Client()
+    post = partial(client.request, "POST", f"{BASE}/{action}?{query}", b"")
+    return place.name, damage.asking(client, Terminal(), post).json()

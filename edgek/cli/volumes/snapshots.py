@@ -9,10 +9,12 @@ from typing import Any
 import click
 
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places
+from edgek.client import damage
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.volumes import Place, records, url
@@ -214,6 +216,10 @@ def _listing(place: Place) -> dict[str, Any]:
 
 
 def run(method: str, action: str, place: Place, **query: object) -> Record:
-    with progress_bar() as bar:
-        *_, done = records(method, url(action, place, **query), bar.show)
-    return {key: value for key, value in done.items() if key != "op"}
+    def request() -> Record:
+        with progress_bar() as bar:
+            *_, done = records(method, url(action, place, **query), bar.show)
+        return {key: value for key, value in done.items() if key != "op"}
+
+    with closing(Client()) as client:
+        return damage.asking(client, Terminal(), request)

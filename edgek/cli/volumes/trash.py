@@ -14,6 +14,7 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.volumes import places, snapshots
+from edgek.client import damage
 from edgek.client.failure import Failure, escaped, tolerating
 from edgek.client.http import Client
 from edgek.client.volumes import BASE
@@ -233,5 +234,5 @@ def _restore(client: Client, entry: Entry, claim: str, namespace: str) -> None:
         "claim": place.name,
     }
     path = f"{BASE}/restore?{urlencode(query, errors='replace')}"
-    done = client.request("POST", path, b"").json()
+    done = damage.asking(client, Terminal(), lambda: client.request("POST", path, b"")).json()
     output.write(f"persistentvolumeclaim/{place.name} restored on node {done['node']}\n")

@@ -27,9 +27,13 @@ class Plan(NamedTuple):
         return report.plan_lines(self.document)
 
 
-def plan(stack: ExitStack, client: Client, node: str, console: Console) -> Plan:
+def plan(
+    stack: ExitStack, client: Client, node: str, console: Console, *, dry_run: bool = False
+) -> Plan:
     """Log in to the projects' new hosts until `stack` ends. Raises Failure, and changes nothing."""
-    document = failovers.plan(client, node)
+    document = (
+        failovers.plan(client, node) if dry_run else failovers.plan_asking(client, node, console)
+    )
     planned = homes.plan(stack, client, document, console)
     for item in document["projects"]:
         if home := planned.get(item["project"]):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from edgek.api import advice
 from edgek.api.answers.failovers import LeftHome, ProjectFailover
 from edgek.api.answers.projects import History
 from edgek.api.document import Doc
@@ -60,7 +61,11 @@ def plan(client: Client, new: NewHost, console: Console) -> Plan:
     left = failovers.inventory(client, old)
     found = home.examine(target, [volume["path"] for volume in left["volumes"]])
     volumes = [Volume(**volume, **found[volume["path"]]) for volume in left["volumes"]]
-    choices, lines = _choices(client, target.node, old, [v for v in volumes if v["isBound"]])
+    bound = [volume for volume in volumes if volume["isBound"]]
+    items = _failover_items(client, new, console) if bound else []
+    choices, lines = _choices(client, target.node, old, bound, _usable(items))
+    for item in (item for item in items if "damage" in item):
+        lines.append(f"Warning: {item['project']} cannot fail over: {item['problem']}.")
     kept = [volume for choice in choices.values() for volume in choice.kept]
     lost = [volume for choice in choices.values() for volume in choice.lost]
     homes = [_home(client, target, old, name, at, kept) for name, at in left["projects"].items()]
@@ -96,11 +101,25 @@ def _claim_name(volume: Volume) -> str:
     return f"{volume['project']}/{volume['claim']}"
 
 
+def _failover_items(client: Client, new: NewHost, console: Console) -> list[ProjectFailover]:
+    """Plan the failover. Raises Failure if nobody is there to decide about a damaged replica."""
+    if new.options.dry_run:
+        return failovers.plan(client, new.options.old)["projects"]
+    items = failovers.plan_asking(client, new.options.old, console)["projects"]
+    for item in items:
+        if "damage" in item and not console.can_ask:
+            raise Failure(f"nothing was changed: {item['problem']}", advice.past_damage())
+    return items
+
+
 def _choices(
-    client: Client, new: str, old: str, bound: Sequence[Volume]
+    client: Client,
+    new: str,
+    old: str,
+    bound: Sequence[Volume],
+    replicas: dict[str, ProjectFailover],
 ) -> tuple[dict[str, Choice], list[str]]:
     """Choose the copies of each project that still has a volume on the old host, and say which."""
-    replicas = _replicas(client, old) if bound else {}
     choices = {}
     lines = list[str]()
     for project in sorted({volume["project"] for volume in bound}):
@@ -119,9 +138,8 @@ def _choices(
     return choices, lines
 
 
-def _replicas(client: Client, old: str, keep: Sequence[str] = ()) -> dict[str, ProjectFailover]:
+def _usable(items: Sequence[ProjectFailover]) -> dict[str, ProjectFailover]:
     """Return the failover's plan for each project that has a usable replica."""
-    items = failovers.plan(client, old, keep)["projects"]
     return {item["project"]: item for item in items if item["state"] == "Planned"}
 
 
@@ -130,7 +148,8 @@ def _replica_lines(
 ) -> Iterator[str]:
     """The failover's remarks are about what stays behind, so they fit only if it takes all."""
     if keep := list(map(_claim_name, (*choice.kept, *choice.lost))):
-        item = {**_replicas(client, old, keep).get(item["project"], item), "lines": []}
+        rest = _usable(failovers.plan(client, old, keep)["projects"])
+        item = {**rest.get(item["project"], item), "lines": []}
     return project_lines(item)
 
 

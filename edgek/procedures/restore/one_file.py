@@ -9,13 +9,14 @@ import stat
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.answers.projects import PointClaim, PointContents
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
-from edgek.client import projects
+from edgek.client import damage, projects
 from edgek.client.console import Console, require_consent, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, escaped
 from edgek.client.file_sessions import is_local, session_at
@@ -237,7 +238,8 @@ def _locate(
 def _plan_data(
     client: Client, source: Source, taken_at: str, options: RestoreOptions, console: Console
 ) -> Plan:
-    found = _find_in_point(client, source)
+    find = partial(_find_in_point, client, source)
+    found = find() if options.dry_run else damage.asking(client, console, find)
     step: PutBack | CopyOut
     if options.to is None:
         # A link may lead elsewhere by now, and the files there are not the ones of the point.

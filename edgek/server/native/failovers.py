@@ -100,7 +100,10 @@ async def _checked(context: Context, request: Request, node: str, order: Order) 
     try:
         found = await task.examine(order)
     except EdgekError as error:
-        return reports.plan_item(node, evolve(order, problem=error.message), (), snapshot)
+        item = reports.plan_item(node, evolve(order, problem=error.message), (), snapshot)
+        if "damage" in error.facts:
+            item.update({"damage": error.facts, "lines": [error.hint]})
+        return item
     return reports.plan_item(node, evolve(order, taken_at=found.taken_at), found.ran, snapshot)
 
 

@@ -221,6 +221,7 @@ async def _restore(context: Context, name: str, request: Request) -> Answer:
     if dry_run(request):
         answer = await _with_missing_images(answer, context, project, point)
     elif not request_id:
+        await _require_whole(context, point, plan)
         request_id = await _ask_restore(context, project, point, request)
     return Reply.json({**answer, "request": request_id})
 
@@ -255,6 +256,12 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     if request_id or dry_run(request):
         return Reply.json({**answer, "request": request_id})
 
+    if project.snapshot.find(point.key):  # It was fetched earlier.
+        await _require_whole(context, point, plan)
+    elif other.store == REPLICA:
+        for claim in plan.claims:
+            await other_points.replica_damage(context, other, claim)
+
     async def fetch_and_ask() -> answers.RewindPlan:
         await _history(context, project)
         await other_points.fetch(context, other, point)
@@ -265,6 +272,16 @@ async def _restore_other(context: Context, project: Project, request: Request) -
         return {**answer, "request": asked or await _ask_restore(context, project, point, request)}
 
     return await slow_answer(fetch_and_ask)
+
+
+async def _require_whole(context: Context, point: RestorePoint, plan: restore_plan.Plan) -> None:
+    """Raise Conflict if the point is damaged, unless a person has accepted that."""
+    from edgek.server.volumes import other_points
+
+    project, name = point.key.namespace, point.key.name
+    for claim in point.spec.claims:
+        if claim.name in plan.claims:
+            await other_points.damaged_paths(context, project, claim.name, claim.node, name)
 
 
 async def _with_missing_images(

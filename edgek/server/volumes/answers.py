@@ -67,7 +67,8 @@ async def outcome(work: Callable[[], Awaitable[Document]]) -> bytes:
     try:
         return record("done", **await progress.with_warnings(work()))
     except EdgekError as error:
-        return record("error", message=error.message, hint=error.hint)
+        facts = {"facts": error.facts} if error.facts else {}
+        return record("error", message=error.message, hint=error.hint, **facts)
 
 
 def recorded(work: Callable[[Records], Awaitable[Document]]) -> Stream:

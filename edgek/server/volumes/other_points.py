@@ -4,19 +4,24 @@ Members ask each other below /apis/edgek.dev/v1/projects/NAME, with the client's
 
 GET  /replica[?former=POINT]        this node's copies as they are on its disk, with their versions
 GET  /replica/CLAIM?time=           a tar archive of one, unless it has been renewed since
+GET  /replica/CLAIM/damage?time=|point=  compares that, or the claim's snapshot, with its listing
 POST /fetch?source=&name=[&stage=]  makes this node's snapshots `name`, or only stages their files
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 import orjson
 
 from edgek.api.codec import structure_lenient, unstructure
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint, RestorePointSpec
+from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
 from edgek.controllers.access import project_rights
 from edgek.errors import Forbidden, NotFound, Unavailable, UnknownRoute
@@ -28,7 +33,8 @@ from edgek.server.http.slow_answer import slow_answer
 from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.storage import programs
-from edgek.storage.operations import former_replicas, other_points
+from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.operations import former_replicas, lookup, other_points
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch
 from edgek.storage.operations.snapshots import ARCHIVE
@@ -91,6 +97,35 @@ async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> Non
             progress.warn(warning)
 
 
+async def damaged_paths(
+    context: Context, project: str, claim: str, node: str, point: str = "", time: int = 0
+) -> list[str]:
+    """Have a node compare a claim's snapshot in the `point`, or else its replica of that `time`.
+    Return the damaged paths that a person has accepted. Raises Conflict for any other damage."""
+    if node != context.config.node_name:
+        query = Query((("point", point), ("time", str(time))))
+        call = Call("GET", f"{PATH}/{project}/replica/{claim}/damage", query)
+        with suppress(NotFound), progress.step("Checking the copy"):  # An older node cannot.
+            return list(json.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX)))
+        return []
+    local = await node_volumes(context)
+    if point:
+        key = ObjectKey(PersistentVolumeClaim.KIND, project, claim)
+        with suppress(NotFound):  # The restore itself explains that.
+            uid = lookup.claim(context.cache.snapshot, key).metadata.uid or ""
+            data = await local.copies.path(copy_name(uid, point))
+            return await local.damage.check(data, f"the point {point}", replaces=True)
+        return []
+    async with other_points.replica_files(context, project, claim, time) as data:
+        return await local.damage.check(data, f"the replica of {claim}", replaces=True)
+
+
+async def replica_damage(context: Context, other: OtherPoint, claim: str) -> list[str]:
+    """Do as `damaged_paths` for one claim of a replica's point."""
+    time = int(other.parts[claim].time)
+    return await damaged_paths(context, other.project, claim, other.node, time=time)
+
+
 async def serve_member(
     context: Context, project: str, rest: Sequence[str], request: Request
 ) -> Answer:
@@ -101,6 +136,11 @@ async def serve_member(
     match request.method, *rest:
         case ("GET", "replica"):
             return Reply.json(await _own_replica(context, project, query.get("former")))
+        case ("GET", "replica", claim, "damage"):
+            project_rights.require_snapshot(project, context.rights)
+            where = context.config.node_name, query.get("point"), query.integer("time") or 0
+            paths = await damaged_paths(context, project, claim, *where)
+            return Reply(body=json.dumps(paths).encode())  # A path may not be UTF-8.
         case ("GET", "replica", claim):
             project_rights.require_snapshot(project, context.rights)
             pace = answers.pacer_of(context, request).pace
@@ -138,7 +178,13 @@ def decode(doc: Mapping[str, Any]) -> OtherPoint:
 async def own_share(context: Context, other: OtherPoint) -> Fetch:
     """Return what fetches the point onto this node."""
     local = await node_volumes(context)
-    return Fetch(context, local, other, partial(_read_replica, context, other))
+    return Fetch(
+        context,
+        local,
+        other,
+        partial(_read_replica, context, other),
+        partial(replica_damage, context, other),
+    )
 
 
 async def _fetch_here(

@@ -209,15 +209,20 @@ async def _reading(
     """Yield the command line that reads a path of the point on this node."""
     if isinstance(point, RestorePoint):
         uid = next(part.uid for part in point.spec.claims if part.name == claim)
-        async with point_files.in_snapshot(context, uid, point.key.name) as root:
-            yield point_files.command(verb, root, path)
+        files = point_files.in_snapshot(context, uid, point.key.name)
     elif point.store == BACKUP:
         volume = fetched_points.volumes_of(point.project, context.cache.snapshot).get(claim)
         async with point_files.in_backup(context, point, claim, path, volume) as root:
             yield point_files.command(verb, root, path)
+        return
     else:
-        async with other_points.replica_files(context, point.project, claim, time) as root:
-            yield point_files.command(verb, root, path)
+        files = other_points.replica_files(context, point.project, claim, time)
+    gate = (await node_volumes(context)).damage
+    async with files as root:
+        damaged = await gate.check(root, "that point", replaces=True, within=path)
+        yield point_files.command(verb, root, path, left_out=damaged)
+    if verb == "read":
+        gate.forget(within=path)
 
 
 def _session(context: Context, request: Request, prepare: Prepare) -> Upgrade:

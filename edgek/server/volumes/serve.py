@@ -8,6 +8,7 @@ GET  trash                          the trash and the orphaned directories of al
 DELETE trash?node=&directory=&entry=    removes one of those
 POST restore?node=&entry=           makes one of those the volume of the claim
 POST promote?force=&node=, resume   go on from a replica, or without hearing its node
+POST accept-damage?node=&damage=    a person goes on with the damaged copy that a refusal has named
 GET  snapshots                      those of a claim or a namespace, from all nodes
 POST check[?timeout=]               checks the snapshots and the replicas of all nodes now
 GET  recover[?backups=false]        the copies, best first, and the nodes that did not answer
@@ -48,7 +49,7 @@ from edgek.server.volumes import answers, sessions
 from edgek.server.volumes.answers import Records, claim_of, is_elsewhere, recorded, subject_of
 from edgek.storage.file_access import VERBS
 from edgek.storage.operations import lookup, move, snapshots, status, trash
-from edgek.storage.operations.context import Items, Others, gather, node_volumes
+from edgek.storage.operations.context import Items, Others, gather, is_administrator, node_volumes
 
 ANSWER_BYTES_MAX, REPLICA_BYTES_MAX, RECORD_BYTES_MAX = 4 << 20, 65_536, 1 << 20
 
@@ -69,6 +70,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return await _replica(context, request, action)
         case "POST", ("check",):
             return Reply.json(await _check(context, request))
+        case "POST", ("accept-damage",):
+            return await _accept_damage(context, request)
         case "GET" | "POST", ("recover",):
             return await _recover(context, request)
         case "GET", ("snapshots",):
@@ -163,6 +166,15 @@ async def _replica(context: Context, request: Request, action: str) -> Reply:
     if is_elsewhere(context, request, node, f"the {what} of the claim {claim.key.name}"):
         return Reply(body=await forward.fetch(context, request, node, REPLICA_BYTES_MAX))
     return Reply.json(await act())
+
+
+async def _accept_damage(context: Context, request: Request) -> Reply:
+    node = request.query.get("node", context.config.node_name)
+    if is_elsewhere(context, request, node, "the damaged copy"):
+        return Reply(body=await forward.fetch(context, request, node, REPLICA_BYTES_MAX))
+    claim = None if is_administrator(context) else claim_of(request.query)
+    (await node_volumes(context)).damage.agree(request.query.get("damage"), claim)
+    return Reply.json({})
 
 
 async def _recover(context: Context, request: Request) -> Answer:

@@ -91,6 +91,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     since_s = seconds_since(copy.time, now) if copy else made_s
     is_used = volume is None or volume.has_data()
     if is_used and (lost := _why_no_source(claim, volume, snapshot)):
+        if damaged := replica_checks.verdict_without_source(replica, lost, snapshot, since_s):
+            return damaged
         advice = f"`{known_copies.recover_command(claim.key)}` lists the claim's copies"
         reason, remedy = f"{lost}; {line}; {advice}", "bring the volume back, or go on from a copy"
         return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=(claim.key,))
@@ -191,6 +193,8 @@ def _why(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str
     if copy is None:
         return
     yield f"{_copy_line(replica, snapshot, now)} and holds {binary_size(copy.size_bytes)}"
+    if copy.skipped:
+        yield f"the copy lacks {copy.skipped}"
     yield from _point_lines(replica, snapshot)
     yield from replica_checks.lines(replica, snapshot, now)
     if (written := replica.status.written_bytes_per_day) is not None:

@@ -6,7 +6,7 @@ import os
 import shlex
 from collections.abc import Iterator
 
-from edgek.api.advice import command
+from edgek.api.advice import command, past_damage
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replica_checks, replicas
@@ -53,6 +53,20 @@ def verdict(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled |
     if others:
         reason += f"; `{command('why', replica.key)}` has {counted(len(others), 'more finding')}"
     return Settled(UNSETTLED, reason, seconds_since(check.time, now), remedy="; ".join(steps))
+
+
+def verdict_without_source(
+    replica: VolumeReplica, why: str, snapshot: Snapshot, since_s: float
+) -> Settled | None:
+    """Return the verdict of a damaged replica that no pass can repair, and `why`, or None."""
+    check, volume = replica_checks.current(replica), replicas.volume_of(replica, snapshot)
+    if check is None or not check.damage:
+        return None
+    step = f"edgek volume promote {replica.key.namespace}/{replica.spec.claim_name}"
+    if volume and replicas.is_lost(volume.node(), snapshot):
+        step = f"edgek node failover {volume.node()}"
+    reason = f"{why}, and the copy on node {check.node} is damaged: {check.damage}"
+    return Settled(UNSETTLED, reason, since_s, remedy=past_damage(step))
 
 
 def lines(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str]:

@@ -204,7 +204,7 @@ class Groups:
         group = step.group
         volumes = [*step.volumes.values()]
         snapshots = self._volumes().snapshots
-        copies = self._volumes().copies
+        names = {volume.claim_uid(): group.snapshot for volume in volumes}
         what = f"the snapshot {group.snapshot} of {', '.join(step.volumes)}"
 
         def snapshotted() -> Sequence[Write]:
@@ -215,13 +215,7 @@ class Groups:
             pairs = ((v, _with_snapshot(v, group, time.time())) for v in latest.volumes.values())
             return [write for old, new in pairs for write in edit(old, new, expected=True)]
 
-        async def fill(new: PersistentVolume) -> None:
-            """Fill the new volume from its claim's snapshot."""
-            async with snapshots.opened(new.claim_uid(), group.snapshot) as copy:
-                await copies.activate(copy.name, new, keep=True, trashes=True)
-
         if group.phase == STOPPING:
-            names = {volume.claim_uid(): group.snapshot for volume in volumes}
             await self._volumes().room.require_for_update(volumes, key.namespace)
             await snapshots.take_stopped(volumes, names, snapshotted)
             context.emit(step.subject, "Normal", "SnapshotTaken", f"Took {what}")
@@ -234,8 +228,8 @@ class Groups:
                 raise Conflict("an old snapshot is in use")
         else:
             await self._volumes().room.free_for_rollback(volumes)
-            await snapshots.replace_all(
-                volumes, fill, lambda new: _restored(step, new, context.snapshot, time.time())
+            await snapshots.restore_all(
+                volumes, names, lambda new: _restored(step, new, context.snapshot, time.time())
             )
             message = f"Restored {what}; the data that it replaced is in the trash"
             context.emit(step.subject, "Normal", "DataRestored", message)

@@ -106,14 +106,9 @@ class Updates:
     async def _do(self, pod: Pod, step: Step) -> None:
         """Annotate the volumes, or take, restore or remove their snapshots, as the step says."""
         snapshots = self._volumes.snapshots
-        copies = self._volumes.copies
         volumes = [item.volume for item in step.items]
         names = {i.volume.claim_uid(): i.taken.name for i in step.items if i.taken}
         what = f"the snapshot {', '.join(dict.fromkeys(names.values()))} of {_claims(step)}"
-
-        async def fill(new: PersistentVolume) -> None:
-            async with snapshots.opened(new.claim_uid(), names[new.claim_uid()]) as copy:
-                await copies.activate(copy.name, new, keep=True, trashes=True)
 
         def restored(successors: Sequence[PersistentVolume]) -> Sequence[Write]:
             return steps.record_restore(step, successors, self._context.snapshot, time.time())
@@ -132,7 +127,7 @@ class Updates:
             self._context.emit(step.workload or pod, "Normal", "SnapshotTaken", f"Took {what}")
         elif step.do is Do.RESTORE:
             await self._volumes.room.free_for_rollback(volumes)
-            await snapshots.replace_all(volumes, fill, restored)
+            await snapshots.restore_all(volumes, names, restored)
             message = f"Restored {what}; the data that it replaced is in the trash"
             self._context.emit(step.workload or pod, "Normal", "DataRestored", message)
         else:

@@ -27,6 +27,7 @@ from edgek.controllers.storage import places
 from edgek.errors import Conflict, NotFound, Unavailable, first_of
 from edgek.storage import programs
 from edgek.storage.backup.context import Context
+from edgek.storage.copies.damage_gate import Damaged
 from edgek.storage.local.directories import directory_of
 from edgek.storage.offsite import restoring
 from edgek.storage.operations.context import node_volumes
@@ -188,6 +189,10 @@ async def pack_replica(
     if copy is None:
         raise NotFound(f"node {context.config.node_name} has no complete copy of the claim")
     data = await copies.path(name)
+    try:
+        await (await node_volumes(context)).damage.check(data, "the replica")
+    except Damaged as error:  # A backup would hide the damage from every later restore.
+        raise Conflict(error.message) from None
     about = {"name": replica.key.name, "node": copy.node}
     head = orjson.dumps({**about, "time": times.epoch_to_wire(copy.taken_at)}) + b"\n"
 

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
+from pathlib import Path
 from typing import Any
 
 import trio
@@ -32,6 +33,7 @@ from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots, copy_name
 from edgek.storage.copies.together import LastPasses
 from edgek.storage.local.directories import STOPPED_POLL_S, Directories
+from edgek.storage.worker.folders.differences import listed, shortened
 from edgek.storage.worker.folders.sub_folders import Folder
 from edgek.util.classes import field, frozen
 
@@ -308,6 +310,7 @@ class Points:
             await self._copies.follow(
                 f"write {volume.data_path()}", "rewind", progress, is_remote=is_remote, **job
             )
+        self._snapshots.damage.forget(volume.claim_uid())
         self._volumes.note_shrunk(volume)
 
     async def _find(self, volume: PersistentVolume, *names: str) -> dict[str, Located]:
@@ -339,6 +342,11 @@ class Points:
         for located in stored.values():
             lacking.update(located.copy.left_out)
         source = f"{stored[name].generation}/data"
+        command = f"edgek project restore {_namespace([volume])} {name}"
+        damaged = await self._snapshots.damage.check(
+            Path(source), f"the point {name}", replaces=True, command=command, is_later_step=True
+        )
+        lacking.update(damaged)
         directory = await self._directory(volume)
         saved_epoch = stored[saved].copy.epoch if saved else volume.epoch()
         abandoned = rewinds.targets_since(volume, saved_epoch)
@@ -346,6 +354,10 @@ class Points:
         note = await self._folders.spared_note(volume.path(), directory, source, scope)
         if skipped := stored[name].copy.skipped:
             note += f" The point lacks {skipped}. Only files that were not replaced still have it."
+        if not stored[name].copy.epoch:  # A fetched replica leaves out only what was damaged.
+            damaged += stored[name].copy.left_out
+        if names := listed(shortened(damaged)):
+            note += f" These are damaged in the point, and were not restored: {names}."
         return Rewind(
             target=name,
             saved=saved,

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -29,6 +29,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move, rewinds, switch
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.context import Context
+from edgek.storage.copies.damage_gate import DamageGate
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Progress
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import checks, records
@@ -61,6 +62,7 @@ class Snapshots:
         self._context = context
         self._volumes = volumes
         self._copies = copies
+        self.damage = DamageGate(context, copies)
         self._prepare_folder = prepare_folder
         self._carry_over = carry_over
         self._noted = volumes.state.snapshots
@@ -308,14 +310,50 @@ class Snapshots:
             [volume], fill, lambda new: switch.switch(new, self._context.snapshot, keep=False)
         )
 
+    async def restore_all(
+        self,
+        volumes: Sequence[PersistentVolume],
+        names: Mapping[str, str],
+        finish: Callable[[Sequence[PersistentVolume]], Sequence[Write]],
+    ) -> None:
+        """As `replace_all`, with the data of the snapshots that are named by their claims' uids."""
+        spared = dict[str, Sequence[str]]()
+
+        async def fill(new: PersistentVolume) -> None:
+            key = copy_name(new.claim_uid(), names[new.claim_uid()])
+            await self._copies.activate(key, new, keep=True, trashes=True)
+
+        async with AsyncExitStack() as stack:
+            for volume in volumes:
+                uid = volume.claim_uid()
+                copy = await stack.enter_async_context(self.opened(uid, names[uid]))
+                data = await self._copies.path(copy.name)
+                claim = volume.claim_key() or volume.key
+                command = f"edgek volume restore {claim.namespace}/{claim.name} {names[uid]}"
+                what = f"the snapshot {names[uid]}"
+                spared[uid] = await self.damage.check(data, what, replaces=True, command=command)
+            await self.replace_all(volumes, fill, finish, spared)
+        for uid in spared:
+            self.damage.forget(uid)
+
+    async def keep_live(self, volume: PersistentVolume, paths: Sequence[str], new: str) -> None:
+        """Copy the volume's files at these paths over the damaged ones in the directory `new`."""
+        if paths:
+            what = "keep the present files"
+            live = await self._volumes.source_of(volume)
+            parts = await self._copies.query(what, "present", folder=live, paths=paths)
+            await self._copies.run(what, "put", folder=new, source=live, parts=parts)
+
     async def replace_all(
         self,
         volumes: Sequence[PersistentVolume],
         fill: Fill,
         finish: Callable[[Sequence[PersistentVolume]], Sequence[Write]],
+        spared: Mapping[str, Sequence[str]] = {},
     ) -> None:
         """Replace the data of all the volumes or of none, as `replace` does for one volume.
-        `finish` returns the commit that switches to the successors."""
+        `finish` returns the commit that switches to the successors. The files at the paths in
+        `spared`, by claim uid, stay as they are."""
         me = self._context.config.node_name
         snapshot = self._context.snapshot
         async with self.holding(volumes, holds.Cause.REPLACEMENT) as stop:
@@ -331,6 +369,8 @@ class Snapshots:
                     if volume.is_folder():
                         await self._prepare_folder(volume, new.path())
                 await stop()
+                for volume, new in zip(volumes, successors, strict=True):
+                    await self.keep_live(volume, spared.get(volume.claim_uid(), ()), new.path())
                 pairs = zip(volumes, successors, strict=True)
                 successors = [await self._carry_over(volume, new) for volume, new in pairs]
             except BaseException:

@@ -27,6 +27,7 @@ FREE_SPACE = (
     "free some space there: `edgek volume purge ENTRY` removes an entry that `edgek volume trash` "
     "lists, `edgek volume delete-snapshot` a snapshot, and `edgek project delete-point` a point"
 )
+_LISTS = ("listing", "unsure", "skipped")  # in a generation; the last may be absent
 VOLUME_MODE = 0o777  # any user of a container may write
 FICLONE = 0x40049409  # ioctl_ficlone(2)
 _UNSUPPORTED = ("EINVAL", "ENOLCK", "ENOSYS", "ENOTSUP", "ENOTTY", "EOPNOTSUPP", "EPERM", "EXDEV")
@@ -174,9 +175,32 @@ def trash_replaced(path: str, name: str) -> None:
 
 def trash_copy(path: str, record: Mapping[str, Any]) -> None:
     """Move the version of a replica or snapshot that `record["copy"]` names into the trash."""
-    name, generation, time = (record["copy"][key] for key in ("name", "generation", "taken_at"))
-    source = f"{path}/{COPIES}/{name}/{generation}/data"
-    _move_to_trash(path, source, record.get("entry") or f"pvc-{name[:200]}-{int(time)}", record)
+    name, number, time = (record["copy"][key] for key in ("name", "generation", "taken_at"))
+    generation = f"{path}/{COPIES}/{name}/{number}"
+    wanted = record.get("entry") or f"pvc-{name[:200]}-{int(time)}"
+    entry = _move_to_trash(path, f"{generation}/data", wanted, record)
+    if name.startswith(("replica-", "snapshot-")) and os.path.exists(f"{generation}/listing"):
+        _succeeds(_keep_listing, generation, f"{path}/{TRASH}", entry, record["copy"])
+
+
+def _keep_listing(generation: str, trash: str, entry: str, copy: Mapping[str, Any]) -> None:
+    """Keep a copy's listing beside its trash entry, in a hidden directory that is laid out as a
+    copy is. Without that, the entry is used without a comparison."""
+    place = f"{trash}/.{entry}"
+    os.mkdir(place, 0o700)
+    os.symlink(f"../{entry}", f"{place}/data")
+    for name in _LISTS:
+        if name != "skipped" or os.path.exists(f"{generation}/{name}"):
+            os.rename(f"{generation}/{name}", f"{place}/{name}")
+    sync(place)
+    write(f"{place}/{COPY_RECORD}", {"generation": ".", "claim_uid": copy.get("claim_uid")})
+
+
+def _remove_listing(path: str, entry: str) -> None:
+    """Remove what `_keep_listing` has made for a trash entry, if anything."""
+    for name in (COPY_RECORD, "data", *_LISTS):
+        _succeeds(os.unlink, f"{path}/{TRASH}/.{entry}/{name}")
+    _succeeds(os.rmdir, f"{path}/{TRASH}/.{entry}")
 
 
 def read_copy(place: str, record_name: str = COPY_RECORD) -> dict[str, Any] | None:
@@ -248,16 +272,18 @@ def trash(path: str, name: str, record: Mapping[str, Any]) -> bool:
     return True
 
 
-def _move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any]) -> None:
-    """Move a directory into the trash with its record, and number the name if that is taken."""
+def _move_to_trash(path: str, source: str, name: str, record: Mapping[str, Any]) -> str:
+    """Move a directory into the trash with its record. Return its name, which may get a number."""
     make_directories(f"{path}/{TRASH}", _shared_mode(path))
     entry = name
     count = 1
     while os.path.lexists(f"{path}/{TRASH}/{entry}"):
         count += 1
         entry = f"{name}-{count}"
+    _remove_listing(path, entry)
     write_entry(path, entry, record)
     move(source, f"{path}/{TRASH}/{entry}")
+    return entry
 
 
 def restore(path: str, entry: str, trashed: bool, name: str, record: Mapping[str, Any]) -> None:
@@ -270,6 +296,8 @@ def restore(path: str, entry: str, trashed: bool, name: str, record: Mapping[str
     if source != target:
         move(source, target)
         _succeeds(os.unlink, f"{path}/{TRASH if trashed else MARKER}/{entry}.json")
+    if trashed:
+        _remove_listing(path, entry)
 
 
 def expire(path: str, entry: str, trashed: bool = True) -> bool:
@@ -282,6 +310,8 @@ def expire(path: str, entry: str, trashed: bool = True) -> bool:
         target += f"/{os.urandom(8).hex()}"
     move(f"{path}/{TRASH}/{entry}" if trashed else f"{path}/{entry}", target)
     _succeeds(os.unlink, f"{path}/{TRASH if trashed else MARKER}/{entry}.json")
+    if trashed:
+        _remove_listing(path, entry)
     return True
 
 

@@ -41,6 +41,7 @@ class Fetch:
     local: NodeVolumes
     other: OtherPoint
     read_replica: ReadReplica
+    damaged_paths: Callable[[str], Awaitable[list[str]]]  # of the named claim's replica
 
     async def as_snapshots(self, name: str, *, only_stages: bool) -> None:
         """Fetch the restore point as snapshot `name` of this node's claims, or only stage it."""
@@ -54,13 +55,14 @@ class Fetch:
             if copy_name(volume.claim_uid(), name) not in kept
         }
         directories = {claim: self.local.directory_for(volume) for claim, volume in volumes.items()}
+        damaged = {claim: await self._left_out(claim) for claim in volumes}
         await self.stage(directories)
         if only_stages:
             return
         keys = [copy_name(volume.claim_uid(), name) for volume in volumes.values()]
         with self.local.snapshots.using(*keys):
             for claim, volume in volumes.items():
-                await self._keep(claim, volume, directories[claim], name)
+                await self._keep(claim, volume, directories[claim], name, damaged[claim])
 
     async def stage(self, directories: Mapping[str, str]) -> None:
         """Fetch each claim into its directory, after checking the room for all of them."""
@@ -79,6 +81,14 @@ class Fetch:
         """Return the name of a claim's files for `restoring.taken`."""
         part = self.other.parts[claim]
         return restoring.name_of(self._title(claim), part.snapshot or str(part.time))
+
+    async def _left_out(self, claim: str) -> tuple[str, ...]:
+        """Return the damaged paths of a replica, which no restore of its snapshot may use."""
+        paths = () if self.other.store == BACKUP else tuple(await self.damaged_paths(claim))
+        if not all(path.isprintable() for path in paths):  # Answers list a snapshot's gaps.
+            hint = "restore its folders with --file, or go on from it with `edgek volume recover`"
+            raise Conflict(f"a damaged file of {claim} has a name that cannot be shown", hint=hint)
+        return paths
 
     def _title(self, claim: str) -> str:
         return f"{self.other.project}/{claim}"
@@ -112,7 +122,14 @@ class Fetch:
 
         await restoring.stage(self.local, directory, self.staged_name(claim), fill)
 
-    async def _keep(self, claim: str, volume: PersistentVolume, directory: str, name: str) -> None:
+    async def _keep(
+        self,
+        claim: str,
+        volume: PersistentVolume,
+        directory: str,
+        name: str,
+        left_out: tuple[str, ...],
+    ) -> None:
         """Make the claim's staged files its snapshot, which is removed unless a point follows."""
         uid = volume.claim_uid()
         key = copy_name(uid, name)
@@ -124,6 +141,7 @@ class Fetch:
             taken_at=self.other.taken_at,
             atomic=True,
             size_bytes=0,
+            left_out=left_out,
         )
         await self.local.snapshots.note(key, "")
         self.local.room.leftovers.expect_point([volume], name)

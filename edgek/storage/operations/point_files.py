@@ -33,10 +33,17 @@ def normalized(path: str) -> str:
 
 
 def command(
-    verb: str, root: Path, path: str, mounts: Sequence[Mapping[str, object]] = ()
+    verb: str,
+    root: Path,
+    path: str,
+    mounts: Sequence[Mapping[str, object]] = (),
+    left_out: Sequence[str] = (),
 ) -> list[str]:
-    """Return the command line of the program. `put` says which of the `mounts` are of a file."""
-    job = json.dumps({"verb": verb, "root": str(root), "path": path, "mounts": mounts})
+    """Return the command line of the program. `put` says which of the `mounts` are of a file,
+    and `read` omits what is `left_out` below the path."""
+    job = json.dumps(
+        {"verb": verb, "root": str(root), "path": path, "mounts": mounts, "left_out": left_out}
+    )
     return [*python_module("edgek.storage.point_files"), job]
 
 

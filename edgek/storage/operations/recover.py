@@ -404,6 +404,8 @@ async def _replace(
         planned = recovery.successor(claim, copy, chosen.directory, None, snapshot)
         is_whole = copy.kind not in (SNAPSHOT, BACKUP)
         volumes.folder_restore.check_mounts(folders.aimed(planned, claim, snapshot, whole=is_whole))
+    live = next((v for v in before if v.node() == copy.node), None)
+    damaged = await _damaged_paths(chosen, volumes, replaces=live is not None)
     new = await _prepare_successor(context, claim, chosen, volumes)
     try:
         risk = await _stop_pods(context, key, volumes)
@@ -411,16 +413,39 @@ async def _replace(
         if new and copy.kind in (SNAPSHOT, BACKUP):
             new = await volumes.folder_restore.carry_over_if_readable(claim, new)
         with trio.CancelScope(shield=True):  # The rename and the commit belong together.
+            data = new.path() if new else ""
             if new and chosen.entry:
                 await volumes.restore(copy.name, new)
             elif new and copy.kind == REPLICA:
-                await volumes.copies.path(chosen.stored)  # It must still be there.
+                data = str(await volumes.copies.path(chosen.stored))  # It must still be there.
                 new = with_annotations(new, {FROM_COPY: chosen.stored})
+            if live and damaged and await _is_usable(live, volumes):
+                await volumes.snapshots.keep_live(live, damaged, data)
             await _commit(context, partial(_switch, context, claim, before, copy, new))
     finally:
         with trio.CancelScope(shield=True), suppress(EdgekError):  # The hold also ends by itself.
             await _commit(context, lambda: recovery.release(_claim(context, key), snapshot))
+    volumes.damage.forget(claim.metadata.uid or "")
     return risk
+
+
+async def _damaged_paths(chosen: LocalCopy, volumes: NodeVolumes, *, replaces: bool) -> list[str]:
+    """Compare a copy with its listing, if it has one, as `DamageGate.check` does."""
+    if chosen.entry and chosen.entry.kind != VOLUME:
+        data = chosen.entry.path
+    elif chosen.stored:
+        data = await volumes.copies.path(chosen.stored)
+    else:
+        return []
+    what = f"the copy {recovery.short_name(chosen.copy)}"
+    return await volumes.damage.check(data, what, replaces=replaces)
+
+
+async def _is_usable(volume: PersistentVolume, volumes: NodeVolumes) -> bool:
+    with suppress(Unavailable):
+        await volumes.ensure(volume)
+        return True
+    return False
 
 
 async def _prepare_successor(

@@ -24,6 +24,7 @@ from edgek.projects.updates.points import point_requests, timeline
 from edgek.projects.updates.records import restored_by_hand
 from edgek.storage import archive, programs
 from edgek.storage.copies.interface import Copy, Progress
+from edgek.storage.copies.snapshots import TEMPORARY
 from edgek.storage.operations import new_claims, trash
 from edgek.storage.operations.context import Context, Items, Others, gather
 from edgek.storage.programs import Send
@@ -169,8 +170,8 @@ class Snapshot:
                     hint=f"`edgek project restore {project} {self.name}` leaves that as it is",
                 )
             lacks = self._earlier_gaps(copy)
-            fill = partial(self.volumes.copies.activate, copy.name, keep=True, trashes=True)
-            replace = partial(snapshots.replace_all, [self.volume], fill, self._switch_to)
+            names = {self.volume.claim_uid(): self.name}
+            replace = partial(snapshots.restore_all, [self.volume], names, self._switch_to)
             await self.reporter.working("Restoring", replace)
         return {**_described(self.name, copy), **replaced(self.context, self.volume), **lacks}
 
@@ -240,4 +241,11 @@ class Snapshot:
         if not name:
             name, _ = await self._take("")
         async with self.volumes.snapshots.opened(self.volume.claim_uid(), name) as copy:
+            if self.name and not name.startswith(TEMPORARY):
+                claim = self.volume.claim_key() or self.volume.key
+                command = f"edgek volume clone {claim.namespace}/{claim.name} NEW --snapshot {name}"
+                data = await self.volumes.copies.path(copy.name)
+                check = partial(self.volumes.damage.check, data, f"the snapshot {name}")
+                await self.reporter.working("Checking", partial(check, command=command))
             yield name, copy
+        self.volumes.damage.forget(self.volume.claim_uid())

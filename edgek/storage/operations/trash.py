@@ -87,6 +87,8 @@ async def restore(context: Context, key: ObjectKey, name: str, directory: str = 
     if entry is None:
         raise NotFound(f"node {me} has no trashed or orphaned volume {name}")
     volume, writes = await admitted(context, context.rights, key, entry, volumes)
+    if entry.kind != VOLUME:
+        await volumes.damage.check(entry.path, f"the entry {name}")
     place = partial(volumes.restore, entry.name)
     await bind(context, key, volume, writes, place, "restored", "safe")
     return {"node": me, "volume": volume.metadata.name}

@@ -18,12 +18,13 @@ from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import WorkloadVersion
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.stored import failovers
 from edgek.api.stored.failovers import Order
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
-from edgek.controllers.claims import replicas
+from edgek.controllers.claims import replica_checks, replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import promotion, switch
 from edgek.controllers.storage.replica_points import Part
@@ -31,9 +32,11 @@ from edgek.errors import Conflict, EdgekError
 from edgek.projects.project import Project
 from edgek.projects.recovery import failover, move_plan, moved_workloads, new_home
 from edgek.storage.context import Context
+from edgek.storage.copies.damage_gate import Damaged
 from edgek.storage.layout import on_disk
 from edgek.storage.local.directories import directory_of
 from edgek.storage.replicas.keeper import Keeper
+from edgek.storage.replicas.sender import report
 from edgek.storage.volumes.mover import with_hint
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import evolve
@@ -63,18 +66,36 @@ class Failovers:
         self._me = context.config.node_name
 
     @asynccontextmanager
-    async def found(self, project: str, lost: str, names: Collection[str]) -> AsyncIterator[Found]:
+    async def found(
+        self, project: str, lost: str, names: Collection[str], *, is_later_step: bool = False
+    ) -> AsyncIterator[Found]:
         """Yield the copies of these claims, locked against refreshes. Raises EdgekError if one is
-        missing, or lacks the disk space to become a volume."""
+        missing or damaged, or lacks the disk space to become a volume."""
         snapshot = self._context.snapshot
         async with self._keeper.kept_point(project, source=lost) as kept:
             parts = [part for part in kept.point.parts if part.claim in names] if kept else []
             missing = sorted(set(names).difference(part.claim for part in parts))
             if kept is None or missing:
                 raise Conflict(f"node {self._me} has no complete copy of {', '.join(missing)}")
+            for part in parts:
+                await self.require_whole(part.replica, is_later_step=is_later_step)
             await self._require_room(parts, lost)
             is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
             yield Found(parts, kept.workloads, min(part.time for part in parts), is_final)
+
+    async def require_whole(self, replica: VolumeReplica, *, is_later_step: bool = False) -> None:
+        """Raise Damaged unless the replica's copy is as listed, or a person has accepted it. The
+        damage goes into the status, as that of a weekly check does."""
+        name = replicas.copy_name(replica, self._context.snapshot)
+        data = await self._volumes.copies.path(name)
+        what = f"the replica of {replica.spec.claim_name}"
+        try:
+            await self._volumes.damage.check(data, what, is_later_step=is_later_step)
+        except Damaged as error:
+            if check := replica_checks.current(replica):
+                found = evolve(check, damage=error.files)
+                await report(self._context, [(replica, {"check": found})], durable=True)
+            raise
 
     async def _require_room(self, parts: Sequence[Part], lost: str) -> None:
         """Raise Unavailable if a copy must go to another disk, and does not fit there. The others
@@ -105,7 +126,9 @@ class Failovers:
 
         try:
             if names:
-                async with self.found(order.project, order.lost, names) as found:
+                async with self.found(
+                    order.project, order.lost, names, is_later_step=True
+                ) as found:
                     done = evolve(
                         order,
                         taken_at=found.taken_at,

@@ -122,6 +122,7 @@ class Replicas:
                 if problem := replicas.disk_problem(replica, me, self._context.snapshot):
                     message = f"node {me} cannot read its copy of the claim {name}: {problem}"
                 raise Conflict(message, hint=advice)
+            await self._failovers.require_whole(replica)
             await self._require_room(replica)
             return await self._promote(replica, described(local_copy), self._lease_s(), force=force)
 
@@ -328,6 +329,7 @@ class Replicas:
 
     async def _promote_alone(self, replica: VolumeReplica, lost: str) -> None:
         """Promote the copy of a claim that fails over on its own. Raises EdgekError."""
+        await self._failovers.require_whole(replica)
         await self._require_room(replica)
         is_fenced = lost in self._context.snapshot.presence.away and self._lease_s() is not None
         if copy := self._copy_of(replica):

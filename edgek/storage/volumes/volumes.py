@@ -19,6 +19,7 @@ from edgek.storage.local import room
 from edgek.storage.local.directories import Directories, directory_of
 
 if TYPE_CHECKING:
+    from edgek.storage.copies.damage_gate import DamageGate
     from edgek.storage.copies.folder_restore import FolderRestore
     from edgek.storage.copies.node import NodeCopies
     from edgek.storage.copies.point_snapshots import Points
@@ -34,6 +35,10 @@ class NodeVolumes(Directories):
         from edgek.storage.copies.node import NodeCopies
 
         return NodeCopies(self._context, self, lambda *a: self.folder_restore.prepare_move(*a))
+
+    @property
+    def damage(self) -> DamageGate:
+        return self.snapshots.damage
 
     @cached_property
     def snapshots(self) -> Snapshots:

@@ -21,7 +21,7 @@ from edgek.storage.worker.folders import (
     rewind,
     sub_folders,
 )
-from edgek.storage.worker.transfer import damage, fetched, receiver, sender, stored
+from edgek.storage.worker.transfer import damage, fetched, receiver, sender, skipped, stored
 from edgek.storage.worker.wire import Failed, Wire
 
 # The jobs that change nothing, and answer in JSON on stdout.
@@ -31,6 +31,8 @@ QUERIES: dict[str, Callable[..., object]] = {
     "differing": differences.differing,
     "compare": differences.compare,
     "damage": damage.compare,
+    "present": damage.present,
+    "unportable": skipped.unportable,
     "digests": contents.digests,
     "compare_digests": contents.compare,
     "open_files": open_files.find,

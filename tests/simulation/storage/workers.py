@@ -24,6 +24,7 @@ from edgek.storage.worker.transfer.build import REFETCH
 from edgek.storage.worker.wire import Failed
 from tests.simulation.storage.drive import CONTENT, WRITE_BYTES, Drive, fill, modified_at, read
 
+STRAY = "stray"  # the name of a file that damages a copy, and leaves its writes as they are
 COPY_S = (0.05, 0.3, 4.0)  # the longest that a pass takes; one is chosen each time
 SKIPPED = ""  # A test may set what every copy lacks, since the simulated files have no metadata.
 
@@ -80,13 +81,20 @@ def _keep(directory: str, name: str, source: str, only: str, record: dict[str, A
     on_disk.write(f"{place}/{on_disk.COPY_RECORD}", {**record, **sizes, "generation": 1})
 
 
-def _damage(place: str) -> damage.Answer:
+def _damage(place: str, within: str = ".", mends: bool = False) -> damage.Answer:
     """As `damage.compare`. The size in the copy's record stands for its listing."""
+    if on_disk.read_copy(place) is None and f"/{on_disk.TRASH}/" in place:
+        return damage.compare(place)
     size = len(read(f"{damage.complete(place)}/data")) * WRITE_BYTES
     first = (
         [] if size == on_disk.read_copy(place)["size_bytes"] else [(CONTENT, "has another size")]
     )
-    return damage.Answer(compared=1, count=len(first), first=first)
+    if os.path.exists(f"{damage.complete(place)}/data/{STRAY}"):
+        first.append((STRAY, damage.UNLISTED))
+    return damage.Answer(
+        compared=1, count=len(first), first=first, topmost=[path for path, _ in first],
+        digest=str(size), claim_uid=on_disk.read_copy(place)["claim_uid"],
+    )  # fmt: skip
 
 
 def _refetch(place: str, paths: list[str]) -> None:
@@ -152,7 +160,8 @@ class _Worker:
             elif do in ("put", "put_draft"):
                 await self._put(**job)
             elif do == "rewind":
-                await self._put(job["folder"], [], f"{job['target']}/data")
+                if CONTENT not in job["left_out"]:
+                    await self._put(job["folder"], [], f"{job['target']}/data")
                 self._say("done")
             elif do == "keep":
                 _keep(**job)

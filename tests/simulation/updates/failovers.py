@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from pathlib import Path
 from unittest import mock
 
 from edgek.api.cluster import Member
@@ -36,11 +37,13 @@ from tests.simulation.cluster.manifests import Doc
 from tests.simulation.cluster.pods import Container, Pods
 from tests.simulation.cluster.stateful_trials import SEEN_S, expect
 from tests.simulation.cluster.world import small_limits
+from tests.simulation.commands.shell import Keyboard
 from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import Data, Mount
 from tests.simulation.storage.keepers import COMMAND, advice
 from tests.simulation.storage.trials import PASS_S
+from tests.simulation.storage.workers import STRAY
 from tests.simulation.updates import trials
 from tests.simulation.updates.programs import image_of
 from tests.simulation.updates.world import APP, CLAIMS, FIRST, FOLDERS, UpdateWorld
@@ -377,6 +380,30 @@ def by_itself(world: FailoverWorld) -> None:
     world.net.run(2 * PASS_S, until=lambda: nodes() != {world.home.name})
     expect(nodes() == {world.spare.name}, f"the claims are on {nodes()}")
     world.await_running(FIRST, world.spare)
+    world.end()
+
+
+def damaged_replica(world: FailoverWorld) -> None:
+    """autoPromote waits while one replica is damaged, also after a restart, until a person says."""
+    home, spare = world.home, world.spare
+    world.stop(home, power=True)
+    copies = (path for path, _ in drive.contents(spare.drive.home) if "/replica-" in path)
+    damaged = world.rng.choice(sorted({Path(path).parents[1] for path in copies}))
+    for data in damaged.glob("*/data"):
+        (data / STRAY).touch()
+    command = f"edgek node failover {home.name}"
+    for _ in range(2):
+        world.net.run(PASS_S)
+        expect(not any(m.containers for m in world.staying), "a damaged replica is served")
+        told = [cause for cause in world.problems(spare) if f"'{STRAY}'" in cause.reason]
+        expect(len(told) == 1 and command in told[0].remedy, f"it says {world.problems(spare)}")
+        world.stop(spare, power=True)
+        world.start(spare)
+        world.net.run(SEEN_S)
+    refused = terminal.run(spare.agent, f"{command} --yes")
+    expect(f"'{STRAY}'" in refused.failure and not spare.containers, f"--yes gives {refused}")
+    terminal.run(spare.agent, command, Keyboard(lambda: "y"))
+    world.await_running(FIRST, spare)
     world.end()
 
 

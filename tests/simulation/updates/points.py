@@ -14,6 +14,7 @@ import itertools
 import os
 import shutil
 from collections.abc import Callable
+from pathlib import Path
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -34,10 +35,12 @@ from tests.simulation.cluster.manifests import Doc
 from tests.simulation.cluster.pods import Container
 from tests.simulation.cluster.stateful_trials import expect
 from tests.simulation.cluster.world import small_limits
+from tests.simulation.commands.shell import Keyboard
 from tests.simulation.controllers.host import Broken
 from tests.simulation.storage import drive, terminal
 from tests.simulation.storage.data import Data, Mount
 from tests.simulation.storage.keepers import COMMAND
+from tests.simulation.storage.workers import STRAY
 from tests.simulation.updates import trials
 from tests.simulation.updates.group import DB, GroupWorld, ProjectData, version_of
 from tests.simulation.updates.world import APP, FIRST
@@ -314,6 +317,25 @@ def failed_update(world: PointWorld, accident: Callable | None = None, at: int =
     world.apply(world.rng.choice(world.agents), broken)
     _await_rollback(world, FIRST, may_need_person=accident is not None)
     return len(steps)
+
+
+def damaged_point(world: PointWorld) -> None:
+    """A rollback to a damaged point waits and names the file, until a person lets it go on."""
+    world.apply(world.agents[0], "serves-and-crashes:2")
+    world.await_(lambda: bool(world.points(BEFORE_UPDATE)), "no point is taken")
+    point = world.points(BEFORE_UPDATE)[-1]
+    copies = sorted(path for path, _ in drive.contents(world.directory) if point in path)
+    Path(world.rng.choice(copies), STRAY).touch()
+    world.net.run(300.0)
+    expect(not world.was_rewound(), "it went back to a damaged point")
+    command = f"edgek project restore {PROJECT} {point}"
+    said = terminal.run(world.agents[0], "edgek status").output
+    expect(f"'{STRAY}'" in said and f"`{command}` in a terminal" in said, f"status says {said}")
+    refused = terminal.run(world.agents[0], f"{command} --yes")
+    expect(f"'{STRAY}'" in refused.failure, f"--yes gives {refused}")
+    agreed = terminal.run(world.rng.choice(world.agents), command, Keyboard(lambda: "y"))
+    expect(not agreed.failure, f"a person gets {agreed}")
+    _await_rollback(world, FIRST, may_need_person=False)
 
 
 def _await_rollback(world: PointWorld, good: str, *, may_need_person: bool) -> None:

@@ -15,6 +15,7 @@ from tests.simulation.updates.failovers import FENCED, THREE, TWO
         (TWO, failovers.dead_spare),
         (TWO, failovers.during_an_update),
         (FENCED, failovers.by_itself),
+        (FENCED, failovers.damaged_replica),
         long(TWO, failovers.into_its_folders),
         long(TWO, failovers.there_and_back),
         long(TWO, failovers.all_move_back),

@@ -44,6 +44,7 @@ def test_a_project_survives_an_accident_at_any_step(shape, trial, accident):
     [
         (ONE_HOST, points.database_runs_on),
         (COMPOSE, points.second_upgrade),
+        (COMPOSE, points.damaged_point),
         long(TAGS, points.second_upgrade),
         long(ONE_HOST, points.restore_on_probation),
         long(FILES, points.present_does_not_fit),

@@ -57,6 +57,10 @@ class FakeCopies:
     async def path(self, name):
         return self.here[name][1]
 
+    async def query(self, what, do, **job):
+        assert do == "damage"
+        return {"count": 0, "topmost": []}
+
     async def require_room(self, name, volume):
         pass
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from edgek.api import advice
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import pod_state as podstate
@@ -155,6 +156,9 @@ def _volume_wait(
     if group.phase == REVERTING and name not in group.rewound:
         return None
     if problem := groups.problem_of(volume, group):
+        step = advice.past_damage(f"edgek project restore {attempt.namespace} {group.target}")
+        if problem.endswith(f" ({step})"):  # Releases cannot read marks with another field.
+            return Wait(problem.removesuffix(f" ({step})"), step)
         return Wait(problem, _remedy(name, volume, attempt))
     claim = wording.claim_title(attempt.namespace, name, snapshot)
     if group.phase == STOPPING:

@@ -94,7 +94,7 @@ def rewind_cost(
         if not looks_unchanged(row.live, row.wanted):
             _check_replaceable(row, scope)
             if row.wanted and not wanted.has_skipped(row.path):
-                _check_stored(row.path, wanted)
+                _check_stored(row.wanted, wanted)
             written.add(row.wanted)
             if row.live and not row.live.linked:
                 freed += row.live.used
@@ -143,7 +143,7 @@ def rewind(
     copies = [present, wanted, *map(Generation, former)] if present else []
     writer = _Writer(wire, plan, wanted, copies)
     for entry in plan.to_create:
-        _check_stored(entry.path, wanted)
+        _check_stored(entry, wanted)
     for row in plan.to_remove:
         _check_replaceable(row, scope)
         writer.check_saved(row.path, row.saved)
@@ -344,10 +344,12 @@ def _check_disk_was_there(row: Row, target: Generation) -> None:
             raise Failed(f"the restore would empty the disk mounted at {_name(row.path)!r}", hint)
 
 
-def _check_stored(path: bytes, target: Generation) -> None:
-    """Raise Failed if a snapshot lacks a file that it lists, before the current one is removed."""
-    if lstat(target.file(path)) is None:
-        raise Failed(f"the snapshot has lost {_name(path)!r}", "restore another point")
+def _check_stored(entry: Entry, target: Generation) -> None:
+    """Raise Failed if a snapshot has lost a file's content since it was compared with its listing,
+    before the current one is removed."""
+    status = lstat(target.file(entry.path))
+    if status is None or (stat.S_ISREG(entry.mode) and status.st_size != entry.size):
+        raise Failed(f"the snapshot has lost {_name(entry.path)!r}", "restore another point")
 
 
 def _check_closed(replaced: Iterable[Row]) -> None:

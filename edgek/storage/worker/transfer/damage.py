@@ -1,12 +1,13 @@
 """Compares a stored generation with its listing: each file's presence, type, size, owner and mode.
 
-No content is read. A path that is listed as unsure may differ in any way, and one with skipped
-metadata may differ in its owner and mode.
+No content is read, but a regular file's time shows a later write. A path that is listed as unsure
+may differ in any way, and one with skipped metadata may differ in all but its type and size.
 """
 
 from __future__ import annotations
 
 import fcntl
+import hashlib
 import os
 import stat
 import zlib
@@ -15,23 +16,28 @@ from contextlib import chdir, contextmanager, suppress
 from typing import TypedDict
 
 from edgek.storage.layout import on_disk
-from edgek.storage.worker import listing
+from edgek.storage.worker import host, listing
 from edgek.storage.worker.listing import ROOT, Entry
-from edgek.storage.worker.transfer.build import LISTING, REFETCH, read_unsure
+from edgek.storage.worker.transfer.build import LISTING, REFETCH, UNSURE, read_unsure
 from edgek.storage.worker.transfer.skipped import DEVICE, read_skipped
 from edgek.storage.worker.wire import Failed
 
 SHOWN_MAX = 10
+TOPMOST_BYTES_MAX = 8000  # They go into an annotation and a command line.
 MISSING, UNLISTED, UNREADABLE = "is missing", "is not in the listing", "cannot be read"
+OTHER_ACCESS = "has another owner or mode"
 NO_LISTING = "has a listing that cannot be read"  # It is said of the root.
 
 
 class Answer(TypedDict):
-    """See `interface.Comparison`."""
+    """The first three are as in `interface.Comparison`."""
 
     compared: int
     count: int
     first: list[tuple[str, str]]
+    topmost: list[str] | None  # All damage is at or below these, or None if they are too many.
+    digest: str  # of all problems
+    claim_uid: str
 
 
 class Damage:
@@ -40,7 +46,7 @@ class Damage:
     def __init__(self, generation: str) -> None:
         self.compared = 0
         self.problems = dict[bytes, str]()  # by path, parents first
-        self._touched = list[bytes]()  # files that differ only in their times
+        self.directories = dict[bytes, Entry]()  # those that have only another owner or mode
         self.lacks_listing = False
         try:
             with chdir(generation):  # A path may be too long to have a prefix.
@@ -56,8 +62,8 @@ class Damage:
         for entry in listing.read(LISTING):
             path = entry.path
             self.compared += 1
-            try:
-                status = os.lstat(path) if path in unseen else None
+            try:  # The root of a trash entry's listing is a link.
+                status = os.stat(path, follow_symlinks=path == ROOT) if path in unseen else None
                 unseen.discard(path)
                 if status and stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(entry.mode):
                     prefix = path + b"/"
@@ -70,22 +76,35 @@ class Damage:
                 continue
             if problem := _problem(entry, status, skipped.get(path, set())):
                 self.problems[path] = problem
-            elif path not in skipped:
-                self._touched.append(path)
+                if status and stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(entry.mode):
+                    self.directories[path] = entry
         self.problems |= dict.fromkeys(sorted(unseen - unsure), UNLISTED)
 
     def doubtful(self) -> set[bytes]:
-        """Return the paths that a new generation must not take over. A file with another time may
-        have been written to."""
-        return {*self.problems, *self._touched}
+        return set(self.problems)
 
-    def answer(self) -> Answer:
-        """Return the counts, and the first paths relative to the volume with their problems."""
-        first = [
-            (os.fsdecode(path[len(ROOT) + 1 :]) or ".", problem)
-            for path, problem in list(self.problems.items())[:SHOWN_MAX]
-        ]
-        return Answer(compared=self.compared, count=len(self.problems), first=first)
+    def answer(self, top: bytes, claim_uid: str) -> Answer:
+        """Describe the damage at or below `top`, to which the topmost paths are relative."""
+        problems = {
+            path: problem
+            for path, problem in self.problems.items()
+            if self.lacks_listing or (path + b"/").startswith(top + b"/")
+        }
+        files = problems.keys() - self.directories.keys()
+        topmost = sorted(path for path in files if os.path.dirname(path) not in files)
+        is_bounded = sum(map(len, topmost)) <= TOPMOST_BYTES_MAX and files.isdisjoint((ROOT, top))
+        return Answer(
+            compared=self.compared,
+            count=len(problems),
+            first=[(_below(ROOT, path), problems[path]) for path in list(problems)[:SHOWN_MAX]],
+            topmost=[_below(top, path) for path in topmost] if is_bounded else None,
+            digest=hashlib.sha256(repr(problems).encode()).hexdigest(),
+            claim_uid=claim_uid,
+        )
+
+
+def _below(top: bytes, path: bytes) -> str:
+    return os.fsdecode(path[len(top) + 1 :]) or "."
 
 
 def _problem(entry: Entry, status: os.stat_result | None, skipped: set[bytes]) -> str:
@@ -98,15 +117,37 @@ def _problem(entry: Entry, status: os.stat_result | None, skipped: set[bytes]) -
         return f"has {status.st_size:,} bytes instead of {entry.size:,}"
     if skipped:
         return ""
-    if (status.st_uid, status.st_gid) != (entry.uid, entry.gid):
-        return "has another owner"
-    return "" if status.st_mode == entry.mode else "has another mode"
+    if (status.st_mode, status.st_uid, status.st_gid) != (entry.mode, entry.uid, entry.gid):
+        return OTHER_ACCESS
+    return "was modified after it was copied"
 
 
-def compare(place: str) -> Answer:
-    """Compare the complete generation of a replica or snapshot. A running pass ends first."""
+def compare(place: str, within: str = ".", mends: bool = False) -> Answer:
+    """Compare the complete generation of a replica or snapshot. A running pass ends first.
+
+    Only with `mends` does it write: the directories first get their listed owners and modes."""
+    if os.path.basename(place).startswith(".") and on_disk.read_copy(place) is None:
+        # It is a trash entry of a release that kept no listings.
+        return Answer(compared=0, count=0, first=[], topmost=[], digest="", claim_uid="")
     with locked(place):
-        return Damage(complete(place)).answer()
+        generation = complete(place)
+        record = on_disk.read_copy(place) or {}
+        for path, entry in Damage(generation).directories.items() if mends else ():
+            with chdir(generation), suppress(PermissionError):  # It may be a host user's now.
+                os.chown(path, entry.uid, entry.gid)
+                os.chmod(path, stat.S_IMODE(entry.mode))
+        data = os.path.realpath(f"{generation}/{ROOT.decode()}")
+        real = os.path.relpath(os.path.realpath(f"{data}/{within}"), data)
+        top = listing.path_of(within if real.split("/")[0] == ".." else real)
+        found = Damage(generation)
+        if mends:
+            found.directories.clear()  # Those that are left keep their files back.
+        return found.answer(top, record.get("claim_uid", ""))
+
+
+def present(folder: str, paths: Sequence[str]) -> list[str]:
+    """Return those of the paths at which a folder has a file."""
+    return [path for path in paths if listing.lstat(f"{folder}/{path}")]
 
 
 def complete(place: str) -> str:
@@ -124,11 +165,27 @@ def refetch(place: str, paths: Sequence[str]) -> None:
     with locked(place):
         records = (on_disk.read_copy(place), on_disk.read_copy(place, on_disk.STAGED_RECORD))
         for generation in {f"{place}/{record['generation']}" for record in records if record}:
+            if Damage(generation).lacks_listing:
+                _list_anew(generation)
             with open(f"{generation}/{REFETCH}", "ab") as file:
                 file.writelines(b"\0" + os.fsencode(path) for path in paths)
                 file.flush()
                 os.fsync(file.fileno())
             on_disk.sync(generation)
+
+
+def _list_anew(generation: str) -> None:
+    """Replace an unreadable listing with one that has a pass compare all contents. It names a file
+    that does not exist, so that the generation still counts as damaged."""
+    with chdir(generation):
+        entries = (entry._replace(inode=0, unstable=True) for entry in listing.walk())
+        lost = Entry(
+            ROOT + b"/(the original listing)", stat.S_IFREG, 0, 0, 0, 0, 0, 0, False, True, 0
+        )
+        listing.write(listing.updated(entries, {lost.path: lost}), f"{LISTING}.new")
+        on_disk.create_host_path(f"./{UNSURE}", file=True)
+        host.sync_file_system(".")
+        os.rename(f"{LISTING}.new", LISTING)
 
 
 def to_refetch(generation: str) -> set[bytes]:

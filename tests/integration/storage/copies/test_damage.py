@@ -9,7 +9,7 @@ import pytest
 
 from edgek.storage.worker.transfer import damage as comparison
 from tests.integration.storage.copies.copying import MIB, tree
-from tests.support import privileges
+from tests.support import privileges, release
 from tests.support.storage.copy_workers import Point, Replica
 from tests.support.storage.damaging import KINDS, damage
 
@@ -53,8 +53,8 @@ def overwrite(path):
 def test_the_comparison_names_each_kind_of_damage_and_changes_nothing(source, tmp_path):
     replica = Replica(source, tmp_path / "class")
     replica.renew()
-    whole = {"compared": len(list(source.rglob("*"))) + 1, "count": 0, "first": []}
-    assert comparison.compare(str(replica.place)) == whole
+    answer = comparison.compare(str(replica.place))
+    assert (answer["compared"], answer["count"]) == (len(list(source.rglob("*"))) + 1, 0)
 
     damaged = damage_all(replica.data())
     before = tree(replica.place)
@@ -62,7 +62,7 @@ def test_the_comparison_names_each_kind_of_damage_and_changes_nothing(source, tm
     assert all(path.name.startswith((*KINDS, "stray", "below", "file")) for path in found(replica))
     answer = comparison.compare(str(replica.place))
     assert (answer["count"], len(answer["first"])) == (len(found(replica)), 10)
-    assert ("chmod\n\udcff", "has another mode") in answer["first"]
+    assert ("chmod\n\udcff", comparison.OTHER_ACCESS) in answer["first"]
     assert tree(replica.place) == before
 
 
@@ -106,3 +106,46 @@ def test_a_replica_is_repaired_on_request_and_counts_as_damaged_until_then(
         assert not comparison.to_refetch(str(replica.data().parent))
         (source / f"new-{number}").touch()
     assert witness.read_bytes().startswith(b"rot")
+
+
+def copy_with_release(source, directory):
+    """Make a replica and two points with the workers of the release in which this runs."""
+    from pathlib import Path
+
+    from tests.support.storage.copy_workers import Point, Replica
+
+    copies = [Replica(Path(source), Path(directory))]
+    copies += (
+        Point(Path(source), Path(directory), f"snapshot-{n}", "snapshot-1" * (n > 1))
+        for n in (1, 2)
+    )
+    for number, copy in enumerate([copies[0], *copies]):
+        Path(source, "add.first").write_text(f"version {number}")
+        copy.renew()
+    return [str(copy.place) for copy in copies]
+
+
+@pytest.mark.skipif(not release.is_available(), reason="the git history is missing")
+def test_the_copies_of_the_last_release_raise_no_false_alarm(source, tmp_path):
+    os.lchown(source / "link", 7, 8)
+    (source / "large").chmod(0o6750)
+    with (source / "open").open("w"):
+        places = release.call(
+            release.LAST, tmp_path, copy_with_release, str(source), str(tmp_path / "class")
+        )
+    for place in places:
+        answer = comparison.compare(place)
+        assert (answer["compared"], answer["first"]) == (len(list(source.rglob("*"))) + 1, [])
+
+
+def test_a_pass_renews_a_replica_whose_listing_cannot_be_read(source, tmp_path):
+    replica = Replica(source, tmp_path / "class")
+    replica.renew()
+    damage_all(replica.data())
+    os.truncate(replica.data().with_name("listing"), 40)
+    assert comparison.compare(str(replica.place))["first"] == [(".", comparison.NO_LISTING)]
+
+    comparison.refetch(str(replica.place), [])
+    replica.renew()
+    assert tree(replica.data()) == tree(source)
+    assert not found(replica)

@@ -4,62 +4,15 @@ import os
 from contextlib import asynccontextmanager
 
 import pytest
-import trio
 
-from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, REWINDING
-from edgek.controllers.storage import move, switch
+from edgek.controllers.storage import move
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.storage.copies import node, point_snapshots
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.operations.snapshots import Snapshot
 from edgek.storage.volumes import mover
 from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
-
-
-class Project:
-    """One claim on a node."""
-
-    def __init__(self, both):
-        self.rig = both.near.rig
-        self.tree = both.near.tree
-        self.live = both.source
-        self.volumes = both.near.volumes
-        self.volumes.copies = both.near.copies
-        vars(self.volumes).pop("snapshots", None)
-        self.uid = both.volume.claim_uid()
-        self.snapshot = self.volumes._context.snapshot
-
-    async def take(self, name, left_out=(), **options):
-        taken = {}
-
-        def record(copies):
-            taken.update(copies)
-            self.was_held = HOLD in self.rig.volume().metadata.annotations
-            return []
-
-        await self.volumes.points.take(
-            [self.rig.volume()], name, record, left_out={self.uid: left_out}, **options
-        )
-        return taken[self.uid]
-
-    async def begin_restore(self, name, saved):
-        def finish(successors):
-            return switch.switch(successors, self.snapshot, keep=False)
-
-        await self.volumes.points.restore(
-            [self.rig.volume()], name, finish, saved={self.uid: saved}
-        )
-
-    async def until(self, condition):
-        with trio.fail_after(60):
-            while not condition(self.rig.volume()):  # noqa: ASYNC110
-                await trio.sleep(0.05)
-
-    async def restored(self):
-        await self.until(lambda v: not v.metadata.annotations.keys() & {REWINDING, FROM_COPY})
-
-    async def path(self, name):
-        return await self.volumes.copies.path(copy_name(self.uid, name))
+from tests.integration.storage.copies.point_project import Project
 
 
 @pytest.fixture
@@ -159,7 +112,7 @@ async def test_a_snapshot_that_lacks_a_file_is_refused_before_the_restore(projec
     await project.take("one")
     (await project.path("one") / "photo").unlink()
     (project.live / "photo").write_text("edited")
-    with pytest.raises(Unavailable, match="the snapshot has lost 'photo'"):
+    with pytest.raises(Conflict, match="'photo' is missing"):
         await project.volumes.points.bytes_to_restore(project.rig.volume(), "one")
 
 
@@ -173,7 +126,8 @@ async def test_a_restore_gets_another_target_whether_its_rewind_has_ended_or_is_
     present = project.tree(project.live)
     await project.begin_restore("one", "present")
     await project.restored()
-    (await project.path("two") / "table").unlink()
+    await project.volumes.points.bytes_to_restore(project.rig.volume(), "two")
+    (await project.path("two") / "table").unlink()  # The comparison is over.
     await project.begin_restore("two", "present")
     await project.until(lambda volume: volume.status.reason == move.PROBLEM)
     with pytest.raises(Conflict):

@@ -1,0 +1,128 @@
+"""No command uses a damaged copy unless a person at a terminal agrees."""
+
+from pathlib import Path
+
+import pytest
+
+from edgek.controllers.settled import UNSETTLED
+from edgek.status.behaviours import registry
+from tests.simulation.commands.site import FILES
+from tests.simulation.storage import drive
+
+NAMED = f"is damaged: '{drive.CONTENT}' has another size"
+
+
+@pytest.fixture
+def host_of_other():
+    return "n2"
+
+
+def damage(site, part, claim="db"):
+    """Make the file longer in each of the claim's copies that has `part` in its path."""
+    uid = site.shop.claim(claim).metadata.uid
+    own = site.shop.data(claim)
+    found = [
+        Path(path)
+        for path, writes in drive.contents(site.world.directory)
+        if part in path and writes & own and (uid in path or "snapshot-" not in path)
+    ]
+    assert found
+    for path in found:
+        drive.fill(str(path), sorted(drive.read(path))[:-1], drive.modified_at(path))
+
+
+def refuses_without_a_person(site, command, flag=""):
+    site.refuses(f"{command} {flag}", NAMED)
+    site.refuses(f"{command} {flag}", "nothing was changed", answer=lambda: "n")
+    site.refuses(f"{command} {flag}", NAMED)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "edgek volume restore db monday -n shop",
+        "edgek volume recover db --from monday -n shop",
+    ],
+)
+def test_a_damaged_snapshot_replaces_no_live_file(site, command):
+    site.shop.write()
+    live = site.shop.data("db")
+    damage(site, "monday")
+    refuses_without_a_person(site, command)
+
+    result = site.attempt(command, on="n3", answer=lambda: "y")
+
+    assert not result.failure
+    assert NAMED in result.notes
+    assert live <= site.shop.data("db")
+    site.refuses(command, NAMED)
+
+
+def test_a_damaged_snapshot_is_cloned_only_for_a_person(site):
+    command = "edgek volume clone db copy --snapshot monday -n shop"
+    damage(site, "monday")
+    refuses_without_a_person(site, command)
+    site.refuses(f"edgek volume export db {drive.FOLDERS}/a.tar --snapshot monday -n shop", NAMED)
+
+    site.run(command, answer=lambda: "y")
+
+    assert site.shop.data("copy") == site.shop.kept_in("monday")
+
+
+@pytest.mark.parametrize("store", ["local", "replica"])
+def test_a_project_is_restored_without_its_damaged_files(site, store):
+    shop = site.shop
+    history = site.read("edgek project history shop")
+    (replica,) = (item["name"] for item in history["otherItems"] if item["store"] == "replica")
+    point = site.point if store == "local" else replica
+    damage(site, site.point if store == "local" else "/replica-")
+    later = shop.write()
+    db = shop.data("db")
+    command = f"edgek project restore shop {point}"
+    refuses_without_a_person(site, command, "--yes")
+    site.refuses(f"{command} --file db:{drive.CONTENT} --yes", NAMED)
+
+    output = site.run(f"{command} --yes", on="n3", answer=lambda: "y")
+
+    assert f"were not restored: '{drive.CONTENT}'" in output
+    assert db <= shop.data("db")
+    assert not later & shop.data(FILES)
+
+
+def test_a_folder_is_put_back_without_its_damaged_file(site):
+    damage(site, site.point)
+    command = f"edgek project restore shop {site.point} --file db:/ --to {drive.FOLDERS}/out"
+    refuses_without_a_person(site, command)
+
+    site.run(command, answer=lambda: "y")
+
+    assert site.shop.folder("n1", f"{drive.FOLDERS}/out").is_dir()
+    assert not list(site.shop.folder("n1", f"{drive.FOLDERS}/out").rglob(drive.CONTENT))
+    site.refuses(command, NAMED)
+
+
+@pytest.mark.parametrize(
+    "command", ["edgek node failover n1 --yes", "edgek volume promote db -n shop --force"]
+)
+def test_a_damaged_replica_is_promoted_only_for_a_person(site, command):
+    site.switch_off("n1")
+    damage(site, "/replica-")
+    for answer in (None, lambda: "n"):
+        result = site.attempt(command, answer=answer)
+        assert result.failure
+        assert NAMED in result.failure + result.notes
+        assert site.shop.volume("db").node() == "n1"
+    snapshot = site.world.agents[0].snapshot
+    (replica,) = (
+        each
+        for each in site.shop.objects()
+        if each.KIND == "VolumeReplica" and each.spec.claim_name == "db"
+    )
+    verdict = registry.settled(replica, snapshot, site.world.net.now)
+    assert verdict.state == UNSETTLED
+    assert NAMED in verdict.reason
+    assert "`edgek node failover n1` in a terminal" in verdict.remedy
+
+    site.run(command, answer=lambda: "y")
+
+    assert site.shop.volume("db").node() != "n1"
