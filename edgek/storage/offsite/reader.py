@@ -102,7 +102,11 @@ async def rehearse(
 ) -> Document:
     """Restore and verify so many bytes of a volume's snapshot, or all for 0, and remove them again.
     Return the answer of `sample.rehearse`."""
-    needs = Size(sample_bytes, 0) if sample_bytes else await size(start, access, part.id)
+    if sample_bytes:
+        whole = sizes.recorded(part) or Size(sample_bytes, sample_bytes)
+        needs = Size(*(min(each, sample_bytes) for each in whole))
+    else:
+        needs = await size(start, access, part.id)
     first = [f"/{unquote(path)}" for path in part.all(layout.CHANGING)]
     args = "--verify", part.id
     async with restoring.rehearsing(local, directory) as target:

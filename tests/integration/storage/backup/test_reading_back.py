@@ -18,6 +18,7 @@ from edgek.storage.backup.hosts import Hosts
 from edgek.storage.copies import snapshots
 from edgek.storage.offsite import layout, reader, restoring, saved_attributes, sender
 from edgek.storage.offsite.sender import Access
+from edgek.storage.offsite.sizes import Size
 from edgek.util import progress
 from tests.integration.storage.backup import stored_repository
 from tests.integration.storage.backup.backup_node import (
@@ -100,14 +101,14 @@ async def restore(node, id_):
     return data, " ".join(answer.get(progress.WARNINGS, ()))
 
 
-async def rehearse(node, id_, sample_bytes=0):
+async def rehearse(node, id_, sample_bytes=0, *, tries_all=False):
     async def show(*_):
         pass
 
     schedule = node.context.cache.snapshot.get(BackupSchedule, "", "nightly")
     try:
         return await Hosts(node.context, None).rehearse(
-            schedule, saved(node, id_), sample_bytes, show, tries_all=not sample_bytes
+            schedule, saved(node, id_), sample_bytes, show, tries_all=tries_all or not sample_bytes
         )
     finally:
         assert not (node.source.parent / ".edgek/rehearsal").exists()
@@ -124,10 +125,12 @@ def damage_largest_pack(node):
 async def test_metadata_is_skipped_and_named_but_a_damaged_pack_beside_it_fails(node, restic):
     mark_unusually(node.source)
     (node.source / "photo").write_bytes(photo := os.urandom(300_000))
+    os.setxattr(node.source / "photo", "security.selinux", b"system_u:object_r:tmp_t:s0\0")
     id_ = await back_up(node)
     data, told = await restore(node, id_)
     assert ((data / "scan").read_text(), (data / "photo").read_bytes()) == ("scan", photo)
-    assert f"device node (./null), security.NTACL (./scan), {ACL} (./scan)" in told
+    assert "device node (./null), security.NTACL (./scan)" in told
+    assert f"{ACL} (./scan)" in told
     assert stat.S_IMODE((data / "scan").stat().st_mode) == 0o644
     assert os.getxattr(data / "scan", "user.DOSATTRIB") == b"dos"
     shutil.rmtree(data.parent)
@@ -188,6 +191,9 @@ async def test_an_acl_that_a_release_has_saved_leaves_no_right_that_it_denied(no
 @long
 @BOTH
 async def test_a_rehearsal_has_the_unusual_files_and_names_a_damaged_one(node, restic):
+    async def too_large(*_):
+        return Size(1 << 60, 1 << 60)
+
     mark_unusually(node.source)
     for number in range(40):
         (node.source / f"note{number}").write_text("note")
@@ -197,6 +203,9 @@ async def test_a_rehearsal_has_the_unusual_files_and_names_a_damaged_one(node, r
     assert (sample["files"], sample["total_files"]) == (4, 43)
     assert "device node (./null), security.NTACL (./scan)" in sample["skipped"]
     assert (await rehearse(node, id_))["files"] == 43
+    with pytest.MonkeyPatch.context() as patch:  # Only a sample has room.
+        patch.setattr(reader, "size", too_large)
+        assert (await rehearse(node, id_, 5 * 4096, tries_all=True))["files"] == 4
     damage_largest_pack(node)
     with pytest.raises(Unavailable, match=r"^\./photo could not be restored") as caught:
         await rehearse(node, id_)
