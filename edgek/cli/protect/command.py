@@ -120,12 +120,14 @@ def protect(
 
 
 def _backups_with(found: Doc, problems: list[str]) -> list[Doc]:
-    """Return the schedules that have all these problems."""
-    return [
-        each
-        for each in found["backups"]
-        if all(problem.endswith(tuple(each["problems"])) for problem in problems)
-    ]
+    """Return the schedules that have all these problems, from a run or a rehearsal."""
+
+    def has_all(schedule: Doc) -> bool:
+        rehearsals = (last for last in schedule["rehearsals"] if "problem" in last)
+        own = (*schedule["problems"], *(last["problem"] for last in rehearsals))
+        return all(problem.endswith(own) for problem in problems)
+
+    return [*filter(has_all, found["backups"])]
 
 
 def _failed_backup(client: Client, found: Doc, problems: list[str]) -> str:
