@@ -20,3 +20,4 @@ def test_points_restores_clones_and_the_plans_of_moves_name_it(site, monkeypatch
     assert f"claim db lacks {SKIPPED}" in site.run(f"edgek why restorepoint/{point} -n shop")
     assert f"The point lacks {SKIPPED}." in site.run(f"edgek project restore shop {point} --yes")
     assert f"without {SKIPPED}" in site.run("edgek volume clone db twin -n shop")
+    site.wait(lambda: f"the copy lacks {SKIPPED}" in site.run("edgek why volumereplica/db -n shop"))

@@ -10,7 +10,7 @@ import sys
 import pytest
 import trio
 
-from edgek.api.kinds.persistentvolume import REWINDING
+from edgek.api.kinds.persistentvolume import PLACED, REWINDING
 from edgek.controllers.storage import switch
 from edgek.errors import Unavailable
 from edgek.storage import archive
@@ -115,6 +115,7 @@ async def test_a_restore_leaves_what_its_point_has_skipped(pair):  # noqa: F811
     (top / "edited").write_text("one")
     os.setxattr(top / "edited", ACL, acl(group=4, mask=6, others=4, users={LOGIN: 6}))
     before = pair.near.tree(top)
+    foreseen = await volumes.points.unportable(rig.volume())
     await trio.sleep(0.1)
     await volumes.points.take([rig.volume()], "one", lambda _: [])
     (top / "edited").write_text("two")
@@ -145,6 +146,8 @@ async def test_a_restore_leaves_what_its_point_has_skipped(pair):  # noqa: F811
     assert before.keys() <= after.keys()
     assert os.getxattr(top / "plain", SAMBA) == b"later"
     assert ((top / "edited").read_text(), mode(top / "edited")) == ("one", 0o644)
+    assert foreseen.startswith("metadata of 6 files")
+    assert f"The point lacks {foreseen}." in rig.volume().metadata.annotations[PLACED]
 
 
 async def test_a_duplicate_of_live_files_skips_the_same(pair, tmp_path):  # noqa: F811
