@@ -75,7 +75,8 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
         return State([], [f"{lack}; see: edgek why backupschedule/{name}"])
     if progress := status.get("progress"):
         title = titles.get(progress["source"], progress["source"])
-        title = title if title.startswith("rehearsal of ") else f"backup of {title}"
+        # After the point, the source names a rehearsal, or data that a partial point lacks.
+        title = f"backup: {title}" if status.get("point") else f"backup of {title}"
         return State([f"{title}{amount(progress)}"], [])
     if site.has_begun(schedule) and status.get("point"):
         return State(["backup: checking the repository"], [])
