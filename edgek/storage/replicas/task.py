@@ -29,6 +29,7 @@ from edgek.controllers.storage import promotion, stops, switch
 from edgek.errors import Conflict, EdgekError
 from edgek.status.printers.ages import human
 from edgek.storage.context import Context
+from edgek.storage.copies.damage_gate import Damaged
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.checker import Checker
 from edgek.storage.replicas.failover import Failovers, Found
@@ -41,6 +42,7 @@ log = logging.getLogger(__name__)
 
 KINDS = (VolumeReplica, PersistentVolume, PersistentVolumeClaim, Node, Member, WorkloadPolicy)
 RETRY_S = 10.0  # after a disk or the store refused
+DAMAGED_RETRY_S = 600.0  # Each try lists all files of the copy.
 # A forwarded request has 30 s for these two, and for putting the copy in place.
 STOP_WAIT_S, ACKNOWLEDGE_WAIT_S = 15.0, 3.0
 
@@ -323,7 +325,7 @@ class Replicas:
             again_s = inf
         except (EdgekError, OSError) as error:  # The other projects must not wait for this one.
             log.warning("replicas.not_promoted replica=%s error=%s", first.key, error)
-            again_s = RETRY_S
+            again_s = DAMAGED_RETRY_S if isinstance(error, Damaged) else RETRY_S
         unwanted.update(replica.metadata.uid or "" for replica in group)
         return again_s
 

@@ -15,6 +15,7 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Delete
 from edgek.controllers.claims.replicas import copy_name
 from edgek.storage.backup import volumes
+from edgek.storage.copies.damage_gate import DamageGate
 from tests.support.benches.replicated_claims import copied, current, replica, running
 from tests.support.server.serverkit import serving, start_here
 
@@ -23,7 +24,7 @@ BASE = "/apis/edgek.dev/v1"
 
 
 @asynccontextmanager
-async def replica_here(place, size=1):
+async def replica_here(place, size=1, damaged=()):
     """n1 serves, and has the replica of a volume that is on n2."""
     bench = running()
     copied(bench, "n1")
@@ -32,12 +33,15 @@ async def replica_here(place, size=1):
     copy = SimpleNamespace(name=copy_name(replica(bench), bench.snapshot), node="n1", taken_at=60)
 
     def giving(value):
-        async def call(*_):
+        async def call(*_, **__):
             return value
 
         return call
 
-    local = SimpleNamespace(copies=SimpleNamespace(list=giving([copy]), path=giving(data)))
+    found = {"count": len(damaged), "first": damaged, "topmost": [], "digest": "", "claim_uid": ""}
+    copies = SimpleNamespace(list=giving([copy]), path=giving(data), query=giving(found))
+    context = SimpleNamespace(config=SimpleNamespace(node_name="n1"), snapshot=bench.snapshot)
+    local = SimpleNamespace(copies=copies, damage=DamageGate(context, copies))
     pod_io = SimpleNamespace(start_as_root=start_here)
     async with serving(store=bench.store, pod_io=pod_io, volumes=giving(local), cluster=1) as world:
         yield world, bench, f"{BASE}/backup/replicas?volume={current(bench).key.name}"
@@ -53,6 +57,13 @@ async def test_the_replica_of_a_lost_volume_comes_with_its_time(tmp_path, monkey
     assert json.loads(head) == {"name": "spare", "node": "n1", "time": "1970-01-01T00:01:00Z"}
     with tarfile.open(fileobj=io.BytesIO(body)) as tar:
         assert tar.extractfile("./rows").read() == b"r"
+
+
+async def test_a_damaged_replica_is_refused_and_its_files_are_named(tmp_path):
+    async with replica_here(tmp_path, damaged=[("rows", "is missing")]) as (world, _, path):
+        world.cache.present(NodeLiveness(away={"n2": Away(0)}))
+        answer = await (await world.client()).ask("GET", path)
+    assert "the replica on node n1 is damaged: 'rows' is missing" in answer.json()["message"]
 
 
 async def test_it_holds_the_lock_until_the_replica_is_needed_otherwise(tmp_path):

@@ -64,6 +64,7 @@ class UpdatingNode:
         self.saw = {}  # by version: the files that it has ever found in a claim
         self.steps, self.cut_at, self.is_off = 0, None, False
         self.full = ""  # the part of a copy that fails: ahead, last or restore
+        self.damaged = []  # what the comparison of each snapshot finds
         self.now = time.time()  # for the controllers: no probation ends unless it is moved
         commit = rig.store.commit
 
@@ -105,6 +106,13 @@ class UpdatingNode:
         for file in self.copies[name][1]:
             (path / file).touch()
         self.step()
+
+    async def path(self, name):
+        return Path("/copies", name, "1/data")
+
+    async def query(self, _what, _do, **_):
+        found = {"count": len(self.damaged), "first": self.damaged, "topmost": []}
+        return {**found, "digest": "", "claim_uid": ""}
 
     async def list(self):
         return [copy for copy, _ in self.copies.values()]
@@ -286,6 +294,21 @@ async def test_a_rollback_restores_all_claims_once_and_keeps_what_it_replaces(
         site.fail()
         await site.runs("v1")
         assert (site.files(), site.volumes()[0].epoch()) == ([["v1"], ["v1"]], 3)
+
+
+async def test_a_rollback_waits_while_its_snapshot_is_damaged(autojump_clock, opened):
+    async with opened() as site:
+        site.deploy("v2")
+        await site.runs("v2")
+        site.damaged = [("rows", "is missing")]
+        site.fail()
+        await site.wait(10)
+        assert "is damaged: 'rows' is missing" in site.verdict().reason
+        assert "`edgek volume restore default/" in site.verdict().reason
+        assert [volume.epoch() for volume in site.volumes()] == [1, 1]
+        site.damaged = []
+        await site.runs("v1")
+        assert_undone(site)
 
 
 STEPS = 28  # of the disk and the store, in an update and its rollback
