@@ -15,7 +15,7 @@ from tests.support.server.rolekit import NATIVE, SIZE, cluster, doc, pod
 ROUTES = (
     ("GET", "snapshots"), ("POST", "snapshot"), ("DELETE", "snapshot"), ("POST", "rollback"),
     ("POST", "clone"), ("GET", "export"), ("GET", "import"), ("GET", "recover"),
-    ("POST", "recover"),
+    ("POST", "recover"), ("POST", "accept-damage"),
 )  # fmt: skip
 VOLUMES = SimpleNamespace(classes=dict, directories=dict, class_directory=lambda _: "/volumes")
 
