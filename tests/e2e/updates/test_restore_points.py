@@ -6,6 +6,7 @@ import json
 import os
 import shlex
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -148,3 +149,44 @@ def test_a_removed_folder_comes_back_and_the_others_are_saved(node: Node) -> Non
         assert f"puts it back to {point}" in printed
     finally:
         node.edgek("delete", "namespace", "album")
+
+
+@pytest.mark.long
+def test_a_damaged_point_is_restored_only_at_a_terminal_and_harms_no_other(node: Node) -> None:
+    folder = node.projects_dir / "notes"
+    owner = node.state_dir.stat()
+    for path in (folder, folder / "data", folder / "config"):
+        path.mkdir()
+        os.chown(path, owner.st_uid, owner.st_gid)
+    (folder / "compose.yaml").write_text(TWO_FOLDERS)
+
+    def sh(script: str) -> str:
+        return node.edgek("exec", "-n", "notes", "deploy/web", "--", "sh", "-c", script)
+
+    def take() -> str:
+        return node.json("project", "snapshot", "notes")["point"]["name"]
+
+    try:
+        node.edgek("apply", "-f", str(folder), "--wait")
+        sh("cd /data; for name in cut gone whole; do echo old >$name; done; sleep 1")
+        damaged = take()
+        (stored,) = node.state_dir.glob(f"volumes/.edgek/copies/*-{damaged}/*/data/cut")
+        stored.write_text("")
+        stored.with_name("gone").unlink()
+        later = take()
+        sh("cd /data; for name in cut gone whole; do echo new >$name; done")
+
+        restore = ("edgek", "project", "restore", "notes", damaged, "--yes")
+        refused = node.run(*restore, check=False, stdin=subprocess.DEVNULL)
+        assert refused.returncode == 1
+        assert "'cut' has 0 bytes instead of 4, 'gone' is missing" in refused.stderr
+        keyboard, terminal = os.openpty()
+        with open(keyboard, "wb", buffering=0) as typed, open(terminal) as stdin:
+            typed.write(b"y\n")
+            assert "were not restored: 'cut', 'gone'" in node.run(*restore, stdin=stdin).stdout
+        assert sh("cat /data/cut /data/gone /data/whole").split() == ["new", "new", "old"]
+
+        node.edgek("project", "restore", "notes", later, "--yes")
+        assert sh("cat /data/cut /data/gone /data/whole").split() == ["old"] * 3
+    finally:
+        node.edgek("delete", "namespace", "notes")
