@@ -49,6 +49,15 @@ def test_going_back_lands_where_the_owner_meant(step: str, shape: str, tmp_path:
     assert result.taken == plan.replay
 
 
+def test_a_damaged_copy_is_told_and_replaced(tmp_path: Path) -> None:
+    steps = [actions.parse(word) for word in ("damage-point:truncate", "damage-replica:remove")]
+    plan = Plan(replay=steps, shape=frozenset({"replica"}), strict=True)
+    result = play(plan, tmp_path / "log")
+    assert not result.failure, str(result)
+    assert result.taken == plan.replay
+    assert (tmp_path / "log").read_text().count("/.edgek/copies/") >= 2, "nothing was damaged"
+
+
 def test_each_rule_notices_sabotage(tmp_path: Path) -> None:
     with new_owner(Result(Plan(strict=True), frozenset(), tmp_path), print) as owner:
 

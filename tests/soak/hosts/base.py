@@ -141,8 +141,14 @@ class Hosts(ABC):
         return measure(self._await_agent(node), [self._state_dir(node), *folders])
 
     def point_files(self, node: str, point: str) -> point_files.Files:
+        return point_files.read(self.copies(node, f"snapshot-*-{point}"))
+
+    def copies(self, node: str, pattern: str) -> list[Path]:
+        """Return the folders with the files of the snapshots or replicas that have such a name."""
         disk = self._data[node].place  # A granted folder's snapshots are in its own directory.
-        return point_files.read([self._state_dir(node), disk, disk / ".edgek-snapshots"], point)
+        roots = (self._state_dir(node), disk, disk / ".edgek-snapshots")
+        generations = f"*/.edgek/copies/{pattern}/[0-9]*/data"
+        return [data for root in roots for data in root.glob(generations)]
 
     def _await_agent(self, node: str, other_than: int | None = None) -> int:
         if not self.is_on(node):

@@ -9,14 +9,13 @@ from pathlib import Path
 Files = dict[str, str]  # by path: the mode, owner, time and a hash of the content
 
 
-def read(roots: Iterable[Path], point: str) -> Files:
-    """Describe every file and folder in the snapshots of this point."""
+def read(snapshots: Iterable[Path]) -> Files:
+    """Describe every file and folder in these snapshots."""
     files: Files = {}
-    for root in roots:
-        for data in root.glob(f"*/.edgek/copies/snapshot-*-{point}/*/data"):
-            for folder, folders, names in os.walk(data):
-                for path in (Path(folder, name) for name in (*folders, *names)):
-                    files[f"{data.parent.parent.name}/{path.relative_to(data)}"] = _describe(path)
+    for data in snapshots:
+        for folder, folders, names in os.walk(data):
+            for path in (Path(folder, name) for name in (*folders, *names)):
+                files[f"{data.parent.parent.name}/{path.relative_to(data)}"] = _describe(path)
     return files
 
 

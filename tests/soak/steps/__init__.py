@@ -3,6 +3,7 @@
 from tests.soak.steps import (
     compose,
     copies,
+    damage,
     disks,
     failovers,
     going_back,
@@ -22,6 +23,7 @@ __all__ = [
     "STEPS",
     "compose",
     "copies",
+    "damage",
     "disks",
     "failovers",
     "going_back",

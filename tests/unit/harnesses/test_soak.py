@@ -282,12 +282,10 @@ def test_a_point_that_is_written_through_a_hard_link_has_changed(tmp_path):
     data = tmp_path / "volumes/.edgek/copies/snapshot-uid-point/1/data"
     data.mkdir(parents=True)
     (data / "file").write_text("old")
-    first = point_files.read([tmp_path], "point")
+    first = point_files.read([data])
 
     def broken():
-        return kinds(
-            rules.point_is_unchanged("point", first, point_files.read([tmp_path], "point"))
-        )
+        return kinds(rules.point_is_unchanged("point", first, point_files.read([data])))
 
     (tmp_path / "live").hardlink_to(data / "file")
     assert not broken()
