@@ -83,6 +83,8 @@ async def _check_snapshot(
         if not isinstance(error, NotFound):
             return checked(project, "points", name, why=error.message)
         damage = "it is missing, or its disk is"
+    if snapshot.is_deleted(ObjectKey(RestorePoint.KIND, project, name)):
+        return None  # Its files are about to be removed.
     if not damage:
         return checked(project, "points", name)
     if (me, uid, name) in _parts_of_points(snapshot):
