@@ -12,10 +12,13 @@ import gzip
 import json
 import os
 import stat
+import zlib
 from collections.abc import Iterator, Mapping
+from itertools import chain
 from typing import IO
 
 from edgek.storage.offsite import layout
+from edgek.storage.offsite.restic import Failure
 from edgek.storage.worker import attributes, listing
 from edgek.storage.worker.attributes import Extended
 from edgek.storage.worker.transfer.skipped import Skipped
@@ -30,13 +33,18 @@ def write(by_path: Mapping[bytes, Extended]) -> None:
 
 
 def read(record: IO[bytes] | bytes) -> Iterator[tuple[bytes, Extended]]:
-    """Yield each file's path and attributes from an open record, or from one at this path."""
-    with gzip.open(record) as lines:
-        for path, values in map(json.loads, lines):
-            extended = {
-                os.fsencode(n): v if v is None else bytes.fromhex(v) for n, v in values.items()
-            }
-            yield os.fsencode(path), extended
+    """Yield each file's path and attributes from an open record, or from one at this path.
+    Raises Failure if it is damaged, as an empty one is."""
+    try:
+        with gzip.open(record) as lines:
+            for path, values in map(json.loads, chain([lines.readline()], lines)):
+                extended = {
+                    os.fsencode(n): v if v is None else bytes.fromhex(v) for n, v in values.items()
+                }
+                yield os.fsencode(path), extended
+    except (gzip.BadGzipFile, zlib.error, EOFError, ValueError, TypeError, AttributeError):
+        message = f"the backup's record of attributes, {layout.ATTRIBUTES}, is damaged"
+        raise Failure(f"{message}; restore another backup", "Damaged") from None
 
 
 def complete(top: bytes, skipped: Skipped) -> None:

@@ -1,5 +1,7 @@
 """The record of skipped metadata, and the mode of a file that has lost its ACL."""
 
+import gzip
+
 import pytest
 
 from edgek.storage.worker.attributes import ACL, DEVICE, OWNER, without_acl
@@ -17,7 +19,8 @@ def test_the_stored_record_is_read_and_written_as_it_was(tmp_path):
     }
     assert read_skipped(tmp_path) == {}
     write_skipped(tmp_path, skipped)
-    assert (tmp_path / "skipped").read_bytes() == (FIXTURES / "copies/skipped").read_bytes()
+    written, stored = (top / "skipped" for top in (tmp_path, FIXTURES / "copies"))
+    assert gzip.decompress(written.read_bytes()) == gzip.decompress(stored.read_bytes())
 
 
 def test_a_summary_is_short_and_printable():

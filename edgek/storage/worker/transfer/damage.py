@@ -19,7 +19,7 @@ from edgek.storage.layout import on_disk
 from edgek.storage.worker import host, listing
 from edgek.storage.worker.listing import ROOT, Entry
 from edgek.storage.worker.transfer.build import LISTING, REFETCH, UNSURE, read_unsure
-from edgek.storage.worker.transfer.skipped import DEVICE, read_skipped
+from edgek.storage.worker.transfer.skipped import DEVICE, read_skipped, write_skipped
 from edgek.storage.worker.wire import Failed
 
 SHOWN_MAX = 10
@@ -184,15 +184,18 @@ def _list_anew(generation: str) -> None:
         )
         listing.write(listing.updated(entries, {lost.path: lost}), f"{LISTING}.new")
         on_disk.create_host_path(f"./{UNSURE}", file=True)
+        write_skipped(".", {})
         host.sync_file_system(".")
         os.rename(f"{LISTING}.new", LISTING)
 
 
 def to_refetch(generation: str) -> set[bytes]:
-    """Return the paths that the next pass must fetch anew, if `refetch` has asked for any."""
+    """Return the paths that the next pass must fetch anew, if `refetch` has asked for any.
+    A name that the listing lacks comes from a damaged request, and is ignored."""
     with suppress(FileNotFoundError), open(f"{generation}/{REFETCH}", "rb") as file:
         named = {listing.path_of(os.fsdecode(path)) for path in file.read().split(b"\0")}
-        return named | Damage(generation).doubtful()
+        listed = (entry.path for entry in listing.read(f"{generation}/{LISTING}"))
+        return named.intersection(listed) | Damage(generation).doubtful()
     return set()
 
 

@@ -1,19 +1,22 @@
 """The record of the metadata that a generation lacks, because it could not be read, set or made.
 
-The file has pairs of a listing's path and a name, each ended by a zero byte. The name is that of an
-extended attribute or an ACL, or else OWNER, or DEVICE if the file itself is absent from the copy.
-A generation of an earlier release has no such file.
+The file is gzip, whose checksum shows any damage. It has pairs of a listing's path and a name, each
+ended by a zero byte. The name is that of an extended attribute or an ACL, or else OWNER, or DEVICE
+if the file itself is absent from the copy. A generation that lacks nothing has no such file.
 """
 
 from __future__ import annotations
 
+import gzip
 import heapq
 import os
+import zlib
 from contextlib import suppress
 
 from edgek.storage.worker import attributes, host, listing
 from edgek.storage.worker.attributes import DEVICE as DEVICE
 from edgek.storage.worker.listing import ROOT
+from edgek.storage.worker.wire import Failed
 
 SKIPPED = "skipped"  # in a generation
 SHOWN_MAX = 3
@@ -23,10 +26,15 @@ Skipped = dict[bytes, set[bytes]]
 
 
 def read_skipped(generation: str) -> Skipped:
-    """Return the names of what one version of a replica or snapshot lacks, by path."""
+    """Return the names of what one version of a replica or snapshot lacks, by path. Raises Failed
+    if the record is damaged."""
     skipped: Skipped = {}
     with suppress(FileNotFoundError), open(f"{generation}/{SKIPPED}", "rb") as file:
-        fields = file.read().split(b"\0")[:-1]
+        try:
+            fields = zlib.decompress(file.read(), 16 + zlib.MAX_WBITS).split(b"\0")[:-1]
+        except zlib.error:
+            hint = "`edgek protect --check` says what to do about the copy"
+            raise Failed("a copy's record of skipped metadata is damaged", hint) from None
         for path, name in zip(fields[::2], fields[1::2], strict=False):
             skipped.setdefault(path, set()).add(name)
     return skipped
@@ -34,9 +42,10 @@ def read_skipped(generation: str) -> Skipped:
 
 def write_skipped(generation: str, skipped: Skipped) -> None:
     """Store the record in a generation that is not complete yet."""
-    with open(f"{generation}/{SKIPPED}", "wb") as file:
-        for path in sorted(skipped):
-            file.writelines(b"%s\0%s\0" % (path, name) for name in sorted(skipped[path]))
+    listing.delete(os.fsencode(f"{generation}/{SKIPPED}"))
+    if pairs := sorted((path, name) for path, names in skipped.items() for name in names):
+        with open(f"{generation}/{SKIPPED}", "wb") as file:
+            file.write(gzip.compress(b"".join(b"%s\0%s\0" % pair for pair in pairs), 1, mtime=0))
 
 
 def unportable(folder: str, only: str) -> str:

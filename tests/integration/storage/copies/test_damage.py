@@ -9,6 +9,7 @@ import pytest
 
 from edgek.storage.copies.node import worker_command
 from edgek.storage.worker.transfer import damage as comparison
+from edgek.storage.worker.transfer.skipped import write_skipped
 from tests.integration.storage.copies.copying import MIB, tree
 from tests.support import privileges, release
 from tests.support.storage.copy_workers import Point, Replica
@@ -168,11 +169,13 @@ def test_the_copies_of_older_releases_raise_no_false_alarm(source, tmp_path, com
         assert (answer["compared"], answer["first"]) == (len(list(source.rglob("*"))) + 1, [])
 
 
-def test_a_pass_renews_a_replica_whose_listing_cannot_be_read(source, tmp_path):
+@pytest.mark.parametrize("record", ["listing", "skipped"])
+def test_a_pass_renews_a_replica_whose_listing_cannot_be_read(source, tmp_path, record):
     replica = Replica(source, tmp_path / "class")
     replica.renew()
     damage_all(replica.data())
-    os.truncate(replica.data().with_name("listing"), 40)
+    write_skipped(replica.data().parent, {b"data/large": {b"security.NTACL"}})
+    os.truncate(replica.data().with_name(record), 40)
     assert comparison.compare(str(replica.place))["first"] == [(".", comparison.NO_LISTING)]
 
     comparison.refetch(str(replica.place), [])

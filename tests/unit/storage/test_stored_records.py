@@ -1,0 +1,102 @@
+"""The records beside a copy and in a backup are read as they were stored, or count as damaged."""
+
+import io
+import json
+import os
+import shutil
+
+import pytest
+
+from edgek.storage.layout import on_disk
+from edgek.storage.offsite import layout, saved_attributes
+from edgek.storage.offsite.restic import Failure
+from edgek.storage.worker.transfer import damage
+from edgek.storage.worker.transfer.skipped import read_skipped
+from edgek.storage.worker.wire import Failed
+from tests.support.paths import FIXTURES
+
+# It lists `a` with three bytes, `odd\n\xff` as unsure, and the skipped device node `null`.
+KEPT = FIXTURES / "copies/trash-listing"
+ODD = b"data/odd\n\xff"
+
+
+def garbled(content):
+    """Yield each truncation of a file, and the file with each byte changed in turn."""
+    for at, byte in enumerate(content):
+        yield content[:at]
+        yield content[:at] + bytes([byte ^ 0x55]) + content[at + 1 :]
+
+
+@pytest.fixture
+def kept(tmp_path):
+    """The hidden directory of the trash entry `entry`, whose file `a` has lost a byte."""
+    (tmp_path / "entry").mkdir()
+    (tmp_path / "entry/a").write_text("on")
+    place = shutil.copytree(KEPT, tmp_path / ".entry")
+    (place / "data").symlink_to("../entry")
+    return place
+
+
+def test_a_trash_entry_is_compared_with_its_stored_listing(kept):
+    answer = damage.compare(str(kept), within="a")
+    assert (answer["compared"], answer["claim_uid"]) == (4, "uid")
+    assert damage.Damage(str(kept)).problems.keys() <= {b"data", b"data/a"}
+    assert damage.Damage(str(kept)).problems[b"data/a"] == "has 2 bytes instead of 3"
+
+
+def test_a_listing_goes_into_the_trash_as_it_was_stored(tmp_path):
+    generation = shutil.copytree(KEPT, tmp_path / on_disk.COPIES / "replica-r/1")
+    (generation / "data").mkdir()
+    copy = {"name": "replica-r", "generation": 1, "taken_at": 0, "claim_uid": "uid"}
+    on_disk.trash_copy(str(tmp_path), {"copy": copy, "entry": "entry"})
+    place = tmp_path / on_disk.TRASH / ".entry"
+    assert os.readlink(place / "data") == "../entry"
+    assert {*os.listdir(place)} == {"data", *os.listdir(KEPT)}
+    assert on_disk.read_copy(str(place)) == json.loads((KEPT / on_disk.COPY_RECORD).read_text())
+
+
+def test_a_request_for_repairs_is_written_and_read_as_it_was(kept):
+    damage.refetch(str(kept), [os.fsdecode(ODD[5:]), "null"])
+    assert (kept / "refetch").read_bytes() == (FIXTURES / "copies/refetch").read_bytes()
+    assert damage.to_refetch(str(kept)) == {b"data", b"data/a", ODD, b"data/null"}
+
+
+def test_a_garbled_request_still_repairs_the_damage_and_names_only_listed_files(kept):
+    for content in (*garbled((FIXTURES / "copies/refetch").read_bytes()), b"x" * 5000):
+        (kept / "refetch").write_bytes(content)
+        assert (
+            {b"data/a"} <= damage.to_refetch(str(kept)) <= {b"data", b"data/a", ODD, b"data/null"}
+        )
+
+
+def test_a_garbled_record_of_skipped_metadata_counts_as_damage(kept):
+    whole = read_skipped(kept)
+    for content in garbled((KEPT / "skipped").read_bytes()):
+        (kept / "skipped").write_bytes(content)
+        if damage.Damage(str(kept)).lacks_listing:
+            with pytest.raises(Failed, match="record of skipped metadata is damaged"):
+                read_skipped(kept)
+        else:  # Some bytes of gzip's header have no meaning.
+            assert read_skipped(kept) == whole
+
+
+def test_a_garbled_record_of_attributes_is_refused():
+    def read(content):
+        try:
+            return dict(saved_attributes.read(io.BytesIO(content)))
+        except Failure as failure:
+            return failure.reason
+
+    stored = (FIXTURES / "backup" / layout.ATTRIBUTES).read_bytes()
+    assert all(read(content) in (read(stored), "Damaged") for content in garbled(stored))
+    assert read(stored) != "Damaged"
+
+
+def test_the_tags_about_a_freeze_are_written_and_read_as_they_were():
+    (part,) = layout.parse((FIXTURES / "backup/freeze-tags.json").read_bytes())
+    reason = "their file system (fuse.mergerfs) does not report every change"
+    written = *layout.changing_tags([b"data/in, \xff"]), *layout.unwatched_tags(reason, 4.2)
+    assert part.tags[-2:] == written
+    assert layout.changing_note(part).endswith(r"saved as read: ./in, \xff")
+    assert "took 4.20 s" in layout.unwatched_note(part)
+    assert layout.unwatched_note(part).endswith(f"because {reason}")
