@@ -28,6 +28,7 @@ import stat
 import sys
 from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import PurePosixPath
 from typing import IO, Any, NamedTuple
 
@@ -402,12 +403,13 @@ def send_tree(
     may_skip: bool = False,
     linked: dict[tuple[int, int], str] | None = None,
     left_out: Container[str] = (),
+    describe: Callable[[int, int], Record] = lambda _fd, _mode: {},
 ) -> None:
     """Send a file, a link or a directory with its contents. Other files are reported as skipped,
     but at the top they are refused unless `may_skip`. `below` has the names from the top on.
 
     With `linked`, which collects the first path of each inode, hard links and the setuid, setgid
-    and sticky bits are sent too, as in a tar archive."""
+    and sticky bits are sent too, as in a tar archive. `describe` adds to a file's record."""
     with _naming(path), ExitStack() as stack:
         try:
             fd = stack.enter_context(opened(name, os.O_PATH | os.O_NOFOLLOW, directory))
@@ -423,6 +425,7 @@ def send_tree(
         mode = file_stat.st_mode & (0o777 if linked is None else 0o7777)
         about = {"name": name, "mode": mode, "mtime": file_stat.st_mtime_ns}
         about |= {"uid": file_stat.st_uid, "gid": file_stat.st_gid}
+        about |= describe(fd, mode) if kind in ("file", "directory") else {}
         inode = (file_stat.st_dev, file_stat.st_ino)
         if kind == "file" and linked is not None and file_stat.st_nlink > 1:
             if inode in linked:
@@ -433,11 +436,11 @@ def send_tree(
             records.send(kind, target=os.readlink("", dir_fd=fd), path=path, **about)
         elif kind == "directory":
             records.send(kind, **about)
+            send = partial(send_tree, linked=linked, left_out=left_out, describe=describe)
             for child in _children(fd, path, len(below)):
                 names = (*below, child)
                 if "/".join(names) not in left_out:
-                    inner = _join(path, child)
-                    send_tree(records, fd, child, inner, names, linked=linked, left_out=left_out)
+                    send(records, fd, child, _join(path, child), names)
             records.send("end")
         elif kind == "file":
             file = stack.enter_context(opened(f"/proc/self/fd/{fd}", os.O_RDONLY | os.O_NONBLOCK))

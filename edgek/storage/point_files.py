@@ -16,12 +16,12 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from operator import attrgetter
 from pathlib import PurePosixPath
 from urllib.parse import quote, unquote
 
-from edgek.storage import file_access
+from edgek.storage import file_access, refusals
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
+from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.open_files import has_writer
 
 KEPT_PREFIX = ".edgek-replaced-"  # of the directory at a volume's top that has the replaced files
@@ -29,7 +29,6 @@ JOURNALS = ("-wal", "-journal")  # SQLite would apply them to the older file.
 _OF_DATABASES = ("PG_VERSION", "ibdata1", "aria_log_control", "WiredTiger")
 DISPLACED_MAX = 10  # that are named
 _INSTEAD = "restore the whole project, or add --to DIR"
-_MODE_AND_OWNER = attrgetter("st_mode", "st_uid", "st_gid")
 
 
 def quoted(path: str) -> str:
@@ -81,7 +80,20 @@ def _read(records: Records, job: Record, _request: Record) -> None:
     path = job["path"]
     with located(job["root"], path) as (directory, name):
         records.send("found", isFolder=name == ".")
-        file_access.send_tree(records, directory, name, path, left_out=job["left_out"])
+        file_access.send_tree(
+            records, directory, name, path, left_out=job["left_out"], describe=_with_acl
+        )
+
+
+def _with_acl(fd: int, mode: int) -> Record:
+    """Return a file's ACL, and the mode that it may have wherever that is not set."""
+    try:
+        acl = os.getxattr(f"/proc/self/fd/{fd}", refusals.ACL)
+    except OSError as error:
+        if error.errno in (errno.ENODATA, errno.EOPNOTSUPP):
+            return {}
+        raise
+    return {"acl": acl.hex(), "mode": refusals.without_acl(mode, acl)}
 
 
 def _put(records: Records, job: Record, request: Record) -> None:
@@ -102,7 +114,8 @@ def _put(records: Records, job: Record, request: Record) -> None:
     with located(root, path) as (directory, name):
         receiver.receive(directory, name, path, "")
     kept = receiver.kept if receiver.counts["replaced"] else ""
-    records.send("put", kept=kept, displaced=receiver.displaced, **receiver.counts)
+    lost = {"lostMetadata": receiver.lost[:DISPLACED_MAX], "lostCount": len(receiver.lost)}
+    records.send("put", kept=kept, displaced=receiver.displaced, **lost, **receiver.counts)
 
 
 def _is_folder(root: str, path: str) -> bool:
@@ -176,9 +189,9 @@ def _make_parents(root: str, path: str) -> None:
 
 
 class _PutBack(Receiver):
-    """Writes a tree with its own owners and modes. Files that it does not have stay, and a file
-    that differs is first hard-linked below `kept`. A file in the place of a folder, or a folder in
-    the place of a file, is moved there."""
+    """Writes a tree with its own owners, modes and access ACLs. Files that it does not have stay,
+    and a file that differs is first hard-linked below `kept`. A file in the place of a folder, or a
+    folder in the place of a file, is moved there."""
 
     def __init__(self, records: Records, root: str) -> None:
         super().__init__(records, in_volume=True)
@@ -187,6 +200,9 @@ class _PutBack(Receiver):
         self.kept = f"{KEPT_PREFIX}{moment}-{os.urandom(2).hex()}"
         self.counts = Counter(added=0, replaced=0, unchanged=0)
         self.displaced = list[str]()  # the first of the paths that were moved
+        self.lost = list[
+            str
+        ]()  # the replaced files that had an ACL or attribute which they now lack
 
     def _attributes(
         self, record: Record, parent: os.stat_result, old: os.stat_result | None
@@ -201,15 +217,25 @@ class _PutBack(Receiver):
             old = None
         if old is None or record["op"] == "directory" or stat.S_ISDIR(old.st_mode):
             super()._tree(record, directory, name, path, depth)
+            if old is None:
+                _set_acl(record, _path_in(directory, name))
             if record["op"] != "directory":
                 self.counts["added"] += 1
             return
         draft = f".edgek-{os.urandom(8).hex()}"
         try:
             super()._tree(record, directory, draft, path, depth)
-            if _are_equal(directory, draft, name):
+            new, live = _path_in(directory, draft), _path_in(directory, name)
+            limit = attributes.mode_limit(live)
+            _set_acl(record, new)
+            if _are_equal(directory, draft, name, limit):
                 self.counts["unchanged"] += 1
                 return
+            with opened(draft, os.O_PATH | os.O_NOFOLLOW, directory) as fd:  # Pods are running.
+                if (mode := os.fstat(fd).st_mode) & ~limit and stat.S_ISREG(mode):
+                    os.chmod(f"/proc/self/fd/{fd}", stat.S_IMODE(mode & limit))
+            if attributes.extended(live).keys() - attributes.extended(new).keys():
+                self.lost.append(posixpath.normpath(path))
             with self._place_in_kept(path) as (kept, last):
                 os.link(name, last, src_dir_fd=directory, dst_dir_fd=kept, follow_symlinks=False)
             os.rename(draft, name, src_dir_fd=directory, dst_dir_fd=directory)
@@ -242,14 +268,26 @@ class _PutBack(Receiver):
             os.fsync(fd)
 
 
-def _are_equal(directory: int, one: str, other: str) -> bool:
-    """Return whether two files or links have the same owner, mode and content."""
+def _path_in(directory: int, name: str) -> bytes:
+    return os.fsencode(f"/proc/self/fd/{directory}/{name}")
+
+
+def _set_acl(record: Record, path: bytes) -> None:
+    """Give a new file its ACL, and thereby its original mode. Otherwise the narrower one stays."""
+    if "acl" in record:
+        attributes.try_set(path, refusals.ACL, bytes.fromhex(record["acl"]))
+
+
+def _are_equal(directory: int, one: str, other: str, mode_limit: int) -> bool:
+    """Return whether two files or links have the same owner and content, and within the limit the
+    same mode."""
     with (
         opened(one, os.O_PATH | os.O_NOFOLLOW, directory) as left,
         opened(other, os.O_PATH | os.O_NOFOLLOW, directory) as right,
     ):
         ours, theirs = os.fstat(left), os.fstat(right)
-        if _MODE_AND_OWNER(ours) != _MODE_AND_OWNER(theirs):
+        has_same_owner = (ours.st_uid, ours.st_gid) == (theirs.st_uid, theirs.st_gid)
+        if (ours.st_mode ^ theirs.st_mode) & mode_limit or not has_same_owner:
             return False
         if stat.S_ISLNK(ours.st_mode):
             return os.readlink("", dir_fd=left) == os.readlink("", dir_fd=right)

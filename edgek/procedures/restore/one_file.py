@@ -28,6 +28,7 @@ from edgek.projects.compose.names import dns_name
 from edgek.storage import file_access
 from edgek.storage.file_access import Records, Refused
 from edgek.storage.point_files import quoted, unquoted
+from edgek.storage.worker.folders.differences import listed
 from edgek.util.humanize import binary_size, counted
 
 
@@ -344,6 +345,9 @@ def _result_lines(source: Source, what: str, done: Doc, restarts: list[str]) -> 
     yield f"{what} is back: {counts}, {done['unchanged']} unchanged."
     for path in done.get("displaced", ()):
         yield f"{source.title(path)} had become another kind of file, and was replaced as a whole."
+    if lost := [source.title(path) for path in done.get("lostMetadata", ())]:
+        names = listed({"first": lost, "count": done["lostCount"]})
+        yield f"These were replaced, and have lost an ACL or attributes: {names}."
     if done["kept"]:
         yield f"What it replaced is kept in {source.title(done['kept'])}."
     if done["kept"] and not source.claim["only"]:

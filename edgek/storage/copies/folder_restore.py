@@ -161,6 +161,17 @@ class FolderRestore:
         note = f"The project's own files in {path} were not restored, and these differ: {names}."
         return note if names else ""
 
+    async def metadata_note(
+        self, path: str, folder: str, source: str, scope: Scope, left_out: Sequence[str] = ()
+    ) -> str:
+        """Return a note on the files that lose metadata because they are replaced, or ""."""
+        job = {"parts": scope.parts, "spared": scope.spared, "left_out": left_out}
+        found = await self._copies.query(
+            f"compare {path}", "losing_metadata", folder=folder, source=source, **job
+        )
+        note = f"These were replaced, and have lost an ACL or attributes: {listed(found)}."
+        return note if found["count"] else ""
+
     async def writable_disk(self, volume: PersistentVolume) -> checks.Inspection:
         """Inspect a volume's disk. Raises Unavailable if that is unusable or not mounted."""
         if not volume.is_folder():
@@ -462,20 +473,19 @@ class FolderRestore:
         path = volume.metadata.annotations[pv.INTO_FOLDER]
         folder = await self._volumes.as_pods_see(path)
         query = partial(self._copies.query, f"compare {path}", folder=folder, source=source)
-        if scope.spared:
-            return Findings(note=await self.spared_note(path, folder, source, scope))
-        if saved is None or folders.is_rewind(volume):
-            return Findings()
+        note = await self.metadata_note(path, folder, source, scope)
+        if scope.spared or saved is None or folders.is_rewind(volume):
+            spared = await self.spared_note(path, folder, source, scope)
+            return Findings(note=f"{spared} {note}".strip())
         with advising_grant(volume, path):
             differences: Differences = await query(
                 "compare", part=saved.only(), since=folder_restore.left_at(saved), own=scope.own
             )
-        note = ""
         if names := listed(differences["replaced"]):
             note = (
                 f"Files in {path} that differed went to the trash of node {saved.node()}, "
-                f"in the entry {folders.entry_name(saved)}: {names}."
-            )
+                f"in the entry {folders.entry_name(saved)}: {names}. {note}"
+            ).strip()
         if not folders.is_moved(volume):  # A recovery has reported its loss already.
             return Findings(note=note)
         return Findings(

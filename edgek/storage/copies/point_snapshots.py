@@ -353,7 +353,10 @@ class Points:
         scope = await self._folders.rewound_scope(volume, directory, (name, saved, *abandoned))
         note = await self._folders.spared_note(volume.path(), directory, source, scope)
         if skipped := stored[name].copy.skipped:
-            note += f" The point lacks {skipped}. Only files that were not replaced still have it."
+            note += f" The point lacks {skipped}."
+        if not saved or any(located.copy.skipped for located in stored.values()):
+            place = volume.path(), directory, source
+            note += f" {await self._folders.metadata_note(*place, scope, sorted(lacking))}".rstrip()
         if not stored[name].copy.epoch:  # A fetched replica leaves out only what was damaged.
             damaged += stored[name].copy.left_out
         if names := listed(shortened(damaged)):

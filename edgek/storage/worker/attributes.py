@@ -15,7 +15,7 @@ from collections.abc import Collection
 from edgek.storage.refusals import ACL as ACL
 from edgek.storage.refusals import ACLS, REFUSALS, is_irreplaceable, is_refusal
 from edgek.storage.refusals import without_acl as without_acl
-from edgek.storage.worker.listing import Entry
+from edgek.storage.worker.listing import Entry, lstat
 
 Extended = dict[bytes, bytes | None]  # None stands for a value that cannot be read.
 DEVICE, OWNER = b"device node", b"owner"  # are named like attributes when they are skipped
@@ -82,13 +82,13 @@ def apply(file: bytes | int, entry: Entry, wanted: Extended) -> set[bytes]:
     present = extended(file)
     if present != wanted:
         for name in present.keys() - wanted.keys():
-            if not _set(file, name, None):
+            if not try_set(file, name, None):
                 skipped.add(name)
         for name, value in sorted(wanted.items() - present.items()):
-            if value is None or not _set(file, name, value):
+            if value is None or not try_set(file, name, value):
                 skipped.add(name)
                 if name in present:  # It is outdated, or was inherited from the directory.
-                    _set(file, name, None)
+                    try_set(file, name, None)
     if ACL in skipped:
         mode = without_acl(mode, wanted.get(ACL) or b"")
     if not stat.S_ISLNK(entry.mode):
@@ -97,7 +97,7 @@ def apply(file: bytes | int, entry: Entry, wanted: Extended) -> set[bytes]:
     return skipped
 
 
-def _set(file: bytes | int, name: bytes, value: bytes | None) -> bool:
+def try_set(file: bytes | int, name: bytes, value: bytes | None) -> bool:
     """Set an attribute, or with None remove it. Return False if that is refused."""
     follow = isinstance(file, int)
     try:
@@ -130,6 +130,23 @@ def restorable(source: bytes, live: bytes, skipped: Collection[bytes] = ()) -> E
     present = extended(live).items()
     kept = {key: value for key, value in present if key in skipped or is_irreplaceable(key, value)}
     return extended(source) | kept
+
+
+def mode_limit(live: bytes) -> int:
+    """Return the bits that the mode of a file which replaces this one may have. That excludes the
+    rights which an ACL denies, if the new file cannot get that ACL."""
+    status = lstat(live)
+    acl = extended(live).get(ACL, b"") if status else b""
+    if status is None or not is_irreplaceable(ACL, acl):
+        return ~0
+    return without_acl(status.st_mode, acl or b"") | ~0o77
+
+
+def narrow(path: bytes, limit: int) -> None:
+    """Take from a file, if there is one, the rights that exceed a `mode_limit`."""
+    status = lstat(path)
+    if status and status.st_mode & ~limit and not stat.S_ISLNK(status.st_mode):
+        os.chmod(path, stat.S_IMODE(status.st_mode & limit))
 
 
 def has_unmapped_owner(path: bytes | str, status: os.stat_result) -> bool:

@@ -29,6 +29,7 @@ QUERIES: dict[str, Callable[..., object]] = {
     "find": differences.find,
     "untouched": differences.untouched,
     "differing": differences.differing,
+    "losing_metadata": differences.losing_metadata,
     "compare": differences.compare,
     "damage": damage.compare,
     "present": damage.present,

@@ -19,25 +19,28 @@ from edgek.procedures.restore.one_file import _pass_tree
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import point_files as routes
-from edgek.storage.file_access import Records, Refused
+from edgek.storage.file_access import Receiver, Records, Refused, opened
 from edgek.storage.operations.point_files import command
+from edgek.storage.refusals import ACL
+from tests.support import privileges
+from tests.support.storage.acls import acl
 
 TAKEN_AT = "2026-01-01T00:00:00Z"
 
 
-def run(verb, root, path, tree=b"", mounts=()):
+def run(verb, root, path, tree=b"", mounts=(), prefix=()):
     request = json.dumps({"op": "request", "onlyChecks": False}).encode() + b"\n"
-    argv = command(verb, root, path, mounts)
+    argv = [*prefix, *command(verb, root, path, mounts)]
     done = subprocess.run(argv, input=request + tree, capture_output=True, check=True)
     return Records(io.BytesIO(done.stdout), io.BytesIO())
 
 
-def put_back(point, volume, path):
+def put_back(point, volume, path, *prefix):
     reading = run("read", point, path)
     reading.receive()
     tree = io.BytesIO()
     _pass_tree(reading, Records(io.BytesIO(), tree))
-    answer = run("put", volume, path, tree.getvalue())
+    answer = run("put", volume, path, tree.getvalue(), prefix=prefix)
     answer.receive()
     return answer.receive()
 
@@ -61,6 +64,39 @@ def test_a_file_returns_with_its_folder_and_mode(tmp_path):
     assert put_back(point, volume, "up/2026/a")["kept"] == ""
     assert (volume / "up/2026/a").read_text() == "old"
     assert (volume / "up/2026/a").stat().st_mode & 0o777 == 0o640
+
+
+def test_a_file_gets_its_acl_back_or_else_a_narrower_mode(tmp_path):
+    point = tree(tmp_path / "point", a="old", same="1")
+    volume = tree(tmp_path / "volume", same="1")
+    denying = acl(group=4, mask=6, others=4, users={7: 0})
+    for file in (point / "a", point / "same", volume / "same"):
+        os.setxattr(file, ACL, denying)
+    done = put_back(point, volume, ".")
+    assert (done["added"], done["unchanged"]) == (1, 1)
+    assert os.getxattr(volume / "a", ACL) == denying
+
+    reading = run("read", point, "a")
+    reading.receive()
+    with opened(str(tmp_path), os.O_DIRECTORY) as directory:  # as with --to
+        Receiver(reading, in_volume=False).receive(directory, "a", "a", "")
+    assert (tmp_path / "a").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
+def test_an_acl_that_cannot_be_set_stays_or_is_named_and_leaves_no_more_rights(tmp_path):
+    point = tree(tmp_path / "point", edited="old", same="1")
+    volume = tree(tmp_path / "volume", edited="new", same="1")
+    (point / "edited").chmod(0o666)
+    (point / "same").chmod(0o640)
+    for file in volume.iterdir():
+        os.setxattr(file, ACL, acl(group=4, mask=6, others=0, users={7: 6}))
+    done = put_back(point, volume, ".", "unshare", "--map-root-user")
+    modes = [(volume / name).stat().st_mode & 0o777 for name in ("edited", "same")]
+    assert (modes, done["unchanged"]) == ([0o640, 0o660], 1)
+    source = source_of(".")._replace(claim={"name": "data", "place": "", "only": ""})
+    lines = one_file._result_lines(source, "It", done, [])
+    assert "These were replaced, and have lost an ACL or attributes: 'data:edited'." in lines
 
 
 def test_a_sparse_file_keeps_its_holes_and_needs_no_room_for_them(tmp_path):

@@ -6,8 +6,10 @@ import os
 import re
 import stat
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TypedDict
 
+from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.in_place import is_same, names_in, walk
 from edgek.storage.worker.listing import lstat
 
@@ -61,6 +63,23 @@ def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
             return True
 
     return [name for name in names if lstat(f"{folder}/{name}") and has_changes(name)]
+
+
+def losing_metadata(
+    folder: str, source: str, parts: Sequence[str], spared: Sequence[str], left_out: Sequence[str]
+) -> Names:
+    """Return the files that a restore replaces, and whose metadata no new file can get."""
+    untouched = tuple(f"{name}/" for name in left_out)
+    names = []
+    with suppress(PermissionError):  # The restore itself explains that.
+        for name, status in walk(folder, parts, spared):
+            old, new = f"{folder}/{name}", f"{source}/{name}"
+            if not stat.S_ISREG(status.st_mode) or f"{name}/".startswith(untouched):
+                continue
+            is_marked = attributes.irreplaceable(os.fsencode(old), status)
+            if is_marked and lstat(new) and not _has_same_content(old, new):
+                names.append(name)
+    return shortened(names)
 
 
 def compare(folder: str, source: str, part: str, since: float, own: Sequence[str]) -> Differences:

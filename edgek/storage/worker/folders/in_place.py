@@ -146,21 +146,27 @@ def _copy_attributes(new: str, old: str) -> None:
 
 def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
     """Remove the names and copy them again. A file that is saved in between is not overwritten."""
-    ordered = [name for name in sorted(names) if not _keep(f"{new}/{name}", f"{old}/{name}", guard)]
+    ordered = list[str]()
+    limits = dict[bytes, int]()
+    for name in sorted(names):
+        marked = [file[0] for file in _tree(f"{old}/{name}") if attributes.irreplaceable(*file)]
+        if not (marked and _keep(f"{new}/{name}", f"{old}/{name}", guard)):
+            ordered.append(name)
+            limits |= {path: attributes.mode_limit(path) for path in marked}
     for name in ordered:
         remove(f"{old}/{name}", guard)
     for at in range(0, len(ordered), _NAMES_MAX):
         batch = (name for name in ordered[at : at + _NAMES_MAX] if lstat(f"{new}/{name}"))
         if copies := {f"{new}/{name}": f"{old}/{name}" for name in batch}:
             cp.archive(copies, "--no-clobber", "-t", old, "--", *copies)
+    for path, limit in limits.items():
+        attributes.narrow(path, limit)
 
 
 def _keep(new: str, old: str, guard: Guard) -> bool:
-    """Restore a tree or an unchanged file where it is, if it has metadata that a new file could not
+    """Restore a tree or an unchanged file where it is, for the metadata that a new file could not
     get. Return whether that was done. Hard links only survive if one cp makes all of them."""
-    wanted, status = lstat(new), lstat(old)
-    if status is None or not any(attributes.irreplaceable(*file) for file in _tree(old)):
-        return False
+    wanted, status = lstat(new), os.lstat(old)
     is_directory = stat.S_ISDIR(status.st_mode)
     if wanted is None and not is_directory:
         return attributes.is_device(status)
@@ -217,6 +223,7 @@ def _copy_atomically(new: str, old: str, guard: Guard) -> None:
     draft = f"{directory}/{DRAFT}-{zlib.crc32(os.fsencode(name)):08x}"
     host.remove(draft)
     cp.archive({new: draft}, "-T", "--", new, draft)
+    attributes.narrow(os.fsencode(draft), attributes.mode_limit(os.fsencode(old)))
     host.sync_file_system(directory)
     guard.check(old)
     os.rename(draft, old)

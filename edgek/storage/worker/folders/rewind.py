@@ -187,14 +187,15 @@ class _Writer:
             )
 
     def remove(self, own: set[bytes]) -> None:
-        """Remove what differs, except those of the `own` files that a rename will replace."""
+        """Remove what differs, except the files that a rename will replace: the `own` ones, and
+        those whose attributes a repetition after a crash would need."""
         for row in reversed(self._plan.to_remove):
             assert row.live is not None
-            is_renamed_over = row.path in own and row.wanted and not stat.S_ISDIR(row.wanted.mode)
+            stays_file = row.wanted and not stat.S_ISDIR(row.wanted.mode)
             if stat.S_ISDIR(row.live.mode):
                 if row.path not in self._plan.above_devices:
                     os.rmdir(row.path)
-            elif not is_renamed_over:
+            elif not (stays_file and (row.path in own or self._target.needs_live_file(row.path))):
                 self.check_saved(row.path, row.saved)
                 os.unlink(row.path)
 
@@ -208,8 +209,9 @@ class _Writer:
                 inode = os.lstat(self._target.file(entry.path)).st_ino
                 first = first_names.setdefault(inode, entry.path)
             if stat.S_ISDIR(entry.mode):
+                wanted = self._target.for_new_file(entry.path)
                 os.mkdir(entry.path)
-                self._copy_attributes(entry.path, entry.path)
+                attributes.apply(entry.path, *wanted)
                 self._plan.to_describe.add(entry.path)
             elif first != entry.path:
                 links[entry.path] = first
@@ -242,7 +244,7 @@ class _Writer:
             os.symlink(os.readlink(stored), draft)
         else:
             os.mknod(draft, entry.mode, os.lstat(stored).st_rdev)
-        self._copy_attributes(entry.path, draft)
+        attributes.apply(draft, *self._target.for_new_file(entry.path))
         self._drafted.append(entry.path)
         if self._done - self._synced >= BATCH_BYTES:
             self._rename_drafts()
@@ -259,11 +261,6 @@ class _Writer:
         os.ftruncate(copy, status.st_size)
         for piece in blocks.differences(source, status, {}):
             self._advance(blocks.write(copy, piece))
-
-    def _copy_attributes(self, path: bytes, file: bytes) -> None:
-        """Give a file the attributes that `path` has in the snapshot."""
-        stored = self._target.file(path)
-        attributes.apply(file, listing.entry(path, os.lstat(stored)), attributes.extended(stored))
 
     def _rename_drafts(self) -> None:
         """Sync the temporary files, and rename them into place."""

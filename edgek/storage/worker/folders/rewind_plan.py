@@ -65,6 +65,25 @@ class Generation:
             entry = entry._replace(mode=self._listed_modes[path] if ACL in wanted else stored_mode)
         return entry, wanted
 
+    def for_new_file(self, path: bytes) -> tuple[Entry, Extended]:
+        """Return the attributes for a file that is written anew. Of those that were skipped, it
+        takes over from the volume's file what can be set. It gets no right that a lost ACL
+        has denied."""
+        entry = listing.entry(path, os.lstat(self.file(path)))
+        wanted = attributes.extended(self.file(path))
+        if live := lstat(path):
+            skipped = self._skipped.get(path, set()) - attributes.irreplaceable(path, live)
+            kept = {k: value for k, value in attributes.extended(path).items() if k in skipped}
+            mode = entry.mode & ~0o77 | live.st_mode & 0o77 if ACL in kept else entry.mode
+            return entry._replace(mode=mode & attributes.mode_limit(path)), wanted | kept
+        return entry, wanted
+
+    def needs_live_file(self, path: bytes) -> bool:
+        """Return whether `for_new_file` would answer otherwise without the volume's file."""
+        stored = self.file(path)
+        entry, wanted = self.for_new_file(path)
+        return (entry.mode, wanted) != (os.lstat(stored).st_mode, attributes.extended(stored))
+
     @cached_property
     def _listed_modes(self) -> dict[bytes, int]:
         return {entry.path: entry.mode for entry in self.entries() if entry.path in self._skipped}

@@ -21,6 +21,7 @@ from edgek.storage.worker.transfer.damage import Damage
 from edgek.storage.worker.transfer.skipped import read_skipped
 from tests.integration.storage.copies.copying import disk, pair, pytestmark  # noqa: F401
 from tests.support.storage.acls import acl
+from tests.support.storage.copy_workers import Broken, Point
 
 SAMBA = b"security.NTACL"
 DEFAULT_ACL = b"system.posix_acl_default"
@@ -119,6 +120,7 @@ async def test_a_restore_leaves_what_its_point_has_skipped(pair):  # noqa: F811
     await trio.sleep(0.1)
     await volumes.points.take([rig.volume()], "one", lambda _: [])
     (top / "edited").write_text("two")
+    os.setxattr(top / "edited", ACL, acl(group=4, mask=6, others=4, users={LOGIN: 0}))
     (top / "share/private").chmod(0o600)
     (top / "share/new").touch()
     os.setxattr(top / "share/letter", "user.colour", b"red")
@@ -145,9 +147,11 @@ async def test_a_restore_leaves_what_its_point_has_skipped(pair):  # noqa: F811
     }
     assert before.keys() <= after.keys()
     assert os.getxattr(top / "plain", SAMBA) == b"later"
-    assert ((top / "edited").read_text(), mode(top / "edited")) == ("one", 0o644)
+    assert ((top / "edited").read_text(), mode(top / "edited")) == ("one", 0o600)
     assert foreseen.startswith("metadata of 6 files")
-    assert f"The point lacks {foreseen}." in rig.volume().metadata.annotations[PLACED]
+    note = rig.volume().metadata.annotations[PLACED]
+    assert f"The point lacks {foreseen}." in note
+    assert note.endswith("have lost an ACL or attributes: 'edited'.")
 
 
 async def test_a_duplicate_of_live_files_skips_the_same(pair, tmp_path):  # noqa: F811
@@ -171,6 +175,35 @@ async def test_data_that_is_put_into_a_folder_leaves_its_metadata(pair, tmp_path
     os.setxattr(top / "share/letter", "user.colour", b"red")
     await pair.near.copies.run("put", "put", folder=str(top), source=str(source), parts=[""])
     assert pair.near.tree(top) | {".": before["."]} == before
+
+
+@pytest.mark.parametrize("own", [[], ["plain"]])
+async def test_a_file_that_is_put_over_an_acl_gains_no_right(pair, tmp_path, own):  # noqa: F811
+    top, source = pair.source, tmp_path / "source"
+    mark(top)
+    (top / "plain").chmod(0o664)
+    await pair.near.copies.run("copy", "duplicate", source=str(top), draft=str(source))
+    (top / "plain").write_text("two")
+    os.setxattr(top / "plain", ACL, acl(group=4, mask=6, others=0, users={LOGIN: 6}))
+    job = {"folder": str(top), "source": str(source), "parts": [""], "spared": []}
+    losing = await pair.near.copies.query("compare", "losing_metadata", **job, left_out=[])
+    assert losing == {"first": ["plain"], "count": 1}
+    await pair.near.copies.run("put", "put", **job, own=own)
+    assert ((top / "plain").read_text(), mode(top / "plain")) == ("one", 0o640)
+
+
+def test_a_replaced_file_keeps_what_can_be_set_also_through_a_crash(tmp_path):
+    (top := tmp_path / "source").mkdir()
+    (file := top / "file").write_text("one")
+    os.setxattr(file, "user.large", b"value")
+    point = Point(top, tmp_path / "class", "snapshot-1")
+    refuse = "from edgek.storage.worker import attributes; attributes.try_set = lambda *_: False"
+    assert "user.large" in point.renew(first=refuse)["skipped"]
+    file.write_text("two")
+    with pytest.raises(Broken, match="code 9"):
+        point.rewind(None, first="import os; os.rename = lambda *_: os._exit(9)")
+    point.rewind(None)
+    assert (file.read_text(), os.getxattr(file, "user.large")) == ("one", b"value")
 
 
 def test_an_attribute_is_too_large_only_on_a_disk_with_room(tmp_path):
