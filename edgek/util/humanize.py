@@ -13,6 +13,12 @@ def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
+def first_few(names: Sequence[str], count: int) -> str:
+    """ "a, b and 1,200 more", of the first names and the count of all."""
+    more = count - len(names)
+    return ", ".join(names) + (f" and {more:,} more" if more else "")
+
+
 def abridged(message: str, chars_max: int) -> str:
     """Leave out the middle of a long error message, because its cause often stands last."""
     half = (chars_max - len("...")) // 2

@@ -43,7 +43,7 @@ def in_brief(context: Context, project: Project, every_place: Sequence[Place]) -
     if counted and _may_see(context, project):
         row = _backup(context, counted)
         last = _last_success(_schedules(context, counted))
-        has_run = last and not _newer(context, counted)
+        has_run = last and not _not_yet_saved(context, counted)
         time = times.epoch_to_wire(last) if has_run else None
         backup = {"state": row["state"], "tone": row["tone"], "time": time}
     lost = _lost_nodes(project, places) if is_administrator(context) else []
@@ -153,19 +153,19 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     live = [place for place in saved if not any(map(place.is_copied_by, schedules))]
     if live:
         text += f" It reads {_names(live)} during writes, which is not safe for a database."
-    newer = _newer(context, places)
-    if newer and last:
-        text += f" The next run is the first to save {_names(newer)}."
+    not_yet_saved = _not_yet_saved(context, places)
+    if not_yet_saved and last:
+        text += f" The next run is the first to save {_names(not_yet_saved)}."
     verdicts = (settled(schedule, snapshot, context.now()) for schedule in schedules)
     if faults := [verdict.reason for verdict in verdicts if verdict.state == UNSETTLED]:
         reason = faults[0] if is_administrator(context) else "an administrator can see why"
         return row("Failing", f"{text} It needs attention: {reason}.", "sudo edgek status")
     if unsaved or live:
         return row("Partial", text, _TO_REVIEW)
-    return row("Not yet" if newer or not last else "Protected", text)
+    return row("Not yet" if not_yet_saved or not last else "Protected", text)
 
 
-def _newer(context: Context, places: Sequence[Place]) -> list[Place]:
+def _not_yet_saved(context: Context, places: Sequence[Place]) -> list[Place]:
     """Return the places with a schedule that no complete backup has yet."""
     saved = (place for place in places if place.schedules)
     return [place for place in saved if not place.is_backed_up(context.cache.snapshot)]

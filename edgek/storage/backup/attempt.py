@@ -38,7 +38,7 @@ from edgek.storage.backup.rehearsals import Rehearsals
 from edgek.storage.backup.run import Run, Source
 from edgek.storage.backup.status import Reporter, listed
 from edgek.storage.backup.turns import RepositoryLost, Turns
-from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite import layout, remarks, sender
 from edgek.storage.offsite.layout import Saved
 from edgek.util.safe_text import shown
 
@@ -246,18 +246,17 @@ class Attempt:
         notes += (f"path {path} {NO_FILES}" for path in empty)
         warnings = dict.fromkeys((*notes, *status.warnings))
         reporter.remember({"emptyPaths": "\n".join(listed(empty))})
-        changing = listed([*filter(None, map(layout.changing_note, new.parts))])
-        unwatched = listed([*filter(None, map(layout.unwatched_note, new.parts))])
+        report = partial(
+            reporter.report,
+            warnings=listed([*warnings]),
+            changing=listed([*filter(None, map(remarks.changing_note, new.parts))]),
+            unwatched=listed([*filter(None, map(remarks.unwatched_note, new.parts))]),
+        )
         if not new.complete:
-            await reporter.report(
-                warnings=listed([*warnings]), changing=changing, unwatched=unwatched
-            )
+            await report()
             return
         held = (part.get("origin").partition(":")[0] or part.get("path") for part in new.parts)
-        await reporter.report(
+        await report(
             {cleanup.INTERRUPTED: "", SAVED: " ".join((str(int(new.saved.time)), *held))},
             last_success_time=times.from_epoch(int(new.saved.time)),
-            warnings=listed([*warnings]),
-            changing=changing,
-            unwatched=unwatched,
         )

@@ -21,7 +21,7 @@ from edgek.storage.backup import images, projects
 from edgek.storage.backup.context import Context, Job, Progress, ProjectJob
 from edgek.storage.layout import checks
 from edgek.storage.layout.on_disk import MARKER
-from edgek.storage.offsite import layout, sender
+from edgek.storage.offsite import layout, remarks, sender
 from edgek.storage.offsite.sender import Access, Show
 from edgek.storage.offsite.volumes import Part, Sender
 from edgek.storage.operations import lookup
@@ -137,7 +137,7 @@ class _Work:
         else:
             own = f"volume={volume.key.name}", f"claim={claim}"
             origin = f"origin={volume.claim_uid()}:{volume.epoch()}"
-            notes = *part.changing, *layout.unwatched_tags(part.unwatched, part.freeze_s)
+            notes = *part.changing, *remarks.unwatched_tags(part.unwatched, part.freeze_s)
             tags = ",".join(dict.fromkeys((*self.tags.split(","), *own, origin, *notes)))
             task |= {"args": _args(self.context, tags, part.snapshot), "had_files": self.had_files}
         show = _no_progress if is_frozen else partial(self.show, f"claim {claim}")

@@ -21,7 +21,7 @@ from edgek.storage.backup import projects
 from edgek.storage.backup.hosts import Hosts
 from edgek.storage.backup.run import Run
 from edgek.storage.backup.status import Reporter
-from edgek.storage.offsite import layout
+from edgek.storage.offsite import layout, remarks
 from edgek.storage.offsite.layout import Saved
 from edgek.util.safe_text import shown
 
@@ -147,5 +147,5 @@ class Rehearsals:
             time=reporter.now(),
             files=files,
             total_files=total_files,
-            skipped="; ".join(skipped[: layout.FILES_NAMED_MAX]) or None,
+            skipped="; ".join(skipped[: remarks.FILES_NAMED_MAX]) or None,
         )

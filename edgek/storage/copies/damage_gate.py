@@ -19,8 +19,7 @@ from edgek.api.meta import ObjectKey
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict
 from edgek.storage.context import Context
-from edgek.storage.copies.interface import Comparison
-from edgek.storage.copies.node import NodeCopies
+from edgek.storage.copies.node import NodeCopies, damage_summary
 from edgek.util import progress
 
 if TYPE_CHECKING:
@@ -36,7 +35,7 @@ class Damaged(Conflict):
     retryable = False
 
     def __init__(self, what: str, found: Answer, hint: str) -> None:
-        self.files = Comparison(count=found["count"], first=tuple(found["first"])).summary()
+        self.files = damage_summary(found)
         super().__init__(f"{what} is damaged: {self.files}", hint=hint)
 
 

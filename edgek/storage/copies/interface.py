@@ -56,22 +56,6 @@ class Located:
 
 
 @frozen(kw_only=True)
-class Comparison:
-    """How a stored copy differs from its listing."""
-
-    compared: int = 0  # files and directories
-    count: int = 0  # of those that are damaged
-    # At most ten paths relative to the volume, each with a predicate such as "is missing".
-    first: tuple[tuple[str, str], ...] = ()
-
-    def summary(self, shown: int = 10) -> str:
-        """Return the damage as printable text, or "" if there is none."""
-        first = self.first[:shown]
-        text = ", ".join(f"{path[-200:]!r} {problem}" for path, problem in first)
-        return f"{text}, and {self.count - len(first):,} more" if self.count > len(first) else text
-
-
-@frozen(kw_only=True)
 class Estimate:
     """What a snapshot or a rewind will cost, judged by the sizes and times of the files."""
 

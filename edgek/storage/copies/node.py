@@ -27,20 +27,13 @@ from edgek.host.runtime.exec.nsexec import Session
 from edgek.network import pacing
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay
-from edgek.storage.copies.interface import (
-    SNAPSHOT_PREFIX,
-    Comparison,
-    Copy,
-    Located,
-    Pause,
-    Progress,
-    Stage,
-)
+from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
 from edgek.storage.copies.staged import StagedCopies, Unchanged
 from edgek.storage.layout import checks, on_disk, records
 from edgek.storage.local import room
 from edgek.storage.local.directories import Directories, directory_of
 from edgek.storage.worker import wire
+from edgek.util.humanize import first_few
 
 OFFER_TIMEOUT_S = 30.0
 STARTING_S = 30.0  # for which an offer waits for a host that has just booted
@@ -252,18 +245,20 @@ class NodeCopies:
                 return Path(directory, on_disk.COPIES, name, str(record["generation"]), "data")
         raise self._not_found(name)
 
-    async def compare(self, name: str) -> Comparison:
-        """Compare a replica or snapshot with its listing, once a running pass has ended. This reads
-        no content and writes nothing. Raises NotFound."""
-        place = str((await self.path(name)).parents[1])
-        found = await self.query(f"check the copy {name}", "damage", place=place)
-        first = tuple((path, problem) for path, problem in found["first"])
-        return Comparison(compared=found["compared"], count=found["count"], first=first)
+    async def damage(self, name: str, shown: int = 10) -> str:
+        """Compare a replica or snapshot with its listing, once a running pass has ended, and return
+        the `damage_summary`. This reads no content and writes nothing. Raises NotFound."""
+        found = await self.query(f"check the copy {name}", "damage", place=await self._place(name))
+        return damage_summary(found, shown)
+
+    async def _place(self, name: str) -> str:
+        """Return the directory that has a copy's record and generations. Raises NotFound."""
+        return str((await self.path(name)).parents[1])
 
     async def refetch(self, name: str, paths: Sequence[str] = ()) -> None:
         """Have a replica's next pass take these files anew from the source, and also all that
         differ from its listing. The request is stored with the replica. Raises NotFound."""
-        place = str((await self.path(name)).parents[1])
+        place = await self._place(name)
         await self.run(f"prepare the repair of {name}", "refetch", place=place, paths=paths)
 
     async def ask_for_check(self, node: str, name: str, step: str, **job: Any) -> Any:
@@ -274,11 +269,12 @@ class NodeCopies:
     async def _check(self, step: str, name: str, job: Mapping[str, Any]) -> Any:
         """Do what `ask_for_check` asks for."""
         if step == "damage":
-            return (await self.compare(name)).summary(shown=3)
+            return await self.damage(name, shown=3)
         if step == "refetch":
             return await self.refetch(name, job["paths"])
-        place = str((await self.path(name)).parents[1])
-        return await self.query(f"read the copy {name}", "digests", job, place=place)
+        return await self.query(
+            f"read the copy {name}", "digests", job, place=await self._place(name)
+        )
 
     async def require_room(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
@@ -615,6 +611,12 @@ class NodeCopies:
 
     def _not_found(self, name: str) -> NotFound:
         return NotFound(f"node {self._me} has no complete copy {name}")
+
+
+def damage_summary(found: Mapping[str, Any], shown: int = 10) -> str:
+    """Return the first files of a `damage.Answer` as printable text, or "" if it has none."""
+    first = [f"{path[-200:]!r} {problem}" for path, problem in found["first"][:shown]]
+    return first_few(first, found["count"])
 
 
 def worker_command(do: str, **job: Any) -> list[str]:

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
-from edgek.storage.offsite import layout, saved_attributes, saving, set_aside
+from edgek.storage.offsite import layout, remarks, saved_attributes, saving, set_aside
 from edgek.storage.offsite.restic import Restic
 from edgek.storage.offsite.sizes import Tally
 from edgek.storage.offsite.view import View, make_volume_read_only
@@ -63,7 +63,7 @@ class Capture:
         return {
             "snapshot": snapshot,
             "changed": gone or bool(changed),
-            "changing": layout.changing_tags(changed or [listing.ROOT]),
+            "changing": remarks.changing_tags(changed or [listing.ROOT]),
             "unstable": any(entry and entry.unstable for pair in doubtful for entry in pair),
             "changed_bytes": sum(file.used for file in files if not file.unstable),
         }
@@ -71,7 +71,7 @@ class Capture:
     def record(self, spare_bytes: int, frozen_at: float | None) -> dict[str, Any]:
         """Set the changed files aside. `walk_s` is how long a freeze needs to find them."""
         differs = self._recorder.record(spare_bytes, frozen_at)
-        changing = layout.changing_tags(self._recorder.changing)
+        changing = remarks.changing_tags(self._recorder.changing)
         walk = {"walk_s": int(self._recorder.walk_s), "unwatched": self._recorder.unwatched}
         return {"differs": differs, "changing": changing, **walk}
 
@@ -108,7 +108,7 @@ class Capture:
         if not is_atomic:
             since_ns = (instant - _CLOCK_LAG_S) * 1e9
             late = [entry.path for entry in self._recorder.entries() if entry.mtime_ns >= since_ns]
-            args += (f"--tag={tag}" for tag in layout.changing_tags(late or [listing.ROOT]))
+            args += (f"--tag={tag}" for tag in remarks.changing_tags(late or [listing.ROOT]))
         return {"snapshot": self._save(args, self._recorder.tally, had_files).snapshot}
 
     def _save_live(self, view: View, args: Sequence[str], had_files: bool, instant: float) -> str:

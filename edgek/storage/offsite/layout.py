@@ -31,16 +31,14 @@ The point's first line then has "projects": a RestorePointSpec for each namespac
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
-from urllib.parse import quote, unquote_to_bytes
+from urllib.parse import quote
 
 from edgek.api import released_texts
 from edgek.api.document import Document
-from edgek.util.safe_text import shown
 
 if TYPE_CHECKING:
     from edgek.api.kinds.restorepoint import RestorePointSpec
@@ -54,7 +52,6 @@ POINT, PARTIAL, EMPTY, EXTRA = "point", "partial", "empty", "extra"
 ATTRIBUTES = "attributes.gz"  # See `saved_attributes.py`.
 MANY_FILES, CHANGING = "many-files", "changing"
 NO_ROOM, UNVERIFIED = "NoRoom", "Unverified"  # reasons for which a restore fails on its own host
-FILES_NAMED_MAX = 5  # in a message
 REASON = "Backup"  # of a project's RestorePointSpec
 ID_CHARS = 8  # restic 0.14 reports no more of a new snapshot's id.
 NAMED_MAX, NAME_CHARS_MAX = 50, 200  # of a point's gaps, since its tags are one argument
@@ -141,49 +138,6 @@ def gap_tags(gaps: Sequence[tuple[str, bool]]) -> list[str]:
         for title, as_path in sorted(gaps, key=lambda gap: gap[1])[:NAMED_MAX]
     )
     return [f"gaps={len(gaps)}", *dict.fromkeys(named)] if gaps else []
-
-
-def changing_tags(paths: Collection[bytes]) -> list[str]:
-    """Return the tags that name files which were changed during the freeze, by listing path."""
-    first = sorted(paths, reverse=True)[: FILES_NAMED_MAX + 1]  # A file precedes its directory.
-    return [f"{CHANGING}={quote(path[:NAME_CHARS_MAX])}" for path in first]
-
-
-def unwatched_tags(reason: str, freeze_s: float) -> list[str]:
-    return [f"unwatched={freeze_s:.2f}:{quote(reason)}"] if reason and freeze_s else []
-
-
-def unwatched_note(part: Saved) -> str:
-    """Return a sentence about a volume whose freeze had to list all its files, or ""."""
-    seconds, _, reason = shown(os.fsdecode(unquote_to_bytes(part.get("unwatched")))).partition(":")
-    what = f"the last freeze took {seconds} s and listed all files: they cannot be watched"
-    return f"claim {part.get('claim')}: {what}, because {reason}" if reason else ""
-
-
-def changing_note(part: Saved) -> str:
-    """Return a sentence about the files that a volume's tags name as changing, or ""."""
-    paths = [*map(unquote_to_bytes, part.all(CHANGING))]
-    files = named(paths[:FILES_NAMED_MAX]) + " and more" * (len(paths) > FILES_NAMED_MAX)
-    what = "a program outside the containers was changing these, so they are saved as read"
-    return f"claim {part.get('claim')}: {what}: {files}" if paths else ""
-
-
-def named(paths: Collection[bytes]) -> str:
-    """Return the first few of these listing paths, safe to show, and how many more there are."""
-    first = sorted(paths)[:FILES_NAMED_MAX]
-    names = (shown(os.fsdecode(b"." + path[len(DATA) :][:NAME_CHARS_MAX])) for path in first)
-    more = len(paths) - len(first)
-    return ", ".join(names) + f" and {more:,} more" * bool(more)
-
-
-def lacking(skipped: Mapping[bytes, Collection[bytes]]) -> str:
-    """Return the metadata that a restore has skipped, each kind with its files, or ""."""
-    kinds = sorted({name for names in skipped.values() for name in names})
-    parts = [
-        f"{shown(os.fsdecode(kind))} ({named([p for p in skipped if kind in skipped[p]])})"
-        for kind in kinds[:FILES_NAMED_MAX]
-    ]
-    return ", ".join(parts) + " and more" * (len(kinds) > len(parts))
 
 
 def escaped(path: str) -> str:

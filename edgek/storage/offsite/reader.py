@@ -72,10 +72,9 @@ async def fetch(
         into = partial(restore, start, access, local, directory, data.parent)
         if await restoring.is_begun(local, directory, name):
             fetched_bytes = await local.disks.size(data, background=False) or 0
+            rest = Size(*(max(0, each - fetched_bytes) for each in whole))
             try:
-                await into(
-                    ["--verify", snapshot], Size(*(max(0, n - fetched_bytes) for n in whole))
-                )
+                await into(["--verify", snapshot], rest)
             except Unavailable as error:
                 if error.facts.get("restore") != layout.UNVERIFIED:
                     raise

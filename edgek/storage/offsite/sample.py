@@ -10,7 +10,7 @@ import stat
 from collections.abc import Sequence
 from typing import Any
 
-from edgek.storage.offsite import layout, saved_attributes
+from edgek.storage.offsite import layout, remarks, saved_attributes
 from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.offsite.unpacking import DEVICES, Unpacking, pattern_of
 from edgek.storage.worker import listing
@@ -62,7 +62,7 @@ def rehearse(
     files = sum(not stat.S_ISDIR(entry.mode) for entry in entries)
     if files < expected:
         raise Failure(f"restic has restored only {files} of {expected} files")
-    return {"files": files, "total_files": total_files, "skipped": layout.lacking(skipped)}
+    return {"files": files, "total_files": total_files, "skipped": remarks.lacking(skipped)}
 
 
 def _with_attributes(program: Restic, snapshot: str) -> set[str]:

@@ -19,7 +19,7 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any
 
-from edgek.storage.offsite import layout, saved_attributes, saving, stall
+from edgek.storage.offsite import layout, remarks, saved_attributes, saving, stall
 from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.worker import listing
 from edgek.storage.worker.attributes import DEVICE
@@ -141,7 +141,7 @@ class Unpacking:
         failure = self._program.failure(cause)
         is_local = failure.reason in ("Failed", "Full")  # It says nothing about the repository.
         why = shown(os.fsdecode(cause[:300])) if is_local else failure.message
-        return Failure(f"{layout.named(causes)} could not be restored: {why}", failure.reason)
+        return Failure(f"{remarks.named(causes)} could not be restored: {why}", failure.reason)
 
     @cached_property
     def _devices(self) -> set[str]:

@@ -63,9 +63,9 @@ class Part:
     is_slow: bool = False  # Its last pass would not fit into a freeze with certainty.
     has_draft: bool = False
     walk_s: int = 0  # for which a freeze has to list it, since it cannot be watched
+    unwatched: str = ""  # why that is so
     changing: Sequence[str] = ()  # the tags for the files that have changed during the freeze
     is_atomic: bool = True  # Nothing changed during the last pass of its temporary copy.
-    unwatched: str = ""  # why that is so
     freeze_s: float = 0.0
     worker: sender.Worker = field(factory=sender.Worker)
 

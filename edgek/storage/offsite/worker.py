@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from edgek.storage.offsite import layout, restic, sample, saving, set_aside, unlink
+from edgek.storage.offsite import layout, remarks, restic, sample, saving, set_aside, unlink
 from edgek.storage.offsite.capture import Capture
 from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.offsite.unpacking import Unpacking
@@ -121,7 +121,7 @@ def _restore(
     try:
         if sample_bytes is not None:
             return sample.rehearse(program, unpacking, args[-1], disk, sample_bytes, first)
-        return {"skipped": layout.lacking(unpacking.restore(patterns))}
+        return {"skipped": remarks.lacking(unpacking.restore(patterns))}
     except Failure as failure:
         return {"error": failure.message, "reason": failure.reason}
 

@@ -78,7 +78,7 @@ async def _check_snapshot(
     project = claim.namespace
     try:
         with progress.step(f"Checking {name} of {project}"):
-            damage = (await volumes.copies.compare(copy_name(uid, name))).summary()
+            damage = await volumes.copies.damage(copy_name(uid, name))
     except EdgekError as error:
         if not isinstance(error, NotFound):
             return checked(project, "points", name, why=error.message)

@@ -8,7 +8,7 @@ import shutil
 import pytest
 
 from edgek.storage.layout import on_disk
-from edgek.storage.offsite import layout, saved_attributes
+from edgek.storage.offsite import layout, remarks, saved_attributes
 from edgek.storage.offsite.restic import Failure
 from edgek.storage.worker.transfer import damage
 from edgek.storage.worker.transfer.skipped import read_skipped
@@ -95,8 +95,8 @@ def test_a_garbled_record_of_attributes_is_refused():
 def test_the_tags_about_a_freeze_are_written_and_read_as_they_were():
     (part,) = layout.parse((FIXTURES / "backup/freeze-tags.json").read_bytes())
     reason = "their file system (fuse.mergerfs) does not report every change"
-    written = *layout.changing_tags([b"data/in, \xff"]), *layout.unwatched_tags(reason, 4.2)
+    written = *remarks.changing_tags([b"data/in, \xff"]), *remarks.unwatched_tags(reason, 4.2)
     assert part.tags[-2:] == written
-    assert layout.changing_note(part).endswith(r"saved as read: ./in, \xff")
-    assert "took 4.20 s" in layout.unwatched_note(part)
-    assert layout.unwatched_note(part).endswith(f"because {reason}")
+    assert remarks.changing_note(part).endswith(r"saved as read: ./in, \xff")
+    assert "took 4.20 s" in remarks.unwatched_note(part)
+    assert remarks.unwatched_note(part).endswith(f"because {reason}")

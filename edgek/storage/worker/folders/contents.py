@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import chdir, suppress
 from typing import Any
 
-from edgek.storage.worker import blocks, host, listing, wire
+from edgek.storage.worker import attributes, blocks, host, listing, wire
 from edgek.storage.worker.folders.open_files import has_writer
 from edgek.storage.worker.listing import ROOT, Entry
 from edgek.storage.worker.transfer import damage
@@ -62,8 +62,7 @@ def _is_as_listed(entry: Entry) -> bool:
     status = listing.lstat(entry.path)
     if status is None or not stat.S_ISREG(status.st_mode):
         return False
-    alike = entry._replace(mode=status.st_mode, uid=status.st_uid, gid=status.st_gid)
-    return alike.describes(status)
+    return attributes.with_access_of(status, entry).describes(status)
 
 
 def _stable_pieces() -> Iterator[tuple[Entry, int]]:

@@ -12,6 +12,7 @@ from typing import TypedDict
 from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.in_place import is_same, names_in, walk
 from edgek.storage.worker.listing import lstat
+from edgek.util.humanize import first_few
 
 SHOWN_MAX = 10
 _READ_BYTES_MAX = 2**20  # Larger files count as equal if their sizes and times are.
@@ -122,9 +123,7 @@ def shortened(names: Sequence[str]) -> Names:
 
 def listed(names: Names) -> str:
     """Return the names for a message, or "" if there are none."""
-    text = ", ".join(repr(name[:200]) for name in names["first"])
-    more = names["count"] - len(names["first"])
-    return f"{text} and {more} more" if more else text
+    return first_few([repr(name[:200]) for name in names["first"]], names["count"])
 
 
 def _has_same_access(one: os.stat_result, other: os.stat_result) -> bool:

@@ -30,11 +30,9 @@ NO_LISTING = "has a listing that cannot be read"  # It is said of the root.
 
 
 class Answer(TypedDict):
-    """The first three are as in `interface.Comparison`."""
-
-    compared: int
-    count: int
-    first: list[tuple[str, str]]
+    compared: int  # files and directories
+    count: int  # of those that are damaged
+    first: list[tuple[str, str]]  # paths in the volume, each with a predicate such as MISSING
     topmost: list[str] | None  # All damage is at or below these, or None if they are too many.
     digest: str  # of all problems
     claim_uid: str
@@ -79,9 +77,6 @@ class Damage:
                 if status and stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(entry.mode):
                     self.directories[path] = entry
         self.problems |= dict.fromkeys(sorted(unseen - unsure), UNLISTED)
-
-    def doubtful(self) -> set[bytes]:
-        return set(self.problems)
 
     def answer(self, top: bytes, claim_uid: str) -> Answer:
         """Describe the damage at or below `top`, to which the topmost paths are relative."""
@@ -195,7 +190,7 @@ def to_refetch(generation: str) -> set[bytes]:
     with suppress(FileNotFoundError), open(f"{generation}/{REFETCH}", "rb") as file:
         named = {listing.path_of(os.fsdecode(path)) for path in file.read().split(b"\0")}
         listed = (entry.path for entry in listing.read(f"{generation}/{LISTING}"))
-        return named.intersection(listed) | Damage(generation).doubtful()
+        return named.intersection(listed) | Damage(generation).problems.keys()
     return set()
 
 

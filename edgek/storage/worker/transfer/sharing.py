@@ -44,5 +44,5 @@ def seed(place: str, basis: str) -> set[bytes] | None:
             if error.errno in _NO_LINK:
                 return None
             raise
-        return found.doubtful()
+        return set(found.problems)
     return None

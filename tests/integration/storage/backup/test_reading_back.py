@@ -16,7 +16,7 @@ from edgek.errors import Conflict, Unavailable
 from edgek.storage.backup import offsite
 from edgek.storage.backup.hosts import Hosts
 from edgek.storage.copies import snapshots
-from edgek.storage.offsite import layout, reader, restoring, saved_attributes, sender
+from edgek.storage.offsite import layout, reader, remarks, restoring, saved_attributes, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.offsite.sizes import Size
 from edgek.util import progress
@@ -293,7 +293,7 @@ async def test_an_upload_from_the_host_is_saved_as_read_and_named(node, monkeypa
         monkeypatch.setattr(offsite, "_limit_s", lambda _: 0.01)  # Every pass is then slow.
     with uploading(node.source / "video"):
         (id_,) = (await node.send_project("pvc-data")).values()
-    assert layout.changing_note(saved(node, id_)).endswith("saved as read: ./video")
+    assert remarks.changing_note(saved(node, id_)).endswith("saved as read: ./video")
     assert (node.freezes, bool(node.restic_runs_frozen)) == (1, way == "direct")
     data, _ = await restore(node, id_)
     assert (data / "table").read_text() == "row"
@@ -307,7 +307,7 @@ async def test_a_volume_that_cannot_be_watched_is_named_with_its_freeze(node):
     await trio.run_process([*enter, "mount", "-t", "tmpfs", "tmpfs", inner])
     with node.held_open(log):
         (id_,) = (await node.send_project("pvc-data")).values()
-    note = layout.unwatched_note(saved(node, id_))
+    note = remarks.unwatched_note(saved(node, id_))
     assert "the last freeze took" in note
     assert "cannot be watched, because another file system is mounted" in note
 

@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 from edgek.cli.protect import report
 from edgek.procedures.protect import survey
-from edgek.storage.offsite import layout
+from edgek.storage.offsite import layout, remarks
 
 
 def test_the_report_has_the_cause_and_the_measured_freeze():
-    tags = "claim=photos/data", *layout.unwatched_tags("it is a pool, of two", 4.2)
-    note = layout.unwatched_note(layout.Saved("id", 0, "attic", tags))
+    tags = "claim=photos/data", *remarks.unwatched_tags("it is a pool, of two", 4.2)
+    note = remarks.unwatched_note(layout.Saved("id", 0, "attic", tags))
     schedule = {"metadata": {"name": "b"}, "spec": {"repository": "/r"}}
     replica = {"metadata": {"namespace": "photos"}, "spec": {"claimName": "data"}}
     status = {"unwatched": "it is a share", "longestFreeze": "950ms"}
