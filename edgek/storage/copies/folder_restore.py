@@ -162,7 +162,12 @@ class FolderRestore:
         return note if names else ""
 
     async def metadata_note(
-        self, path: str, folder: str, source: str, scope: Scope, left_out: Sequence[str] = ()
+        self,
+        path: str,
+        folder: str,
+        source: str,
+        scope: Scope,
+        left_out: Sequence[str] | None = None,
     ) -> str:
         """Return a note on the files that lose metadata because they are replaced, or ""."""
         job = {"parts": scope.parts, "spared": scope.spared, "left_out": left_out}

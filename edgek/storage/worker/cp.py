@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import re
-import stat
 from collections.abc import Mapping
 
 from edgek.storage.worker import attributes, host, listing
@@ -22,11 +21,9 @@ _REFUSAL = re.compile(
 def archive(copies: Mapping[str, str], *arguments: str) -> None:
     """Run cp with these arguments, which make the `copies`: their paths, by those of the trees."""
     host.run("env", "LC_ALL=C", "cp", "--archive", "--reflink=auto", *arguments, benign=_REFUSAL)
-    waiting = [(os.fsencode(source), os.fsencode(copy)) for source, copy in copies.items()]
-    while waiting:
-        source, copy = waiting.pop()
-        wanted = attributes.extended(source)
-        if wanted and (status := listing.lstat(copy)) and wanted != attributes.extended(copy):
-            attributes.apply(copy, listing.entry(copy, status), wanted)
-        if stat.S_ISDIR(os.lstat(source).st_mode):
-            waiting += ((source + b"/" + name, copy + b"/" + name) for name in os.listdir(source))
+    for top, copied_top in copies.items():
+        for source, _ in listing.tree(top):
+            copy = os.fsencode(copied_top) + source.removeprefix(os.fsencode(top))
+            wanted = attributes.extended(source)
+            if wanted and (status := listing.lstat(copy)) and wanted != attributes.extended(copy):
+                attributes.apply(copy, listing.entry(copy, status), wanted)

@@ -183,6 +183,16 @@ def lstat(path: bytes | str) -> os.stat_result | None:
         raise
 
 
+def tree(top: bytes | str) -> Iterator[tuple[bytes, os.stat_result]]:
+    """Yield the path and status of a file, and of all that is below it, in no particular order."""
+    waiting = [os.fsencode(top)]
+    while waiting:
+        if status := lstat(path := waiting.pop()):
+            yield path, status
+            if stat.S_ISDIR(status.st_mode):
+                waiting += (path + b"/" + name for name in os.listdir(path))
+
+
 def delete(path: bytes) -> None:
     """Remove a file or a whole tree, if it exists."""
     if status := lstat(path):

@@ -7,10 +7,11 @@ import re
 import stat
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cache
 from typing import TypedDict
 
 from edgek.storage.worker import attributes
-from edgek.storage.worker.folders.in_place import is_same, names_in, walk
+from edgek.storage.worker.folders.in_place import has_links, is_same, names_in, walk
 from edgek.storage.worker.listing import lstat
 from edgek.util.humanize import first_few
 
@@ -67,10 +68,24 @@ def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
 
 
 def losing_metadata(
-    folder: str, source: str, parts: Sequence[str], spared: Sequence[str], left_out: Sequence[str]
+    folder: str,
+    source: str,
+    parts: Sequence[str],
+    spared: Sequence[str],
+    left_out: Sequence[str] | None,
 ) -> Names:
-    """Return the files that a restore replaces, and whose metadata no new file can get."""
-    untouched = tuple(f"{name}/" for name in left_out)
+    """Return the files that a restore replaces, and whose metadata no new file can get. `left_out`
+    is that of a rewind, or None for `in_place.put`."""
+
+    @cache
+    def is_copied_anew(name: str) -> bool:
+        """Return whether `put` replaces this path for its hard links, or for those of a parent."""
+        if left_out is not None or (name in parts and os.path.isdir(f"{folder}/{name}")):
+            return False
+        is_parent_copied = name not in (*parts, "") and is_copied_anew(os.path.dirname(name))
+        return is_parent_copied or has_links(f"{source}/{name}", f"{folder}/{name}")
+
+    untouched = tuple(f"{name}/" for name in left_out or ())
     names = []
     with suppress(PermissionError):  # The restore itself explains that.
         for name, status in walk(folder, parts, spared):
@@ -78,7 +93,11 @@ def losing_metadata(
             if not stat.S_ISREG(status.st_mode) or f"{name}/".startswith(untouched):
                 continue
             is_marked = attributes.irreplaceable(os.fsencode(old), status)
-            if is_marked and lstat(new) and not _has_same_content(old, new):
+            if (
+                is_marked
+                and lstat(new)
+                and (is_copied_anew(name) or not _has_same_content(old, new))
+            ):
                 names.append(name)
     return shortened(names)
 

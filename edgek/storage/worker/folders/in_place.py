@@ -14,11 +14,11 @@ import stat
 import zlib
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from itertools import chain
+from itertools import chain, islice
 
 from edgek.storage.worker import attributes, cp, host, listing
 from edgek.storage.worker.folders.late_edits import DRAFT, Guard, is_partial_copy
-from edgek.storage.worker.listing import SNAPSHOTS, lstat
+from edgek.storage.worker.listing import SNAPSHOTS, lstat, tree
 from edgek.storage.worker.wire import Failed
 
 _LOST = "lost+found"  # At the top of a part, it may belong to the file system.
@@ -102,13 +102,13 @@ def put(
     guard = Guard(
         folder=f"{host.SCRATCH}/old",
         source=f"{host.SCRATCH}/new",
-        saved=[f"{host.SCRATCH}/{tree}" for tree in saved],
+        saved=[f"{host.SCRATCH}/{side}" for side in saved],
         since=since,
     )
     for name, _ in walk(guard.folder, parts, spared):
         guard.check(f"{guard.folder}/{name}")
     for part in parts:
-        new, old = (os.path.normpath(f"{host.SCRATCH}/{tree}/{part}") for tree in ("new", "old"))
+        new, old = (os.path.normpath(f"{host.SCRATCH}/{side}/{part}") for side in ("new", "old"))
         if part in spared:
             _add(new, old, guard)
         elif part in own and _are_files(new, old):
@@ -149,7 +149,7 @@ def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
     ordered = list[str]()
     limits = dict[bytes, int]()
     for name in sorted(names):
-        marked = [file[0] for file in _tree(f"{old}/{name}") if attributes.irreplaceable(*file)]
+        marked = [file[0] for file in tree(f"{old}/{name}") if attributes.irreplaceable(*file)]
         if not (marked and _keep(f"{new}/{name}", f"{old}/{name}", guard)):
             ordered.append(name)
             limits |= {path: attributes.mode_limit(path) for path in marked}
@@ -165,14 +165,18 @@ def _replace(new: str, old: str, names: set[str], guard: Guard) -> None:
 
 def _keep(new: str, old: str, guard: Guard) -> bool:
     """Restore a tree or an unchanged file where it is, for the metadata that a new file could not
-    get. Return whether that was done. Hard links only survive if one cp makes all of them."""
+    get. Return whether that was done. A file whose ACL limits its successor is never absent."""
     wanted, status = lstat(new), os.lstat(old)
     is_directory = stat.S_ISDIR(status.st_mode)
     if wanted is None and not is_directory:
         return attributes.is_device(status)
-    files = chain(_tree(new), [(b"", status)])
-    if (wanted and not is_same(new, old)) or any(listing.entry(*file).linked for file in files):
+    if has_links(new, old):
         return False
+    if wanted and not is_same(new, old):
+        limit = attributes.mode_limit(os.fsencode(old))
+        if is_limited := bool(wanted.st_mode & ~limit) and _are_files(new, old):
+            _copy_atomically(new, old, guard)
+        return is_limited
     if is_directory:
         _replace(new, old, {*names_in(new), *names_in(old)}, guard)
     if wanted:
@@ -186,13 +190,10 @@ def _keep(new: str, old: str, guard: Guard) -> bool:
     return wanted is not None or bool(names_in(old))
 
 
-def _tree(top: str) -> Iterator[tuple[bytes, os.stat_result]]:
-    """Yield the path and status of a file, and of all that is below it."""
-    waiting = [top]
-    while waiting:
-        if status := lstat(path := waiting.pop()):
-            yield os.fsencode(path), status
-            waiting += (f"{path}/{name}" for name in names_in(path))
+def has_links(new: str, old: str) -> bool:
+    """Return whether `put` copies this tree anew as a whole, because hard links only survive if one
+    cp makes all of them."""
+    return any(listing.entry(*file).linked for file in chain(islice(tree(old), 1), tree(new)))
 
 
 def remove(top: str, guard: Guard) -> None:

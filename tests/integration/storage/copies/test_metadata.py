@@ -6,6 +6,7 @@ import stat
 import struct
 import subprocess
 import sys
+from functools import partial
 
 import pytest
 import trio
@@ -186,10 +187,14 @@ async def test_a_file_that_is_put_over_an_acl_gains_no_right(pair, tmp_path, own
     (top / "plain").write_text("two")
     os.setxattr(top / "plain", ACL, acl(group=4, mask=6, others=0, users={LOGIN: 6}))
     job = {"folder": str(top), "source": str(source), "parts": [""], "spared": []}
-    losing = await pair.near.copies.query("compare", "losing_metadata", **job, left_out=[])
-    assert losing == {"first": ["plain"], "count": 1}
+    losing = partial(pair.near.copies.query, "compare", "losing_metadata", **job, left_out=None)
+    assert (await losing())["first"] == ["plain"]
+    os.link(source / "share/letter", source / "share/twin")
+    (source / "share/private").chmod(0o666)
+    assert (await losing())["first"] == ["plain", "share/letter", "share/private"]
     await pair.near.copies.run("put", "put", **job, own=own)
     assert ((top / "plain").read_text(), mode(top / "plain")) == ("one", 0o640)
+    assert mode(top / "share/private") == 0o600
 
 
 def test_a_replaced_file_keeps_what_can_be_set_also_through_a_crash(tmp_path):
