@@ -45,7 +45,7 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
             reader = _Reader(wire, seen, is_ahead=not message["last"])
             lister.answer(message)
         elif message["do"] == "fetch":
-            reader.answer(b"".join(wire.chunks()), names_unread="names_unread" in message)
+            reader.answer(b"".join(wire.chunks()), names_unread=bool(message.get("names_unread")))
         elif message["do"] == "hold":
             paths = b"".join(wire.chunks()).split(b"\0")
             wire.write_run(b"\0".join(path for path in paths if reader.hold(path)))

@@ -32,6 +32,7 @@ from tests.support.objects.storagekit import (
     why,
     workload_yaml,
 )
+from tests.support.storage.replica_tasks import copy_of
 
 NAMES = ("data", "logs")
 
@@ -158,6 +159,7 @@ class MovingPod:
                 raise Unavailable(self.broken)
             self.copies[name] = content
         await self.step()
+        return copy_of(volume, node, name, taken_at=0)
 
     async def activate(self, name, volume):
         await self.step()
