@@ -12,12 +12,12 @@ from typing import Any
 
 from edgek.client import caller
 from edgek.client.channels import CLOSE, ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
-from edgek.client.failure import Failure, escaped
+from edgek.client.failure import Failure, escaped, one_line
 from edgek.client.http import Client
 from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
 
 STDERR_BYTES_MAX = 2048
-PROGRESS = 5  # the channel of `util/progress.py`, which is slow to import
+PROGRESS, WARNING = 5, 6  # the channels of `util/progress.py`, which is slow to import
 
 
 def is_local(text: str) -> bool:
@@ -112,6 +112,8 @@ class _Stream(io.RawIOBase):
             self._shows_progress = channel == PROGRESS
             if channel == PROGRESS:
                 caller.current.show_progress(data.decode())
+            elif channel == WARNING:
+                caller.current.warn(one_line(data.decode()))
             elif channel == STDOUT:
                 self._output += data
             elif channel == STDERR:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from edgek.api.document import Doc
 from edgek.client import caller
-from edgek.client.failure import Failure, escaped
+from edgek.client.failure import Failure, escaped, one_line
 from edgek.client.http import Client
 
 WARNINGS = "workWarnings"  # as in `util/progress.py`, which is slow to import
@@ -17,7 +17,7 @@ Show = Callable[[str, int, int], None]  # the phase, and the bytes that are done
 def show_warnings(answer: Doc) -> None:
     """Tell the caller what long work has warned of."""
     for warning in answer.get(WARNINGS, ()):
-        caller.current.warn(escaped(warning))
+        caller.current.warn(one_line(warning))
 
 
 def read_records(

@@ -17,6 +17,7 @@ from edgek.util.classes import define
 # A request with this header gets the latest step in the same header of `102 Processing` answers.
 HEADER = "edgek-progress"
 CHANNEL = 5  # A WebSocket gets it on this channel, which older clients ignore.
+WARNING_CHANNEL = 6  # They ignore this one too.
 INTERVAL_S = 1.0
 WARNINGS = "workWarnings"  # in the answer of such work
 
@@ -49,14 +50,20 @@ def warn(text: str) -> None:
     _warnings.get([]).append(text)
 
 
-async def with_warnings(work: Awaitable[Mapping[str, Any]]) -> dict[str, Any]:
-    """Return the answer of `work`, with what it has warned of under WARNINGS."""
-    told = list[str]()
-    token = _warnings.set(told)
+@contextmanager
+def warnings() -> Iterator[list[str]]:
+    """Yield a list that gets what the block warns of."""
+    token = _warnings.set([])
     try:
-        answer = dict(await work)
+        yield _warnings.get()
     finally:
         _warnings.reset(token)
+
+
+async def with_warnings(work: Awaitable[Mapping[str, Any]]) -> dict[str, Any]:
+    """Return the answer of `work`, with what it has warned of under WARNINGS."""
+    with warnings() as told:
+        answer = dict(await work)
     return answer | {WARNINGS: told} if told else answer
 
 

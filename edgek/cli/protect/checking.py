@@ -64,4 +64,4 @@ def _remarks(item: Doc) -> Iterator[str]:
     elif item["files"] < item.get("totalFiles", 0) and not item["findings"]:
         yield f"{project}: {title} checked in part, because there is no room for all its files"
     if item.get("skipped"):
-        yield f"{project}: {item['skipped']}"
+        yield f"{project}: a restore skips this metadata of {item['skipped']}"

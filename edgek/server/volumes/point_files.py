@@ -229,9 +229,12 @@ def _session(context: Context, request: Request, prepare: Prepare) -> Upgrade:
     async def serve(socket: Socket) -> None:
         async with _reporting(socket) as stop_reporting:
             try:
-                async with prepare() as argv:
-                    await stop_reporting()
-                    await sessions.connect(context, argv, socket)
+                with progress.warnings() as warnings:
+                    async with prepare() as argv:
+                        await stop_reporting()
+                        for text in warnings:
+                            await socket.send(bytes([progress.WARNING_CHANNEL]) + text.encode())
+                        await sessions.connect(context, argv, socket)
             except EdgekError as error:
                 await stop_reporting()
                 await forward.send_status(socket, error)

@@ -16,7 +16,7 @@ from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.offsite import layout, restic
 from edgek.storage.operations.snapshots import ARCHIVE
 from tests.simulation.controllers.host import Broken
-from tests.simulation.storage.drive import WRITE_BYTES, Drive, fill, modified_at, read
+from tests.simulation.storage.drive import CONTENT, WRITE_BYTES, Drive, fill, modified_at, read
 from tests.simulation.storage.workers import COPY_S
 
 if TYPE_CHECKING:
@@ -33,6 +33,8 @@ class Repository:
         self.exists = self.is_down = self.is_stalled = False
         self.is_full = False  # Not even a lock fits, until a snapshot of a volume is removed.
         self.is_checked = False
+        self.damaged = set[str]()  # the snapshots that need a pack which cannot be read
+        self.skipped = ""  # the metadata that each restore lacks
 
     def mend(self) -> None:
         self.is_down = self.is_stalled = self.is_full = False
@@ -123,11 +125,15 @@ class Restic:
                 return {"id": "1"}
             case ["stats", *_, id_]:
                 return {"total_size": len(read(self._saved(id_))) * WRITE_BYTES}
+            case ["ls", *_]:
+                return {"path": f"/{layout.DATA}/{CONTENT}", "type": "file", "size": WRITE_BYTES}
+            case ["restore", *_, id_] if id_ in repository.damaged:
+                return {"error": f"./{CONTENT} could not be restored", "reason": "Damaged"}
             case ["restore", "--no-lock", target, id_]:
                 return await self._restore(id_, target.removeprefix("--target="))
             case ["restore", "--no-lock", _, "--verify", id_] if "sample_bytes" in job:
                 files = len(read(self._saved(id_)))
-                return {"files": files, "total_files": files, "skipped": ""}
+                return {"files": files, "total_files": files, "skipped": repository.skipped}
             case ["forget", *ids]:
                 return repository.forget(ids)
             case ["check", *_]:
@@ -195,7 +201,7 @@ class Restic:
         os.makedirs(target := self.drive.real(target), exist_ok=True)
         os.mkdir(data := f"{target}/{layout.DATA}")
         await self._write(data, writes, modified, needs_repository=True)
-        return {}
+        return {"skipped": self.repository.skipped}
 
     async def _write(
         self, data: str, writes: list[int], modified: float, *, needs_repository: bool = False
