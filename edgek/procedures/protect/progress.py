@@ -63,9 +63,9 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
     """`titles` has the name by which the owner knows each "claim NAMESPACE/NAME"."""
     schedule = cluster.get(client, f"backupschedules/{name}")
     status = schedule.get("status", {})
+    findings = tuple(last["problem"] for last in status.get("rehearsals", ()) if "problem" in last)
     if site.has_begun(schedule) and status.get("phase") == "Succeeded":
-        failed = (last for last in status.get("rehearsals", ()) if "problem" in last)
-        return State([], [f"the backup did not come back: {last['problem']}" for last in failed])
+        return State([], [f"the backup did not come back: {finding}" for finding in findings])
     if site.has_begun(schedule) and status.get("phase") == "Failed":
         is_complete = site.has_saved_all(schedule)
         outcomes = (outcome(each, is_complete=is_complete) for each in status["problems"])
@@ -81,7 +81,9 @@ def _backup(client: Client, name: str, titles: Mapping[str, str]) -> State:
     if site.has_begun(schedule) and status.get("point"):
         return State(["backup: checking the repository"], [])
     verdict = site.verdict(client, "backupschedules", "", name)
-    if verdict["state"] == "Unsettled" and not site.has_begun(schedule):
+    # The finding of a rehearsal keeps no run from beginning.
+    is_blocked = verdict["state"] == "Unsettled" and not verdict["reason"].endswith(findings)
+    if is_blocked and not site.has_begun(schedule):
         return State([], [_problem("the backup", verdict)])
     return State(["backup: a run is in progress"], [])
 

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import select
+import shlex
 import subprocess
 import threading
 import time
@@ -84,7 +85,7 @@ _CAUSES = (
     ),
     (
         "Damaged",
-        "contains errors|damaged|ciphertext|decrypting|invalid data"
+        "contains errors|damaged|ciphertext|decrypting|invalid data|unknown blob"
         "|does not (match|exist)|not found",
         "is damaged; repair it as `edgek help backup` says, or use a new repository",
     ),
@@ -269,6 +270,9 @@ class Restic:
             return stalled(self._name, self._stall_s)
         if reason == "Unreachable" and self._name.startswith("sftp:") and "http_proxy" in self._env:
             words = "is unreachable; SFTP does not go through http_proxy, so check its direct route"
+        if reason == "FileDenied" and self._name.startswith("/") and "Load(" in detail:
+            chown = f"sudo chown -R edgek: {shlex.quote(self._name)}"  # after a repair by root
+            words = f"has files that user edgek may not read; run `{chown}`"
         for value in filter(None, map(self._env.get, _HIDDEN)):
             detail = re.sub(rf"(?<!\w){re.escape(value)}(?!\w)", "***", detail)
         detail = "" if reason in ("Password", "Missing") else f" (restic: {detail.strip()[:300]})"

@@ -70,3 +70,13 @@ def test_only_a_complete_point_of_this_run_counts_as_made(monkeypatch, day, told
     monkeypatch.setattr(progress.site, "has_begun", lambda _: True)
     (problem,) = progress._backup(None, "offsite", {}).problems
     assert problem.startswith(f"the backup {told}")
+
+
+@pytest.mark.parametrize(("reason", "waits"), [("in a rehearsal: ./a", True), ("no Secret", False)])
+def test_an_earlier_rehearsal_does_not_end_the_wait_for_a_run(monkeypatch, reason, waits):
+    status = {"phase": "Succeeded", "rehearsals": [{"project": "blog", "problem": "./a"}]}
+    verdict = {"state": "Unsettled", "reason": reason, "remedy": "repair it"}
+    monkeypatch.setattr(progress.cluster, "get", lambda *_: {"status": status, "settled": verdict})
+    monkeypatch.setattr(progress.site, "has_begun", lambda _: False)
+    state = progress._backup(None, "offsite", {})
+    assert (bool(state.working), bool(state.problems)) == (waits, not waits)
