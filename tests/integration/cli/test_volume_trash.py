@@ -3,6 +3,7 @@
 import os
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 import trio
@@ -38,6 +39,7 @@ class Volumes:
         self.moves = []
         self.meanwhile = None
         self.purged = []
+        self.damage = SimpleNamespace(check=AsyncMock(return_value=[]))
         self.entries = [
             entry("pvc-old", 10.0),
             entry("pvc-new", 20.0),
@@ -118,6 +120,7 @@ async def test_the_newest_data_counts_and_not_the_last_deletion(edgek, volumes):
     assert volume_of(edgek, "data")["metadata"]["annotations"]["edgek.dev/epoch"] == "3"
     del volumes.entries[-1]
     assert "this is a snapshot" in await edgek("volume", "undelete", "data", "--as", "data-old")
+    volumes.damage.check.assert_awaited_once()  # Only a copy has a listing.
     said = await edgek("volume", "undelete", "data", "--entry", "pvc-before-move", code=1)
     assert "--as data-old-2" in said
 

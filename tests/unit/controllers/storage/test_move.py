@@ -322,10 +322,11 @@ async def test_a_folder_records_the_second_in_which_its_pods_stopped(monkeypatch
     send, final_passes = world.send, []
 
     async def slow_send(*args, pause, **more):
-        await send(*args, pause=pause, **more)
+        copy = await send(*args, pause=pause, **more)
         if pause:
             final_passes.append(clock.time())
             await trio.sleep(5)
+        return copy
 
     world.send = slow_send
     await world.run()
