@@ -63,6 +63,10 @@ class Generation:
         if ACL in skipped:
             stored_mode = os.lstat(self.file(path)).st_mode
             entry = entry._replace(mode=self._listed_modes[path] if ACL in wanted else stored_mode)
+        elif ACL in wanted:  # A fetched copy has no record, but only the narrower mode.
+            live_mode = os.lstat(path).st_mode
+            if entry.mode == live_mode & attributes.mode_limit(path):
+                entry = entry._replace(mode=live_mode)
         return entry, wanted
 
     def for_new_file(self, path: bytes) -> tuple[Entry, Extended]:

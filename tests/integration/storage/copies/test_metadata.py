@@ -270,3 +270,19 @@ def test_an_archive_with_an_acl_that_cannot_be_set_is_unpacked(tmp_path):
     subprocess.run([*argv, "unpack", tmp_path / "out"], input=packed.stdout, check=True)
     assert (tmp_path / "out/share/private").read_text() == "one"
     assert mode(tmp_path / "out/share/private") == 0o600
+
+
+@pytest.mark.parametrize("is_linked", [False, True])
+def test_a_fetched_copy_leaves_the_rights_of_an_acl_that_it_lacks(tmp_path, is_linked):
+    """It has no record of what was skipped, and only the mode for a file without the ACL."""
+    (top := tmp_path / "source").mkdir()
+    (file := top / "file").write_text("one")
+    file.chmod(0o640)
+    if is_linked:
+        os.link(file, top / "twin")
+    point = Point(top, tmp_path / "class", "snapshot-1")
+    point.renew()
+    os.setxattr(file, ACL, rights := acl(group=4, mask=6, others=0, users={LOGIN: 6}))
+    unmapped = "from edgek.storage.worker import attributes as a; a.is_irreplaceable = lambda *_: 1"
+    point.rewind(None, first=unmapped)
+    assert (os.getxattr(file, ACL), mode(file)) == (rights, 0o660)
