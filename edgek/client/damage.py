@@ -12,6 +12,7 @@ from edgek.client.http import Client
 
 T = TypeVar("T")
 _ROUTE = "/apis/edgek.dev/v1/volumes/accept-damage"
+_EFFECT = "No damaged file replaces a live one. Where there is none, it may be wrong or missing."
 
 
 def asking(client: Client, console: Console, request: Callable[[], T]) -> T:
@@ -26,10 +27,12 @@ def asking(client: Client, console: Console, request: Callable[[], T]) -> T:
                 raise Failure("nothing was changed") from None
 
 
-def accept(client: Client, console: Console, problem: str, facts: Mapping[str, str]) -> bool:
+def accept(
+    client: Client, console: Console, problem: str, facts: Mapping[str, str], effect: str = _EFFECT
+) -> bool:
     """Ask about the damage that a refusal names, and tell its node if the person goes on."""
     console.note(f"Warning: {one_line(problem)}.")
-    console.note("None of them replaces a present file. Without one, it may be wrong or missing.")
+    console.note(effect)
     is_accepted = console.confirm("Go on with this damaged copy?")
     if is_accepted:
         client.request("POST", f"{_ROUTE}?{urlencode(facts)}", b"")

@@ -13,6 +13,11 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure, explaining_older_agent
 from edgek.client.http import Client
 
+_DAMAGE_STAYS = (
+    "The project will run with these files wrong or missing. A move back does not mend them: "
+    "it puts the whole ones into the trash, so restore them from there or from a backup."
+)
+
 
 def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Failover:
     """Say what a failover would do. `keep` has the claims that stay, as NAMESPACE/NAME."""
@@ -29,7 +34,8 @@ def plan_asking(client: Client, node: str, console: Console) -> Failover:
             return planned
         for item in new:
             asked.append(item["damage"])
-            damage.accept(client, console, f"{item['project']}: {item['problem']}", item["damage"])
+            problem = f"{item['project']}: {item['problem']}"
+            damage.accept(client, console, problem, item["damage"], _DAMAGE_STAYS)
 
 
 def start(client: Client, node: str, keep: Sequence[str], homes: Sequence[str]) -> Failover:

@@ -94,7 +94,8 @@ def of_project(project: str, snapshot: Snapshot) -> Terms:
         phrases[f"{kind} {name}"] = phrases[f"{kind} {project}/{name}"] = title
     for claim in snapshot.list(PersistentVolumeClaim, project):
         title = wording.claim_title(project, claim.key.name, snapshot)
-        phrases[f"volume {claim.spec.volume_name}"] = title
+        volume = f"volume {claim.spec.volume_name}"
+        phrases[volume] = phrases[f"the {volume}"] = title
         if compose_name(claim):
             phrases[f"the folder {claim.folder()} (claim {project}/{claim.key.name})"] = title
         for loss in losses.of(claim):

@@ -112,6 +112,7 @@ def test_a_damaged_replica_is_promoted_only_for_a_person(site, command):
         assert result.failure
         assert NAMED in result.failure + result.notes
         assert site.shop.volume("db").node() == "n1"
+    assert ("A move back does not mend them" in result.notes) == ("failover" in command)
     snapshot = site.world.agents[0].snapshot
     (replica,) = (
         each

@@ -1,7 +1,7 @@
 """Compares a stored generation with its listing: each file's presence, type, size, owner and mode.
 
 No content is read, but a regular file's time shows a later write. A path that is listed as unsure
-may differ in any way, and one with skipped metadata may differ in all but its type and size.
+may differ in any way, and one with skipped metadata may have another owner and fewer rights.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import TypedDict
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import host, listing
 from edgek.storage.worker.listing import ROOT, Entry
+from edgek.storage.worker.transfer import spare_note
 from edgek.storage.worker.transfer.build import LISTING, REFETCH, UNSURE, read_unsure
 from edgek.storage.worker.transfer.skipped import DEVICE, read_skipped, write_skipped
 from edgek.storage.worker.wire import Failed
@@ -87,11 +88,12 @@ class Damage:
         }
         files = problems.keys() - self.directories.keys()
         topmost = sorted(path for path in files if os.path.dirname(path) not in files)
+        shown = sorted(problems, key=lambda path: os.path.dirname(path) in files)[:SHOWN_MAX]
         is_bounded = sum(map(len, topmost)) <= TOPMOST_BYTES_MAX and files.isdisjoint((ROOT, top))
         return Answer(
             compared=self.compared,
             count=len(problems),
-            first=[(_below(ROOT, path), problems[path]) for path in list(problems)[:SHOWN_MAX]],
+            first=[(_below(ROOT, path), problems[path]) for path in shown],
             topmost=[_below(top, path) for path in topmost] if is_bounded else None,
             digest=hashlib.sha256(repr(problems).encode()).hexdigest(),
             claim_uid=claim_uid,
@@ -110,7 +112,7 @@ def _problem(entry: Entry, status: os.stat_result | None, skipped: set[bytes]) -
         return "has another type"
     if stat.S_ISREG(entry.mode) and status.st_size != entry.size:
         return f"has {status.st_size:,} bytes instead of {entry.size:,}"
-    if skipped:
+    if skipped and not status.st_mode & ~entry.mode:
         return ""
     if (status.st_mode, status.st_uid, status.st_gid) != (entry.mode, entry.uid, entry.gid):
         return OTHER_ACCESS
@@ -120,12 +122,15 @@ def _problem(entry: Entry, status: os.stat_result | None, skipped: set[bytes]) -
 def compare(place: str, within: str = ".", mends: bool = False) -> Answer:
     """Compare the complete generation of a replica or snapshot. A running pass ends first.
 
-    Only with `mends` does it write: the directories first get their listed owners and modes."""
+    Only `mends` changes it: the directories first get their listed owners and modes. A replica's
+    spare tree may have damage of its own, so the next pass must compare all of that with this."""
     if os.path.basename(place).startswith(".") and on_disk.read_copy(place) is None:
         # It is a trash entry of a release that kept no listings.
         return Answer(compared=0, count=0, first=[], topmost=[], digest="", claim_uid="")
     with locked(place):
         generation = complete(place)
+        with suppress(OSError):
+            spare_note.remove(place)
         record = on_disk.read_copy(place) or {}
         for path, entry in Damage(generation).directories.items() if mends else ():
             with chdir(generation), suppress(PermissionError):  # It may be a host user's now.
@@ -160,8 +165,7 @@ def refetch(place: str, paths: Sequence[str]) -> None:
     with locked(place):
         records = (on_disk.read_copy(place), on_disk.read_copy(place, on_disk.STAGED_RECORD))
         for generation in {f"{place}/{record['generation']}" for record in records if record}:
-            if Damage(generation).lacks_listing:
-                _list_anew(generation)
+            mend_listing(generation)
             with open(f"{generation}/{REFETCH}", "ab") as file:
                 file.writelines(b"\0" + os.fsencode(path) for path in paths)
                 file.flush()
@@ -169,9 +173,11 @@ def refetch(place: str, paths: Sequence[str]) -> None:
             on_disk.sync(generation)
 
 
-def _list_anew(generation: str) -> None:
+def mend_listing(generation: str) -> None:
     """Replace an unreadable listing with one that has a pass compare all contents. It names a file
     that does not exist, so that the generation still counts as damaged."""
+    if not Damage(generation).lacks_listing:
+        return
     with chdir(generation):
         entries = (entry._replace(inode=0, unstable=True) for entry in listing.walk())
         lost = Entry(

@@ -9,7 +9,9 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shlex
 import time
+import zlib
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, NamedTuple
@@ -77,7 +79,14 @@ def receive(wire: Wire, job: Job) -> None:
     is_resumed = stored.unstage(PLACE) == replaced + 1
     if replaced and (job.guarded or job.pauses):
         spare.renew_if_due(replaced)
-    build = Build(wire, replaced, job.verify, is_seeded or is_resumed, job.version)
+    begin = partial(Build, wire, replaced, job.verify, is_seeded or is_resumed, job.version)
+    try:
+        build = begin()
+    except (FileNotFoundError, Failed, zlib.error):
+        if not replaced:
+            raise
+        damage.mend_listing(f"{PLACE}/{replaced}")
+        build = begin()
     build.refetch(damaged or damage.to_refetch(f"{PLACE}/{replaced}"))
     if job.guarded and not replaced:
         build.resume = partial(first_copy.resume, unconfined, job.record)
@@ -92,6 +101,11 @@ def receive(wire: Wire, job: Job) -> None:
                 spare.renew(replaced, build.generation)
             stored.keep_only(PLACE, build.generation, *(spare.NAMES if job.guarded else ()))
         spare.prune(build.large())
+    except PermissionError as error:
+        file = os.fsdecode(error.filename or "").removeprefix(f"{PLACE}/")
+        step = f"sudo chown -hR --from=root edgek: {shlex.quote(place)}"
+        steps = f"if root owns it, run `{step}` there, and then `edgek protect --check`"
+        raise Failed(f"edgek may not change the copy's {file!r}; {steps}", "") from None
     except (OSError, Failed) as error:
         if not _is_disk_full(error):
             raise

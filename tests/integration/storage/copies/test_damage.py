@@ -170,7 +170,8 @@ def test_the_copies_of_older_releases_raise_no_false_alarm(source, tmp_path, com
 
 
 @pytest.mark.parametrize("record", ["listing", "skipped"])
-def test_a_pass_renews_a_replica_whose_listing_cannot_be_read(source, tmp_path, record):
+@pytest.mark.parametrize("is_checked", [True, False])
+def test_a_pass_renews_a_replica_whose_listing_cannot_be_read(source, tmp_path, record, is_checked):
     replica = Replica(source, tmp_path / "class")
     replica.renew()
     damage_all(replica.data())
@@ -178,7 +179,32 @@ def test_a_pass_renews_a_replica_whose_listing_cannot_be_read(source, tmp_path, 
     os.truncate(replica.data().with_name(record), 40)
     assert comparison.compare(str(replica.place))["first"] == [(".", comparison.NO_LISTING)]
 
-    comparison.refetch(str(replica.place), [])
+    if is_checked:
+        comparison.refetch(str(replica.place), [])
     replica.renew()
     assert tree(replica.data()) == tree(source)
     assert not found(replica)
+
+
+def test_damage_in_the_spare_tree_does_not_return_after_a_check(source, tmp_path):
+    replica = Replica(source, tmp_path / "class")
+    for number in range(6):
+        (source / f"new-{number}").touch()
+        replica.renew()
+        if number == 2:  # The next pass makes this tree the spare.
+            (replica.data() / "remove.d/below/file").unlink()
+        elif number == 3:
+            assert not comparison.compare(str(replica.place))["count"]
+        elif number > 3:
+            assert tree(replica.data()) == tree(source)
+
+
+def test_the_files_of_a_missing_directory_hide_no_other_damage(source, tmp_path):
+    for number in range(comparison.SHOWN_MAX):
+        (source / f"add.d/{number}").touch()
+    replica = Replica(source, tmp_path / "class")
+    replica.renew()
+    for name in ("add.d", "large"):
+        damage(replica.data() / name, "remove")
+    first = comparison.compare(str(replica.place))["first"]
+    assert first[:2] == [("add.d", comparison.MISSING), ("large", comparison.MISSING)]

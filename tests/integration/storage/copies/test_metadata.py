@@ -286,3 +286,24 @@ def test_a_fetched_copy_leaves_the_rights_of_an_acl_that_it_lacks(tmp_path, is_l
     unmapped = "from edgek.storage.worker import attributes as a; a.is_irreplaceable = lambda *_: 1"
     point.rewind(None, first=unmapped)
     assert (os.getxattr(file, ACL), mode(file)) == (rights, 0o660)
+
+
+async def test_skipped_metadata_excuses_no_added_rights(pair):  # noqa: F811
+    mark(pair.source)
+    await pair.send()
+    stored = await generation(pair)
+    (stored / "data/share/private").chmod(0o777)
+    assert list(Damage(stored).problems) == [b"data/share/private"]
+
+
+async def test_a_pass_says_how_to_give_back_what_it_may_not_change(pair):  # noqa: F811
+    pair.name = "replica-c"
+    mark(pair.source)
+    await pair.send()
+    stored = await generation(pair)
+    os.chown(stored / "data/share/letter", LOGIN, LOGIN)  # These workers have root in their map.
+    listing.delete(os.fsencode(stored.parent / "spare"))
+    (pair.source / "plain").write_text("two")
+    with pytest.raises(Unavailable) as refusal:
+        await pair.send()
+    assert f"`sudo chown -hR --from=root edgek: {stored.parent}`" in refusal.value.message
