@@ -12,7 +12,8 @@ import os
 import signal
 import stat
 import time
-from collections.abc import Iterable, Sequence
+import zlib
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import TypedDict
 
@@ -52,13 +53,17 @@ class Cost(TypedDict):
 
 def snapshot_cost(folder: str, only: str, basis: str, left_out: Sequence[str]) -> Cost:
     """Estimate a new snapshot that shares files with the snapshot at `basis`, which may be ""."""
+
+    def before() -> Iterator[Entry]:
+        with suppress(OSError, Failed, zlib.error):  # A damaged basis must block no new snapshot.
+            yield from Generation("basis").entries() if basis else ()
+
     _enter(folder, basis=basis)
-    before = Generation("basis").entries() if basis else iter(())
     present = listing.walk(only=os.fsencode(only), left_out=set(map(path_of, left_out)))
     size = _Total()
     written = _Total()
     active = _Total()
-    for old, live in listing.pairs(before, present):
+    for old, live in listing.pairs(before(), present):
         size.add(live)
         if not looks_unchanged(live, old):
             written.add(live)

@@ -1,7 +1,9 @@
 """A stored copy is compared with its listing, and its damage passes into no later copy."""
 
+import json
 import os
 import socket
+import subprocess
 import time
 from contextlib import chdir
 
@@ -208,3 +210,17 @@ def test_the_files_of_a_missing_directory_hide_no_other_damage(source, tmp_path)
         damage(replica.data() / name, "remove")
     first = comparison.compare(str(replica.place))["first"]
     assert first[:2] == [("add.d", comparison.MISSING), ("large", comparison.MISSING)]
+
+
+@pytest.mark.parametrize("record", ["listing", "skipped"])
+def test_a_point_with_an_unreadable_record_blocks_no_new_one(source, tmp_path, record):
+    first = Point(source, tmp_path / "class", "snapshot-1")
+    first.renew()
+    first.data().with_name(record).write_text("garbled")
+    job = {"folder": str(source), "only": "", "basis": str(first.data().parent), "left_out": []}
+    cost = json.loads(subprocess.check_output(worker_command("snapshot_cost", **job)))
+    assert cost["written_bytes"] == cost["size_bytes"] > MIB
+
+    second = Point(source, tmp_path / "class", "snapshot-2", first.name)
+    second.renew()
+    assert tree(second.data()) == tree(source)
