@@ -18,7 +18,7 @@ from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
 from edgek.storage.worker.transfer import listing_file, pages
 from edgek.storage.worker.transfer.build import LISTING, read_unsure
-from edgek.storage.worker.transfer.skipped import read_skipped
+from edgek.storage.worker.transfer.skipped import Skipped, read_skipped
 
 
 class Generation:
@@ -27,7 +27,6 @@ class Generation:
     def __init__(self, directory: str) -> None:
         self._directory = directory
         self._unsure = read_unsure(directory)
-        self._skipped = read_skipped(directory)
 
     def entries(self) -> Iterator[Entry]:
         """Yield the listing. A file that changed while it was copied is described as stored."""
@@ -87,6 +86,11 @@ class Generation:
         stored = self.file(path)
         entry, wanted = self.for_new_file(path)
         return (entry.mode, wanted) != (os.lstat(stored).st_mode, attributes.extended(stored))
+
+    @cached_property
+    def _skipped(self) -> Skipped:
+        """Only a restore needs this record, so a damaged one must not hinder a new snapshot."""
+        return read_skipped(self._directory)
 
     @cached_property
     def _listed_modes(self) -> dict[bytes, int]:
