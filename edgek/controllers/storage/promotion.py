@@ -21,7 +21,7 @@ from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.replication.copies import Copies
 from edgek.cluster.store.api import Write
-from edgek.controllers.claims import known_copies, replicas
+from edgek.controllers.claims import known_copies, replica_checks, replicas
 from edgek.controllers.claims.protection import consumers
 from edgek.controllers.policies import LOST_AFTER_S, ends_by_itself
 from edgek.controllers.storage import rewinds, stops, switch
@@ -108,7 +108,7 @@ def plan(
     outdated = rewinds.why_outdated(model, copy.epoch)
     risk = "" if final else "; ".join(filter(None, (*risks, outdated)))
     taken = times.to_epoch(copy.time)
-    cause = f"its replica on node {copy.node} was promoted"
+    cause = f"its replica on node {copy.node} was promoted{damage_clause([replica])}"
     since = taken if final else complete_until(claim, taken, now)
     gap = Gap(cause, since, since if final else max(now, taken + 1))
     from_copy = replicas.copy_name(replica, snapshot)
@@ -127,11 +127,19 @@ def complete_until(claim: PersistentVolumeClaim, taken: float, now: float) -> fl
 def is_final(replica: VolumeReplica, copy: ReplicaCopy, snapshot: Snapshot) -> bool:
     """Return whether the copy has everything: its source shut down, and has not come back."""
     volume = replicas.volume_of(replica, snapshot)
-    if volume is None or copy.epoch != volume.epoch():
+    if volume is None or copy.epoch != volume.epoch() or damage_clause([replica]):
         return False
     stop = stops.trusted(volume, snapshot) if replicas.is_lost(volume.node(), snapshot) else None
     name = replicas.copy_name(replica, snapshot)
     return stop is not None and stop.final.get(name) == times.to_epoch(copy.time)
+
+
+def damage_clause(promoted: Iterable[VolumeReplica]) -> str:
+    """Return the end of a loss's cause that names these copies' damaged files, or "". The former
+    volume may be the only place where they are whole, and the loss keeps it."""
+    checks = filter(None, map(replica_checks.current, promoted))
+    found = "; ".join(check.damage for check in checks if check.damage)
+    return f", although that was damaged ({found})" if found else ""
 
 
 def is_given_up(volume: PersistentVolume, snapshot: Snapshot) -> bool:

@@ -209,6 +209,7 @@ class Failovers:
         away = snapshot.presence.away.get(lost)
         if away and not away.is_unseen:
             cause += f" ({lost} went silent at {away.when()})"
+        cause += promotion.damage_clause(part.replica for part in found.parts)
         writes += failover.switch(
             project,
             successors,

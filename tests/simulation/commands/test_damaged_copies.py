@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from edgek.controllers.settled import UNSETTLED
+from edgek.controllers.storage import losses
 from edgek.status.behaviours import registry
 from tests.simulation.commands.site import FILES
 from tests.simulation.storage import drive
@@ -127,3 +128,5 @@ def test_a_damaged_replica_is_promoted_only_for_a_person(site, command):
     site.run(command, answer=lambda: "y")
 
     assert site.shop.volume("db").node() != "n1"
+    (loss,) = losses.pending(site.shop.claim("db"))
+    assert f"damaged ('{drive.CONTENT}' has another size" in loss.cause
