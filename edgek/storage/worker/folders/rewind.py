@@ -35,6 +35,7 @@ from edgek.storage.worker.folders.rewind_plan import (
     rows,
 )
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
+from edgek.storage.worker.transfer.skipped import read_skipped
 from edgek.storage.worker.wire import Failed, Wire
 
 BATCH_BYTES = 256 << 20  # are synced and renamed together, so that a power cut loses little work
@@ -56,7 +57,9 @@ def snapshot_cost(folder: str, only: str, basis: str, left_out: Sequence[str]) -
 
     def before() -> Iterator[Entry]:
         with suppress(OSError, Failed, zlib.error):  # A damaged basis must block no new snapshot.
-            yield from Generation("basis").entries() if basis else ()
+            if basis:
+                read_skipped(f"{host.SCRATCH}/basis")  # Without that record, no file is shared.
+                yield from Generation("basis").entries()
 
     _enter(folder, basis=basis)
     present = listing.walk(only=os.fsencode(only), left_out=set(map(path_of, left_out)))
