@@ -64,6 +64,8 @@ def find_point(history: History, name: str) -> Point:
 
 
 def reason(point: Point) -> str:
+    if point.get("startedByRestoreOf") and not point["foreign"]:
+        return f"after a restore of {', '.join(point['startedByRestoreOf'])}"
     if point["store"] == "backup":
         return "by ANOTHER CLUSTER" if point["foreign"] else f"by schedule {point['schedule']}"
     if point["store"] == "replica":

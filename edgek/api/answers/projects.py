@@ -63,6 +63,7 @@ class Point(TypedDict):
     newestPartAt: NotRequired[str]  # This key and the next two are not in a local point.
     partTimes: NotRequired[dict[str, str]]  # by claim, if the point is not of one instant
     schedule: NotRequired[str]
+    startedByRestoreOf: NotRequired[list[str]]  # only in a backup that other projects caused
     partial: bool
     reason: str
     versions: list[WorkloadImage]

@@ -67,6 +67,7 @@ class OtherPoint:
     is_whole: bool = True  # It has every claim that was to be copied.
     is_one_instant: bool = True
     is_foreign: bool = False  # Another cluster has made it.
+    after_restore_of: tuple[str, ...] = ()  # the other projects whose restore started the backup
 
     @property
     def name(self) -> str:

@@ -87,7 +87,7 @@ async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> Non
             await _fetch_here(context, other, point.key.name, only_stages)
             continue
         answers.require_reachable(context, node, "the project's data", "")
-        pairs = {"source": orjson.dumps(asdict(other)).decode(), "name": point.key.name}
+        pairs = {"source": orjson.dumps(encode(other)).decode(), "name": point.key.name}
         query = Query((*pairs.items(), ("stage", str(only_stages))))
         call = Call("POST", f"{PATH}/{other.project}/fetch", query)
         answer = orjson.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
@@ -169,6 +169,11 @@ def require_administrator(context: Context, what: str) -> None:
         raise Forbidden(f"only a cluster administrator reads {what}")
 
 
+def encode(other: OtherPoint) -> Document:
+    """Return a point for another member. An older one refuses a field that it does not know."""
+    return {key: value for key, value in asdict(other).items() if key != "after_restore_of"}
+
+
 def decode(doc: Mapping[str, Any]) -> OtherPoint:
     """Return the point that another member has sent."""
     parts = {claim: Part(**part) for claim, part in doc["parts"].items()}
@@ -222,7 +227,7 @@ async def _own_replica(context: Context, project: str, former: str) -> Document:
             point = other_points.of_replicas(kept.point)
             workloads = kept.workloads
     ran = RestorePoint(spec=RestorePointSpec(workloads=workloads))
-    return {"point": asdict(point), "versions": unstructure(ran)}
+    return {"point": encode(point), "versions": unstructure(ran)}
 
 
 async def _pack(context: Context, project: str, claim: str, time: int, send: Send) -> None:

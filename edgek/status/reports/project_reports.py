@@ -283,7 +283,7 @@ def other_item(other: OtherPoint, snapshot: Snapshot) -> answers.Point:
     away = [node for node in nodes if replicas.is_lost(node, snapshot)]
     part_times = {claim: times.epoch_to_wire(part.time) for claim, part in other.parts.items()}
     taken_at = times.epoch_to_wire(other.taken_at)
-    return {
+    item: answers.Point = {
         "name": other.name,
         "store": other.store,
         "foreign": other.is_foreign,
@@ -304,6 +304,9 @@ def other_item(other: OtherPoint, snapshot: Snapshot) -> answers.Point:
         "lacks": list(other.lacks),
         "problem": f"node {away[0]} is unreachable" if away else "",
     }
+    if other.after_restore_of:
+        item["startedByRestoreOf"] = list(other.after_restore_of)
+    return item
 
 
 def snapshot_plan(project: Project) -> answers.SnapshotPlan:

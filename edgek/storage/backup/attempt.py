@@ -47,7 +47,9 @@ log = logging.getLogger(__name__)
 STEP_S = 86400.0  # after which the sending, or the check and removal, are interrupted
 ROUNDS_MAX = 12  # in which a run takes the objects again, because a project has changed
 CHANGED_S = 10.0  # between those rounds
-EXTRA = "extra"  # in the status's facts: "true" if the run follows a rollback or a restore
+# In the status's facts, if the run follows a rollback or a restore: the tags that name the restored
+# projects, or "true" from an older member.
+EXTRA = "extra"
 
 
 class Attempt:
@@ -211,6 +213,7 @@ class Attempt:
             await self._mark_emptied(run.own(saved), set(parts.ids.values()))
         facts = run.missing(parts.errors)
         marks = run.marks(parts.ids, facts) + [layout.EXTRA] * bool(reporter.fact(EXTRA))
+        marks += (tag for tag in reporter.fact(EXTRA).split() if tag.startswith(layout.RESTORED))
         same = (each for each in run.own(saved) if each.id == reporter.schedule.status.point)
         if any(set(marks) == set(each.tags[len(run.tags) :]) for each in same):
             return

@@ -31,13 +31,18 @@ def latest(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> float:
 
 def need_run(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> bool:
     """Return whether a rollback or restore has ended that began after the schedule's last run."""
+    rewound = since_last_run(schedule, snapshot, now)
+    return any(not projects.is_reverting(project, snapshot) for project in rewound)
+
+
+def since_last_run(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> set[str]:
+    """Return the projects whose rollback or restore began after the schedule's last run."""
     status = schedule.status
     if COVERED in status.facts:  # Unlike the run's time, this is by the rewinding host's clock.
         covered = float(status.facts[COVERED])
     else:
         covered = times.to_epoch(status.start_time) if status.start_time else now
-    rewound = {project for project, time in _rewinds(schedule, snapshot, now) if time > covered}
-    return any(not projects.is_reverting(project, snapshot) for project in rewound)
+    return {project for project, time in _rewinds(schedule, snapshot, now) if time > covered}
 
 
 def _rewinds(

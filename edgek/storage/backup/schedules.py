@@ -27,6 +27,7 @@ from edgek.storage.backup.attempt import EXTRA, Attempt
 from edgek.storage.backup.hosts import Hosts
 from edgek.storage.backup.rehearsals import Rehearsals
 from edgek.storage.backup.status import Reporter
+from edgek.storage.offsite import layout
 from edgek.util.backoff import next_backoff_s
 from edgek.util.nursery import tasks
 
@@ -111,7 +112,9 @@ class _Leader:
         schedule = reporter.schedule
         requested = schedule.is_requested()
         rewound_at = rewinds.latest(schedule, reporter.cache.snapshot, reporter.wall())
-        facts = {EXTRA: "true" if is_extra else "", rewinds.COVERED: str(rewound_at)}
+        restored = rewinds.since_last_run(schedule, reporter.cache.snapshot, reporter.wall())
+        tags = [f"{layout.RESTORED}={project}" for project in sorted(restored)]
+        facts = {EXTRA: " ".join(tags) if is_extra else "", rewinds.COVERED: str(rewound_at)}
         if requested:  # The person may just have followed it.
             facts[REMEDY] = ""
         if reporter.fact(cleanup.PRUNE) == cleanup.DONE:

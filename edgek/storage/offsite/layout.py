@@ -12,7 +12,8 @@ A point in time is written after its parts. A snapshot that no point names is a 
 inconsistent. A volume or path without files also has the tag `empty`. A point that lacks a
 consistent copy of some places has `gaps=COUNT`, and names them with `without=` or `inconsistent=`.
 It is still complete, which means that it has all that its schedule asked for. An `extra` point
-follows a rollback or a restore, and does not count towards `keep`. A volume has the tag
+follows a rollback or a restore, and does not count towards `keep`. It has `restored=NS` for each
+project that caused it, unless an older release has written it. A volume has the tag
 `size=BYTES:USED` of `sizes.py`, and `many-files` if it has thousands, unless a release up to
 2026.12.4 has saved it. It has `changing=QUOTED_PATH` for some of the files that a program outside
 the containers changed during the freeze, which are saved as they were read. If the freeze had to
@@ -49,6 +50,7 @@ CONFINED = ("volume", "copy")  # These jobs of the worker need a mount namespace
 FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY, EXTRA = "point", "partial", "empty", "extra"
+RESTORED = "restored"
 ATTRIBUTES = "attributes.gz"  # See `saved_attributes.py`.
 MANY_FILES, CHANGING = "many-files", "changing"
 NO_ROOM, UNVERIFIED = "NoRoom", "Unverified"  # reasons for which a restore fails on its own host
@@ -101,6 +103,11 @@ class ProjectPoint(NamedTuple):
     parts: dict[str, Saved]  # by the claim's name. A part's `host` is the node that had the claim.
     is_whole: bool  # It has every volume of the project that the schedule asked for.
     is_one_instant: bool  # The parts of each host are of one instant, and fit the objects.
+
+    def after_restore_of(self, project: str) -> tuple[str, ...]:
+        """Return the projects whose restore started the backup, unless this is one of them."""
+        restored = self.point.all(RESTORED)
+        return () if project in restored else tuple(restored)
 
     def spans_hosts(self) -> bool:
         """Return whether the parts are from several hosts, each of which had its own instant."""

@@ -134,6 +134,7 @@ async def _in_repository(
             is_one_instant=(point.is_one_instant or len(point.parts) == 1)
             and not point.spans_hosts(),
             is_foreign=not is_own(point),
+            after_restore_of=point.after_restore_of(project),
         )
         for point in points
     ]

@@ -83,6 +83,8 @@ class StoresWorld(FailoverWorld, WithBackups):
 
         self.net.run(600, until=has_one)
         expect(has_one(), "the newest backup is from before the restore")
+        restored = self.repository.points()[-1].saved.all("restored")
+        expect(restored == [PROJECT], f"the newest backup follows a restore of {restored}")
         names = {f"backup-{point.saved.id}" for point in self.repository.points()}
         expect(self.backup in names, "the backup from before the restore is gone")
 
