@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 import sys
 from functools import partial
@@ -21,6 +20,7 @@ from edgek.host.install.grants import folder as grants
 from edgek.host.install.system import InstallError, exclusive
 from edgek.host.mounts.folders import Folder, Folders, command
 from edgek.procedures.homes import missing_data
+from edgek.procedures.hosts import local_files
 
 
 @click.command(
@@ -82,7 +82,7 @@ def _grant(
 ) -> None:
     with common.as_failure(), exclusive():
         granted = [entry.grant for entry in ledger.recorded() if not entry.pending]
-        real = Path(os.path.realpath(path))
+        real = local_files.real_path(path)
         # A hostPath need not say that it names a file, so edgek may have printed the file's path.
         path = real.parent if real.is_file() else path
         missing_data.refuse_to_create(real)

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.host.install.grants.folder import subordinate_ids
+from edgek.host.install.grants.views import opened_exactly
 from edgek.host.install.system import RUN, STATE, USER, VENV, InstallError, run
 from edgek.host.runtime.ids import IdMap
 from edgek.util import atomic
@@ -57,7 +58,10 @@ def write(export: Export, report: Callable[[str], None]) -> None:
     """
     target = export.target
     try:
-        with tempfile.TemporaryDirectory(".unfinished", f"{target.name}.", target.parent) as draft:
+        with (
+            opened_exactly(target.parent),  # A pod may have made a link before it stopped.
+            tempfile.TemporaryDirectory(".unfinished", f"{target.name}.", target.parent) as draft,
+        ):
             for name, source in export.volumes.items():
                 report(f"Writing {target / name}")
                 run("cp", "-aT", "--reflink=auto", "--", source.resolve(), Path(draft, name))

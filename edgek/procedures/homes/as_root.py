@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 
+from edgek.client.failure import Failure
 from edgek.host.install import project_home, project_rename
 from edgek.host.install.project_home import Request
+from edgek.procedures.hosts import local_files
 from edgek.procedures.install_errors import as_failure
 
 STEPS = ("survey", "write", "examine", "set-aside", "look", "rename", "release")
@@ -28,17 +31,28 @@ def decode(text: str) -> Request:
 def carry_out(step: str, request: Request) -> Mapping[str, object]:
     """Return the answer of `edgek host home`. Raises Failure."""
     with as_failure():
-        if step == "survey":
-            return project_home.survey(request)
+        if step in ("survey", "look"):
+            return _plan(step, request)
         if step == "examine":
             return project_home.examine(request.data)
         if step == "set-aside":
             return project_home.set_aside(request.data)
-        if step == "look":
-            return project_rename.look(request)
         if step == "rename":
             project_rename.rename(request)
             return {"notes": []}
         if step == "release":
             return {"notes": project_rename.release(request)}
         return {"keptAside": project_home.write(request)}
+
+
+def _plan(step: str, request: Request) -> Mapping[str, object]:
+    """Carry out a step that finds the path without links. Those that write then follow none."""
+    real = None
+    if os.geteuid() == 0 and os.path.isabs(request.path):
+        real = local_files.real_path(request.path)
+        for name in request.data if step == "survey" else ():  # These folders get grants.
+            local_files.real_path(real / name)
+    found = project_home.survey(request) if step == "survey" else project_rename.look(request)
+    if real and found["path"] != str(real):
+        raise Failure(f"{request.path} now leads to {found['path']}", "run the command again")
+    return found

@@ -49,6 +49,15 @@ def folder(path: str | Path) -> Iterator[int]:
         yield fd
 
 
+def real_path(path: str | Path) -> Path:
+    """Return a path without its links, for root's work by path, also through sudo.
+
+    The path need not exist. The work itself must follow no link, since one may appear later."""
+    with ExitStack() as stack, _naming(path):
+        directory, rest = _walk(Path(path), stack, for_root=True)
+        return Path(os.readlink(_through(directory)), rest)
+
+
 def make_folders(path: str | Path) -> None:
     """Create a folder, and those above it that are missing."""
     if not _is_guarded():
@@ -101,8 +110,10 @@ def _is_guarded() -> bool:
     return os.geteuid() == 0 and hasattr(os, "O_PATH")
 
 
-def _walk(path: Path, stack: ExitStack) -> tuple[int, str]:
-    """Do the work of `located`. The descriptors stay open until the stack is closed."""
+def _walk(path: Path, stack: ExitStack, *, for_root: bool = False) -> tuple[int, str]:
+    """Do the work of `located`. The descriptors stay open until the stack is closed.
+
+    With `for_root`, root's rule holds for any user, and the name is all that cannot be entered."""
     directory = stack.enter_context(opened(path.root or ".", _FOLDER))
     parts = list(path.parts)
     links = 0
@@ -110,8 +121,10 @@ def _walk(path: Path, stack: ExitStack) -> tuple[int, str]:
         name = parts.pop(0)
         try:
             fd = stack.enter_context(opened(name, os.O_PATH | os.O_NOFOLLOW, directory))
-        except FileNotFoundError:
-            if parts:
+        except (FileNotFoundError, PermissionError) as error:
+            if for_root and ".." not in parts:
+                return directory, os.path.join(name, *parts)
+            if parts or isinstance(error, PermissionError):
                 raise
             return directory, name
         status = os.fstat(fd)
@@ -120,16 +133,16 @@ def _walk(path: Path, stack: ExitStack) -> tuple[int, str]:
         elif stat.S_ISLNK(status.st_mode) and not _is_stream(directory, name):
             target = os.readlink("", dir_fd=fd)
             link = Path(os.readlink(_through(directory)), name)
-            if os.geteuid() == 0 and _may_be_a_containers(link, status.st_uid):
+            if (for_root or os.geteuid() == 0) and _may_be_a_containers(link, status.st_uid):
                 raise refusal(link, target)
             links += 1
             if links > LINKS_MAX:
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
             parts[:0] = Path(target).parts
-        elif parts:
+        elif parts and (not for_root or ".." in parts):
             raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR))
         else:
-            return directory, name
+            return directory, os.path.join(name, *parts)
     return directory, "."
 
 

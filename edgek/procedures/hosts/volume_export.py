@@ -10,6 +10,8 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.install.plain_volumes import Export
+from edgek.procedures.hosts import local_files
+from edgek.procedures.install_errors import as_failure
 
 DEFAULT_TARGET = "/srv/edgek-volumes"
 
@@ -34,7 +36,8 @@ def choose(target: Path | None, console: Console) -> Export | None:
         if not console.confirm("Write them out as plain folders, with their owners?", default=True):
             return None
         target = Path(console.prompt("Into which new folder?", default=DEFAULT_TARGET))
-    return Export(target.expanduser().resolve(), volumes)
+    with as_failure():
+        return Export(local_files.real_path(target.expanduser()), volumes)
 
 
 def _local_volumes() -> dict[str, Path]:

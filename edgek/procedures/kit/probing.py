@@ -11,6 +11,7 @@ from edgek.api.answers.backups import Disk, Probe
 from edgek.client import backups
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.hosts import local_files
 from edgek.storage.offsite import states
 
 Agree = Callable[[Iterable[str]], None]  # shows a step that must precede the plan, and asks
@@ -54,6 +55,8 @@ def directory_command(client: Client, path: str, answer: Probe) -> list[str]:
         raise Failure(f"there is no directory {os.path.dirname(path)} on {node}", hint)
     if answer["disk"].get("isReadOnly"):
         raise not_writable(path, answer)
+    if not client.remote:
+        path = str(local_files.real_path(path))
     if answer["state"] == states.NO_DIRECTORY:
         return ["install", "-d", "-m", "700", "-o", uid, "-g", gid, "--", path]
     if client.remote:
@@ -65,7 +68,7 @@ def directory_command(client: Client, path: str, answer: Probe) -> list[str]:
     if names and not {"config", "keys"} <= names:
         hint = f"name a directory of its own, such as {os.path.join(path, 'edgek')}"
         raise Failure(f"{path} has files, and is no restic repository", hint)
-    return ["chown", "-RH", f"{uid}:{gid}", "--", path]
+    return ["chown", "-hR", f"{uid}:{gid}", "--", path]
 
 
 def shown(command: list[str]) -> str:
@@ -77,8 +80,9 @@ def run(client: Client, command: list[str], node: str) -> None:
     systems refuse a new owner although anybody may write, and others ignore it. Raises Failure."""
     if client.remote:
         raise Failure("the repository needs a directory", f"run on {node}: {shown(command)}")
-    done = _as_root(command)
     path = command[-1]
+    local_files.real_path(path)  # A person may have taken long to agree.
+    done = _as_root(command)
     answer = backups.probe(client, node, path, {})
     if answer["state"] in (states.NO_DIRECTORY, states.CLOSED, states.BLOCKED):
         raise not_writable(path, answer, done.stderr)

@@ -40,6 +40,7 @@ class FakeSite:
         self.steps_left = -1
         self.loses_answer = self.is_unreadable = False
         self.read_with = []
+        self.remote = None
         monkeypatch.setattr(person, "home", lambda: str(home))
         monkeypatch.setattr(command, "Client", lambda: self)
         for name in ("create", "patch"):
