@@ -93,10 +93,17 @@ def snapshot(client: Client, project: str, *, dry_run: bool = False) -> answers.
 
 
 def plan_restore(
-    client: Client, project: str, point: str, *, node: str = "", discard: bool = False
+    client: Client,
+    project: str,
+    point: str,
+    *,
+    node: str = "",
+    discard: bool = False,
+    files: bool = False,
 ) -> answers.RestorePlan:
-    """Say what a restore would do. If the project's host is lost, it would come back on `node`."""
-    query = {"point": point, "node": node, "dryRun": "All"}
+    """Say what a restore would do. If the project's host is lost, it would come back on `node`.
+    With `files`, the agent compares the present files with those of a local point."""
+    query: dict[str, str | bool] = {"point": point, "node": node, "dryRun": "All", "files": files}
     return cast(
         "answers.RestorePlan", call(client, "POST", project, "restore", discard=discard, **query)
     )
@@ -110,8 +117,9 @@ def begin_restore(
     discard: bool = False,
     is_confirmed: bool = False,
     path: str = "",
-) -> str:
-    """Ask for a planned restore, wait while its point is fetched, and return the request's id.
+    files: bool = False,
+) -> answers.RewindPlan:
+    """Ask for a planned restore, wait while its point is fetched, and return it with its request.
 
     For a project whose host is lost, the caller has made sure that this host is off. `path` is then
     the project's future folder, and the restore is done at once, without a request."""
@@ -121,6 +129,7 @@ def begin_restore(
         "point": point["name"],
         "discard": discard,
         "confirmed": is_confirmed,
+        "files": files,
     }
     if "lostNodes" in plan:
         query.update(node=plan["node"], path=path, force=True)
@@ -138,7 +147,7 @@ def begin_restore(
     if "problem" in answer:
         raise Failure(f"{project} was not restored: {one_line(answer['problem'])}")
     records.show_warnings(answer)
-    return str(answer["request"])
+    return cast("answers.RewindPlan", answer)
 
 
 def cancel_restore(client: Client, project: str, *, dry_run: bool) -> answers.CancelledRestore:

@@ -130,6 +130,15 @@ class MissingImage(TypedDict):
     running: bool
 
 
+class FileChanges(TypedDict):
+    """How many files a restore brings back, changes and removes."""
+
+    back: int
+    changed: int
+    gone: int
+    first: dict[str, str]  # a printable path for each of those, if the client may read the files
+
+
 class _Restore(TypedDict):
     project: str
     point: Point
@@ -148,6 +157,7 @@ class RewindPlan(_Restore):
     doneUndoPoint: str
     fetch: NotRequired[Fetch]  # only for a replica or a backup
     missingImages: NotRequired[list[MissingImage]]  # only in a dry run, and after 2026.12.4
+    files: NotRequired[FileChanges | None]  # on request, once the point is local
 
 
 @final

@@ -57,7 +57,7 @@ def by_point(client: Client, target: Target, doc: Doc) -> bool:
             f"this stops {members}, and puts their versions and {claims} back to "
             f"{points.title(plan['point'])}{notes}. The present is saved as a restore point"
         )
-        request = projects.begin_restore(client, plan, console)
+        request = projects.begin_restore(client, plan, console)["request"]
     state = projects.follow_request(
         client, project, request, console, "to follow it, run this again"
     )

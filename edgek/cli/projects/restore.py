@@ -11,7 +11,7 @@ import click
 from edgek.cli import naming, options
 from edgek.cli.output import reports
 from edgek.cli.projects import common, listing, move
-from edgek.client.console import Console
+from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.move import planning as move_planning
@@ -140,12 +140,16 @@ def _whole_project(
 def _one_file(
     client: Client, path: str, wanted: RestoreOptions, console: Console, form: str
 ) -> None:
-    from edgek.procedures.restore import one_file
+    from edgek.procedures.restore import older_version, one_file
 
     plan = one_file.plan(client, path, wanted, console)
     common.show_plan(plan, form, dry_run=wanted.dry_run)
-    if not wanted.dry_run:
-        reports.show(one_file.run(plan, console), form)
+    if wanted.dry_run:
+        return
+    result = one_file.run(plan, console)
+    if result.get("isEqual"):
+        say_lines(console, [older_version.advice(client, path, plan, console)])
+    reports.show(result, form)
 
 
 def _arguments(

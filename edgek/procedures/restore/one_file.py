@@ -32,7 +32,7 @@ from edgek.storage.worker.folders.differences import listed
 from edgek.util.humanize import binary_size, counted
 
 
-class _NotInPoint(Failure):
+class NotInPoint(Failure):
     """The point lacks the path."""
 
 
@@ -90,6 +90,7 @@ class ReplaceOwnFile(NamedTuple):
     path: str
     content: bytes
     kept: str  # the new name of the present file, or "" if there is none
+    is_equal: bool = False  # The present file has this content already.
 
 
 class Plan(NamedTuple):
@@ -109,6 +110,8 @@ class Plan(NamedTuple):
                     f"{mount['service']} mounts {step.source.title(mount['path'])} by name, so it "
                     "reads and writes the present file until you restart it."
                 )
+        elif isinstance(step, ReplaceOwnFile) and step.is_equal:
+            yield f"{self.what} equals the present one, so nothing is changed."
         elif isinstance(step, ReplaceOwnFile):
             keeps = f" The present one is kept beside it as {step.kept}." if step.kept else ""
             yield f"This writes {self.what} to {step.path}.{keeps}"
@@ -139,21 +142,24 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
     """Find a path in the point, and check that it can be written. For a time, that is the newest
     good point which has the path. Raises Failure."""
     if options.at is None:
-        return _plan_from(
+        return plan_from(
             client, planning.point_name(client, options, console), path, options, console
         )
     fitting = planning.points_up_to(client, options.project, options.at, console)
     flawed = [point for point in fitting if not choice.is_good(point)]
-    for point in filter(choice.is_good, fitting):
+    good = filter(choice.is_good, fitting)
+    for point in sorted(good, key=lambda it: "startedByRestoreOf" in it):
         try:
-            found = _plan_from(client, point["name"], path, options, console)
+            found = plan_from(client, point["name"], path, options, console)
         except Failure as failure:
             is_away = point["problem"] and failure.reason in ("NotFound", "ServiceUnavailable")
-            if not (is_away or isinstance(failure, _NotInPoint)):
+            if not (is_away or isinstance(failure, NotInPoint)):
                 raise
             say_lines(console, [f"{point['name']} is passed over: {failure.message}."])
         else:
-            say_lines(console, choice.passed_over_lines(flawed, point))
+            incidental = [it for it in fitting if "startedByRestoreOf" in it and it not in flawed]
+            passed = flawed if point in incidental else [*flawed, *incidental]
+            say_lines(console, choice.passed_over_lines(passed, point))
             return found._replace(
                 follows_emptying=any(it["standing"] == "Doubtful" for it in flawed)
             )
@@ -162,7 +168,7 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
     raise Failure(f"no good restore point up to that time has {path}", hint)
 
 
-def _plan_from(
+def plan_from(
     client: Client, point: str, path: str, options: RestoreOptions, console: Console
 ) -> Plan:
     about = projects.point_contents(client, options.project, point)
@@ -185,17 +191,23 @@ def run(plan: Plan, console: Console) -> Doc:
         _copy_out(step, console)
         say_lines(console, [f"{plan.what} is in {step.path}."])
         return plan.document()
+    if isinstance(step, ReplaceOwnFile) and step.is_equal:
+        return {**plan.document(), "isEqual": True}
     require_consent(console, yes=plan.options.yes)
     if isinstance(step, ReplaceOwnFile):
         _replace_own_file(step)
         say_lines(console, [f"{step.path} is back. To use it, run there: edgek compose up -d"])
         return plan.document()
     done = _relay(step.source, step.found, console)
-    say_lines(console, _result_lines(step.source, plan.what, done, step.restarts()))
+    is_equal = bool(done["unchanged"]) and not (done["added"] or done["replaced"])
+    if is_equal:
+        say_lines(console, [f"{plan.what} equals the present one, so no file was changed."])
+    else:
+        say_lines(console, _result_lines(step.source, plan.what, done, step.restarts()))
     if plan.follows_emptying:
         dismiss = f"edgek project dismiss {plan.options.project}"
         say_lines(console, [f"If all the removed files are back now, run: {dismiss}"])
-    counts = {key: done[key] for key in ("added", "replaced", "unchanged")}
+    counts = {key: done[key] for key in ("added", "replaced", "unchanged")} | {"isEqual": is_equal}
     return {**plan.document(), "kept": done["kept"] and step.source.title(done["kept"]), **counts}
 
 
@@ -277,7 +289,7 @@ def _find_in_point(client: Client, source: Source) -> Doc:
         f"edgek project restore {source.project} --at now --file {shlex.quote(source.title())}"
     )
     hint = f"to take the newest point that has it, run: {command}"
-    raise _NotInPoint(f"that point does not have {source.title()}", hint)
+    raise NotInPoint(f"that point does not have {source.title()}", hint)
 
 
 def _download(source: Source, size: int, directory: int, name: str, console: Console) -> None:
@@ -375,7 +387,16 @@ def _plan_own_file(
     path = posixpath.join(about["folder"], name)
     kept = f"{posixpath.basename(path)}.replaced-{time.strftime('%Y%m%d-%H%M%S')}"
     with _folder(posixpath.dirname(path)) as directory:
-        return ReplaceOwnFile(path, content, kept if _present_file(directory, path) else "")
+        if not _present_file(directory, path):
+            return ReplaceOwnFile(path, content, "")
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+        with (
+            suppress(PermissionError),
+            file_access.opened(posixpath.basename(path), flags, directory) as fd,
+        ):
+            if os.read(fd, len(content) + 1) == content:
+                return ReplaceOwnFile(path, content, "", is_equal=True)
+        return ReplaceOwnFile(path, content, kept)
 
 
 def _replace_own_file(step: ReplaceOwnFile) -> None:

@@ -7,9 +7,15 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import NamedTuple, NotRequired, TypedDict
 
-from edgek.api.answers.projects import CancelledRestore, Point, RewindPlan, StuckRestore
+from edgek.api.answers.projects import (
+    CancelledRestore,
+    FileChanges,
+    Point,
+    RewindPlan,
+    StuckRestore,
+)
 from edgek.client import following, projects
-from edgek.client.console import Console, require_consent
+from edgek.client.console import Console, require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -17,7 +23,7 @@ from edgek.procedures import local_time, points, readiness
 from edgek.procedures.points import workload_title
 from edgek.procedures.restore import missing_images, own_files
 from edgek.procedures.restore.options import RestoreOptions
-from edgek.util.humanize import binary_size
+from edgek.util.humanize import binary_size, counted
 
 DIFFERENCES_MAX = 12  # lines in the text
 
@@ -57,6 +63,8 @@ class Result(TypedDict):
     notes: list[str]
     differences: list[str]
     missingFiles: list[str]
+    files: NotRequired[FileChanges]  # as counted just before the project stopped
+    changesVersions: NotRequired[bool]
 
 
 class Restored(NamedTuple):
@@ -73,7 +81,12 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
     answer = plan.answer
     project = answer["project"]
     request = answer["doneRequest"] if plan.is_repeated else answer["request"]
-    request = request or _begin(client, plan, console)
+    files = None
+    if not request:
+        begun = _begin(client, plan, console)
+        request, files = begun["request"], begun.get("files")
+    if files and not answer.get("files"):
+        say_lines(console, [_forecast(files)])
     deadline = Deadline(timeout_s)
     hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
     state = projects.follow_request(client, project, request, console, hint, deadline)
@@ -95,11 +108,14 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
     }
     if "fetch" in answer:
         result["fetchedAs"] = local["name"]
+    if files:
+        result["files"] = files
+        result["changesVersions"] = bool(answer["changes"])
     return Restored(result, request, deadline, lacks_image=bool(waiting))
 
 
-def _begin(client: Client, plan: Plan, console: Console) -> str:
-    """Ask the person and then the agent, and return the request's id. Raises Failure."""
+def _begin(client: Client, plan: Plan, console: Console) -> RewindPlan:
+    """Ask the person and then the agent, and return its answer. Raises Failure."""
     answer, options = plan
     if not options.ignores_images:
         missing_images.refuse(answer, discards=options.discards)
@@ -107,7 +123,7 @@ def _begin(client: Client, plan: Plan, console: Console) -> str:
     # The question's promise holds even if the restore that this one replaces has ended.
     discard = options.discards and not answer["replaces"]
     return projects.begin_restore(
-        client, answer, console, discard=discard, is_confirmed=not options.yes
+        client, answer, console, discard=discard, is_confirmed=not options.yes, files=True
     )
 
 
@@ -151,6 +167,8 @@ def _plan_lines(plan: RewindPlan, *, discards: bool) -> Iterator[str]:
     for claim in plan["claims"]:
         place = claim["folder"] or f"volume {claim['name']}"
         yield f"  {place}: everything written since then is rewound"
+    if files := plan.get("files"):
+        yield f"  {_forecast(files)}"
     yield from (f"  {points.change_line(change)}" for change in plan["changes"])
     if all(points.versions(c["from"]) == points.versions(c["to"]) for c in plan["changes"]):
         yield "  no version changes"
@@ -184,11 +202,43 @@ def _replacement_lines(stuck: StuckRestore, *, discards: bool) -> Iterator[str]:
         yield "--discard-present has no effect: that point stays, and no room is freed."
 
 
+def _forecast(files: FileChanges) -> str:
+    return (
+        _counts(files, "will come back", "will change", "will go")
+        or "No file differs from that point."
+    )
+
+
+def _counts(files: FileChanges, *verbs: str) -> str:
+    """Say how many files come back, change and go, and name the first of each. "" means none."""
+    parts = list[str]()
+    counts = {"back": files["back"], "changed": files["changed"], "gone": files["gone"]}
+    for (kind, count), verb in zip(counts.items(), verbs, strict=True):
+        first = files["first"].get(kind)
+        names = f" ({first}{', ...' if count > 1 else ''})" if first else ""
+        parts.append(f"{count if parts else counted(count, 'file')} {verb}{names}")
+    return f"{parts[0]}, {parts[1]}, and {parts[2]}." if any(counts.values()) else ""
+
+
+def _outcome_lines(result: Result) -> Iterator[str]:
+    project = result["project"]
+    time = local_time.show(result["point"]["takenAt"])
+    if "files" not in result:
+        yield f"{project} is back at {time}."
+    elif counts := _counts(result["files"], "came back", "changed", "went"):
+        yield f"{project} is back at {time}. {counts}"
+    else:
+        if result["changesVersions"]:
+            yield f"{project} has its versions and settings of {time} again."
+        yield f"No file of {project} differed from the point of {time}."
+        yield f"If you miss a file, choose an older point from `edgek project history {project}`."
+
+
 def result_lines(result: Result) -> Iterator[str]:
     project = result["project"]
     differences = result["differences"]
     if not result["alreadyRestored"]:
-        yield f"{project} is back at {local_time.show(result['point']['takenAt'])}."
+        yield from _outcome_lines(result)
     yield from result["notes"]
     if differences:
         yield "Your files were not changed. These lines differ from the restored version:"

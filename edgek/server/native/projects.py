@@ -12,6 +12,7 @@ GET    /NAME/requests/ID                      how far a request is
 GET    /NAME/starts                           a stream of how far each service has started
 
 With `confirmed`, a person has agreed to the restore at a prompt, so it needs no dismissal.
+With `files`, the answer counts the files that change, except in a dry run before the fetch.
 
 A restore also takes a point of a replica or a backup, and then `takenAt`, which that must still
 have. It fetches the point before it answers, and reports a failure of that under "problem". If the
@@ -219,10 +220,10 @@ async def _restore(context: Context, name: str, request: Request) -> Answer:
     answer = reports.described_plan(project, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
     if dry_run(request):
-        answer = await _with_missing_images(answer, context, project, point)
+        answer = await _for_dry_run(answer, context, project, point, request)
     elif not request_id:
         await _require_whole(context, point, plan)
-        request_id = await _ask_restore(context, project, point, request)
+        return Reply.json(await _count_and_ask(answer, context, project, point, request))
     return Reply.json({**answer, "request": request_id})
 
 
@@ -252,7 +253,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     answer = restore_other.fetch_plan(project, other, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
     if dry_run(request):
-        answer = await _with_missing_images(answer, context, project, point)
+        answer = await _for_dry_run(answer, context, project, point, request)
     if request_id or dry_run(request):
         return Reply.json({**answer, "request": request_id})
 
@@ -266,10 +267,7 @@ async def _restore_other(context: Context, project: Project, request: Request) -
         await _history(context, project)
         await other_points.fetch(context, other, point)
         await commit(context, fetched_points.create_point(point, contents, snapshot))
-        asked = _request_under_way(
-            context, project, point, restore_plan.of(point, snapshot), discards
-        )
-        return {**answer, "request": asked or await _ask_restore(context, project, point, request)}
+        return await _count_and_ask(answer, context, project, point, request)
 
     return await slow_answer(fetch_and_ask)
 
@@ -284,12 +282,43 @@ async def _require_whole(context: Context, point: RestorePoint, plan: restore_pl
             await other_points.damaged_paths(context, project, claim.name, claim.node, name)
 
 
-async def _with_missing_images(
-    plan: answers.RewindPlan, context: Context, project: Project, point: RestorePoint
+async def _for_dry_run(
+    plan: answers.RewindPlan,
+    context: Context,
+    project: Project,
+    point: RestorePoint,
+    request: Request,
 ) -> answers.RewindPlan:
     from edgek.server.native import missing_images
 
+    if project.snapshot.find(point.key) and not reports.open_request(project, group_record.RESTORE):
+        plan = await _with_files(plan, context, point, request)
     return await missing_images.added_to(plan, context, project, point)
+
+
+async def _count_and_ask(
+    plan: answers.RewindPlan,
+    context: Context,
+    project: Project,
+    point: RestorePoint,
+    request: Request,
+) -> answers.RewindPlan:
+    """Ask for the restore of a local point, unless another client has done so meanwhile."""
+    plan = await _with_files(plan, context, point, request)
+    present = restore_plan.of(point, project.snapshot)
+    asked = _request_under_way(context, project, point, present, request.query.flag("discard"))
+    return {**plan, "request": asked or await _ask_restore(context, project, point, request)}
+
+
+async def _with_files(
+    plan: answers.RewindPlan, context: Context, point: RestorePoint, request: Request
+) -> answers.RewindPlan:
+    from edgek.server.volumes import file_changes
+
+    if not request.query.flag("files"):
+        return plan
+    claims = [claim["name"] for claim in plan["claims"]]
+    return {**plan, "files": await file_changes.count(context, point, claims)}
 
 
 def _request_under_way(

@@ -5,6 +5,7 @@ Members ask each other below /apis/edgek.dev/v1/projects/NAME, with the client's
 GET  /replica[?former=POINT]        this node's copies as they are on its disk, with their versions
 GET  /replica/CLAIM?time=           a tar archive of one, unless it has been renewed since
 GET  /replica/CLAIM/damage?time=|point=  compares that, or the claim's snapshot, with its listing
+GET  /replica/CLAIM/changes?point=  counts the files that a restore of that snapshot would change
 POST /fetch?source=&name=[&stage=]  makes this node's snapshots `name`, or only stages their files
 """
 
@@ -31,7 +32,7 @@ from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.streams import forward
-from edgek.server.volumes import answers
+from edgek.server.volumes import answers, file_changes
 from edgek.storage import programs
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.operations import former_replicas, lookup, other_points
@@ -141,6 +142,10 @@ async def serve_member(
             where = context.config.node_name, query.get("point"), query.integer("time") or 0
             paths = await damaged_paths(context, project, claim, *where)
             return Reply(body=json.dumps(paths).encode())  # A path may not be UTF-8.
+        case ("GET", "replica", claim, "changes"):
+            project_rights.require_snapshot(project, context.rights)
+            point = query.get("point")
+            return Reply.json(await file_changes.count_here(context, project, claim, point))
         case ("GET", "replica", claim):
             project_rights.require_snapshot(project, context.rights)
             pace = answers.pacer_of(context, request).pace

@@ -622,7 +622,7 @@ def damage_summary(found: Mapping[str, Any], shown: int = 10) -> str:
 def worker_command(do: str, **job: Any) -> list[str]:
     """Return the command line that runs `worker.py` with the job `do`."""
     confines = do in ("send", "receive", "put", "rewind", "rewind_cost", "snapshot_cost")
-    confines |= do in ("unportable", "make_draft", "put_draft", "compare_digests")
+    confines |= do in ("unportable", "make_draft", "put_draft", "compare_digests", "rewind_changes")
     own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
     python = [sys.executable, "-I", "-S", "-c", _START, LOCATION]
     return [*own_mounts, *python, json.dumps({"do": do, **job})]

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import trio
 
@@ -36,6 +36,9 @@ from edgek.storage.local.directories import STOPPED_POLL_S, Directories
 from edgek.storage.worker.folders.differences import listed, shortened
 from edgek.storage.worker.folders.sub_folders import Folder
 from edgek.util.classes import field, frozen
+
+if TYPE_CHECKING:
+    from edgek.api.answers.projects import FileChanges
 
 log = logging.getLogger(__name__)
 
@@ -241,12 +244,22 @@ class Points:
         self, volume: PersistentVolume, name: str, left_out: Sequence[str] = ()
     ) -> Estimate:
         """Estimate what a rewind to the snapshot `name` would write. Raises if it is impossible."""
+        return Estimate(**await self._compare("rewind_cost", volume, name, left_out))
+
+    async def changes(
+        self, volume: PersistentVolume, name: str, left_out: Sequence[str]
+    ) -> FileChanges:
+        """Count the files that a rewind to the snapshot `name` would change."""
+        return cast("FileChanges", await self._compare("rewind_changes", volume, name, left_out))
+
+    async def _compare(
+        self, do: str, volume: PersistentVolume, name: str, left_out: Sequence[str]
+    ) -> Any:
         await self._folders.writable_disk(volume)
         stored = await self._find(volume, name)
         job = await self._job(volume, await self._plan(volume, name, "", left_out, stored), stored)
         with advising_grant(volume, volume.path()):
-            cost = await self._copies.query(f"restore {volume.data_path()}", "rewind_cost", **job)
-        return Estimate(**cost)
+            return await self._copies.query(f"restore {volume.data_path()}", do, **job)
 
     async def restore(
         self,

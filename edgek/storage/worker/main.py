@@ -40,6 +40,7 @@ QUERIES: dict[str, Callable[..., object]] = {
     "sub_folders": sub_folders.measure,
     "snapshot_cost": rewind.snapshot_cost,
     "rewind_cost": rewind.rewind_cost,
+    "rewind_changes": rewind.rewind_changes,
 }
 
 

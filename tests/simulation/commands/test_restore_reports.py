@@ -1,5 +1,12 @@
 """What a restore says of the files that it changes, and of the backup that it starts."""
 
+import pytest
+
+from edgek.errors import UnknownRoute
+from edgek.server.volumes import file_changes
+from tests.simulation.commands.site import COMPOSE_FILE
+from tests.simulation.storage.tasks import Patched
+
 
 def backups(site, project):
     history = site.read(f"edgek project history {project}")
@@ -14,3 +21,71 @@ def test_the_backup_after_a_restore_is_marked_for_other_projects_only(site):
     assert marks == [None, ["shop"]]
     assert [item.get("startedByRestoreOf") for item in backups(site, "shop")] == [None, None]
     assert "after a restore of shop" in site.run("edgek project history shop-two")
+
+
+@pytest.mark.parametrize("on", ["n1", "n2"])
+def test_a_restore_counts_the_files_of_every_claim(site, on):
+    site.shop.write()
+
+    output = site.run(f"edgek project restore shop {site.point} --yes", on=on)
+
+    assert "0 files will come back, 2 will change (db:writes, ...), and 0 will go." in output
+    assert "0 files came back, 2 changed (db:writes, ...), and 0 went." in output
+
+
+def test_the_files_of_a_backup_are_counted_after_the_fetch(site):
+    site.shop.write()
+    (backup,) = backups(site, "shop")
+    command = f"edgek project restore shop {backup['name']}"
+    assert "files" not in site.read(f"{command} --dry-run")
+    assert site.read(f"{command} --yes")["files"]["changed"] == 2
+
+
+def test_a_restore_that_changes_no_file_does_not_say_that_the_project_is_back(site):
+    site.run(f"{site.shop.compose} stop")
+    point = site.read("edgek project snapshot shop")["point"]["name"]
+
+    output = site.run(f"edgek project restore shop {point} --yes")
+
+    assert "No file of shop differed" in output
+    assert "is back" not in output
+
+
+def test_an_older_member_hinders_no_restore(site):
+    async def unknown(*_):
+        raise UnknownRoute()
+
+    with Patched([(file_changes, "count_here", unknown)]):
+        output = site.run(f"edgek project restore shop {site.point} --yes", on="n2")
+    assert "shop is back at" in output
+    assert "came back" not in output
+
+
+def test_an_equal_file_leads_to_the_next_older_point_in_which_it_differs(site):
+    site.shop.write()
+    site.run(f"{site.shop.compose} stop")
+    *_, point = (site.read("edgek project snapshot shop")["point"]["name"] for _ in range(2))
+
+    output = site.changes_nothing(f"edgek project restore shop {point} --file db:writes --yes")
+
+    assert "equals the present one" in output
+    assert "is back" not in output
+    assert (
+        f"edgek project restore shop backup-{site.world.repository.points()[0].saved.id} " in output
+    )
+
+
+def test_an_equal_compose_file_is_left_alone(site):
+    output = site.changes_nothing(f"edgek project restore shop {site.point} --file compose.yaml")
+
+    assert "No older good point has another version" in output
+    assert not list(site.shop.folder("n1").glob("*.replaced-*"))
+
+
+def test_an_older_compose_file_is_told_apart_by_its_content(site):
+    site.up(f"{COMPOSE_FILE}# edited\n")
+    point = site.read("edgek project snapshot shop")["point"]["name"]
+
+    output = site.changes_nothing(f"edgek project restore shop {point} --file compose.yaml")
+
+    assert "It differs in the point of" in output

@@ -68,6 +68,12 @@ def _cost(folder: str) -> rewind.Cost:
     return rewind.Cost(written_bytes=size, size_bytes=size, growth_bytes=size, open_bytes=0)
 
 
+def _changes(folder: str, target: str) -> dict[str, Any]:
+    """As `rewind.rewind_changes`, for a volume with one file."""
+    first = {} if read(folder) == read(f"{target}/data") else {"changed": CONTENT}
+    return {"back": 0, "changed": len(first), "gone": 0, "first": first}
+
+
 def _keep(directory: str, name: str, source: str, only: str, record: dict[str, Any]) -> None:
     """As `fetched.keep`, without the list of files."""
     place = stored.lock(directory, name)
@@ -167,6 +173,10 @@ class _Worker:
                 _keep(**job)
             elif do in ("snapshot_cost", "rewind_cost"):
                 self._stdout.send_nowait(json.dumps(_cost(job["folder"])).encode())
+            elif do == "rewind_changes":
+                self._stdout.send_nowait(
+                    json.dumps(_changes(job["folder"], job["target"])).encode()
+                )
             elif do in _CHECKS:
                 await self._drive.work()
                 self._stdout.send_nowait(json.dumps(_CHECKS[do](**job)).encode())

@@ -27,6 +27,7 @@ from edgek.storage.worker.folders.rewind_plan import (
     Plan,
     Row,
     Scope,
+    change_of,
     differing_rows,
     has_same_content,
     is_unchanged,
@@ -37,9 +38,11 @@ from edgek.storage.worker.folders.rewind_plan import (
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
 from edgek.storage.worker.transfer.skipped import read_skipped
 from edgek.storage.worker.wire import Failed, Wire
+from edgek.util.safe_text import shown
 
 BATCH_BYTES = 256 << 20  # are synced and renamed together, so that a power cut loses little work
 PROGRESS_S = 1.0
+NAME_CHARS_MAX = 500
 _DRAFT = os.fsencode(f"/{DRAFT}-")
 
 
@@ -112,6 +115,26 @@ def rewind_cost(
         growth_bytes=max(0, written.bytes - freed),
         open_bytes=0,
     )
+
+
+def rewind_changes(
+    folder: str,
+    only: str,
+    target: str,
+    parts: Sequence[str],
+    spared: Sequence[str],
+    left_out: Sequence[str],
+) -> dict[str, object]:
+    """Count the files that a rewind would change, as `api/answers/projects.py:FileChanges`."""
+    _enter(folder, target=target)
+    wanted = Generation("target")
+    counts = {"back": 0, "changed": 0, "gone": 0}
+    first = dict[str, str]()
+    for row in rows(Scope(parts, spared, left_out), only, wanted, None):
+        if kind := change_of(row, wanted):
+            counts[kind] += 1
+            first.setdefault(kind, shown(_name(row.path))[:NAME_CHARS_MAX])
+    return {**counts, "first": first}
 
 
 def rewind(

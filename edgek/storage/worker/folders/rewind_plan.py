@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from functools import cached_property
 from itertools import zip_longest
 from typing import NamedTuple
@@ -275,6 +276,22 @@ def looks_unchanged(live: Entry | None, listed: Entry | None) -> bool:
         return False
     has_same_access = (live.mode, live.uid, live.gid) == (listed.mode, listed.uid, listed.gid)
     return has_same_access and (live.size, live.mtime_ns) == (listed.size, listed.mtime_ns)
+
+
+def change_of(row: Row, target: Generation) -> str:
+    """Return whether a rewind brings a file "back", or it is then "changed" or "gone", or else "".
+    A directory is no file, and a new time alone is no change."""
+    entries = row.live, row.wanted
+    live, wanted = (it if it and not stat.S_ISDIR(it.mode) else None for it in entries)
+    if looks_unchanged(live, wanted) or target.has_skipped(row.path):
+        return ""
+    if not (live and wanted):
+        return "back" if wanted else "gone" if live else ""
+    has_same_access = (live.mode, live.uid, live.gid) == (wanted.mode, wanted.uid, wanted.gid)
+    with suppress(OSError):  # The service is running, and may have removed it.
+        if has_same_access and has_same_content(row.path, target.file(row.path)):
+            return ""
+    return "changed"
 
 
 def is_sparse(entry: Entry) -> bool:

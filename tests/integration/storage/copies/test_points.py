@@ -155,3 +155,25 @@ async def test_only_a_late_rewind_walks(project, monkeypatch, fresh_s, walks):
         await project.until(lambda volume: "'walk'" in (volume.status.message or ""))
     else:
         await project.restored()
+
+
+async def test_the_files_that_a_restore_changes_are_counted(project):
+    live = project.live
+    (live / "cache").mkdir()
+    for name in ("lost\n\udcff", "edited", "closed", "touched", "cache/x"):
+        (live / name).write_text("old")
+    await project.take("one")
+    (live / "touched").touch()
+
+    async def changes():
+        return await project.volumes.points.changes(project.rig.volume(), "one", ["cache"])
+
+    assert await changes() == {"back": 0, "changed": 0, "gone": 0, "first": {}}
+    (live / "lost\n\udcff").unlink()
+    (live / "edited").write_text("new")
+    (live / "cache/x").write_text("new")
+    (live / "closed").chmod(0o400)
+    (live / "added").mkdir()
+    (live / "added/file").write_text("new")
+    first = {"back": r"lost\n\xff", "changed": "closed", "gone": "added/file"}
+    assert await changes() == {"back": 1, "changed": 2, "gone": 1, "first": first}
