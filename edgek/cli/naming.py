@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -16,12 +15,10 @@ from edgek.cli.options import F
 from edgek.client import destination, projects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.procedures.restore.own_files import read_text
-from edgek.projects.compose.names import dns_name, files_in, project_name
+from edgek.procedures.manifests import locating
+from edgek.projects.compose.names import dns_name, project_name
 
 _NAME_IT = "name the project; `edgek project list` lists them"
-_IN_ENV_FILE = re.compile(r"^(?:export +)?COMPOSE_PROJECT_NAME *= *[\"']?([^\"'#\n]+)", re.M)
-_IN_COMPOSE_FILE = re.compile(r"^name *: *[\"']?([^\"'#\n]+)", re.M)
 
 
 class Named(NamedTuple):
@@ -105,19 +102,12 @@ def of_folder(start: Path, listed: Sequence[ListedProject]) -> str:
 
 
 def _name_in_files(folder: Path) -> str:
-    """Return the name of a folder's Compose project, or "" if the folder has no Compose file.
-
-    The files are searched and not parsed, because a restore must work while they are broken."""
-    files = files_in(os.listdir(folder)) if os.access(folder, os.R_OK) else []
-    if not files:
+    """Return the name of a folder's Compose project, or "" if the folder has no Compose file."""
+    if not locating.usual_files(str(folder)):
         return ""
-    names = [folder.name]
-    for file in files:
-        names += _IN_COMPOSE_FILE.findall(read_text(folder / file) or "")
-    names += _IN_ENV_FILE.findall(read_text(folder / ".env") or "")
-    if "$" in names[-1]:
-        raise Failure(f"the name of the project in {folder} depends on a variable", _NAME_IT)
-    return _namespace_for(names[-1])
+    if name := locating.usual_name(str(folder)):
+        return dns_name(name)
+    raise Failure(f"the name of the project in {folder} cannot be read", _NAME_IT)
 
 
 def given_namespace(word: str) -> str:

@@ -14,8 +14,8 @@ UNSAFE = re.compile(
 )
 
 
-def decoded(data: bytes) -> str:
-    """Text as editors on any system save it. Raises UnicodeDecodeError."""
+def decoded(data: bytes, errors: str = "strict") -> str:
+    """Text as editors on any system save it. If `errors` is strict, raises UnicodeDecodeError."""
     encoding = "utf-8"
     if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
         encoding = "utf-32"
@@ -23,7 +23,7 @@ def decoded(data: bytes) -> str:
         encoding = "utf-16"
     elif data[:2].count(0) == 1:  # UTF-16 without a byte order mark
         encoding = "utf-16-le" if data[0] else "utf-16-be"
-    text = re.sub(r"\r\n?", "\n", data.decode(encoding))
+    text = re.sub(r"\r\n?", "\n", data.decode(encoding, errors))
     return re.sub("(?m)^\ufeff+", "", text)  # joined files have several marks
 
 

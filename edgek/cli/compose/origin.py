@@ -22,6 +22,7 @@ from edgek.client.http import Client
 from edgek.procedures.manifests import locating
 from edgek.projects.compose.names import dns_name, project_name
 from edgek.projects.membership import compose_project
+from edgek.util.safe_text import decoded
 
 _RECORDS = "/api/v1/namespaces/kube-system/secrets/edgek-project-files-"
 _STATUS = "/apis/edgek.dev/v1/status"
@@ -55,7 +56,7 @@ def recorded(client: Client, namespace: str) -> Origin:
         index = json.loads(a2b_base64(data["record"]))
         folder = index["folder"]
         texts = {
-            path: a2b_base64(data[f"file-{number}"]).decode("utf-8-sig", "replace")
+            path: decoded(a2b_base64(data[f"file-{number}"]), "replace")
             for number, path in enumerate(index["files"])
         }
         files = {os.path.join(folder, f): texts.get(f, "") for f in index["options"]["filename"]}

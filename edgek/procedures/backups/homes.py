@@ -17,7 +17,7 @@ from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
 from edgek.procedures.backups.archive import Backup
-from edgek.procedures.homes import home
+from edgek.procedures.homes import home, portability
 from edgek.projects.compose import needs
 from edgek.storage.backup import new_host
 from edgek.storage.backup.new_host import Data
@@ -31,6 +31,13 @@ def with_moved_records(found: Backup, moves: Mapping[str, str]) -> Backup:
     return replace(
         found, objects=[dict(new_host.with_moved_record(d, moves)) for d in found.objects]
     )
+
+
+def move_warnings(found: Backup, moves: Mapping[str, str], project: str | None = None) -> list[str]:
+    """Warn of files that would mean other data after the `moves`. A restore is not refused for
+    that, since the saved files cannot be edited, and the old disk may be gone."""
+    own = (record for name, record in records(found).items() if project in (None, name))
+    return [it.warning(each.project) for each in own for it in portability.obstacles(each, moves)]
 
 
 def records(found: Backup) -> dict[str, ProjectRecord]:

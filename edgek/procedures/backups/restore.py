@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
 from edgek.client.backups import Access
-from edgek.client.console import Console
+from edgek.client.console import Console, Noting, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.backups import sending
@@ -59,6 +59,8 @@ def plan(client: Client, options: Options, console: Console) -> Plan:
         # The header of an age file is random, so it tells the file from all others.
         header = hashlib.sha256(os.pread(source.file.fileno(), 256, 0)).hexdigest()
         found = replace(found, volumes=[item | {"snapshot": header} for item in found.volumes])
+    if not claim:
+        say_lines(Noting(console), homes.move_warnings(found, options.moves, options.namespace))
     found = _only_claim(found, claim) if claim else homes.with_moved_records(found, options.moves)
     expected = sending.send_objects(client, found, options.namespace, options.moves, None)
     if options.moves and "moves" not in expected:

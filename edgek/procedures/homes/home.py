@@ -159,14 +159,12 @@ def plan(
     `former_disk` is the mount point that held that folder, if it is known. `writes` chooses among
     the files, by their names and whether they are "new", the "same" or one that "differs"."""
     from edgek.host.install.project_home import Request
-    from edgek.procedures.manifests import locating
     from edgek.projects.compose import home_files
 
     path = path or record.folder
     if not path:
         raise Failure(f"the project {record.project} was not applied from a folder", "name a path")
-    name = locating.written_name(home_files.compose_texts(record))
-    given = home_files.at(record, path, name)
+    given = home_files.at(record, path)
     data, used = _host_paths(docs, record.folder)
     request = Request(path, given.files, data, used, former_disk, record.by_administrator)
     found: Survey = ask(target, "survey", request)

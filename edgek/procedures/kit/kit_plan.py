@@ -76,6 +76,7 @@ def make(
     warnings += (f"in this backup, {place['message']}" for place in omissions.left_out(found))
     warnings += (*omissions.gaps(found).values(), *omissions.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
+    lines += homes.move_warnings(choice.backup, moves)
     return Steps(sent, used_moves, plans, aside, lines)
 
 

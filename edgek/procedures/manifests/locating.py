@@ -11,6 +11,7 @@ from pathlib import Path
 
 from edgek.client.failure import Failure
 from edgek.projects.compose.names import VARIABLE_PREFIX, files_in, project_name
+from edgek.util.safe_text import decoded
 
 NAME_IT = "name the project with -p; `edgek compose ls -a` lists them"
 _FILE_BYTES_MAX = 4 << 20
@@ -28,8 +29,8 @@ def text_of(file: str) -> str:
     """Return the text of a regular file, or "" if there is none. Raises OSError."""
     if not os.path.isfile(file):
         return ""
-    with open(file, encoding="utf-8-sig", errors="replace", newline="") as opened:
-        return opened.read(_FILE_BYTES_MAX)
+    with open(file, "rb") as opened:
+        return decoded(opened.read(_FILE_BYTES_MAX), "replace")
 
 
 def usual_files(folder: str) -> list[str]:
@@ -72,11 +73,19 @@ def written_name(texts: Iterable[str]) -> str:
 
 
 def usual_name(folder: str) -> str:
-    """Return the project name that a folder's usual files imply, or "" if they cannot be read."""
-    env_files = [os.path.join(folder, ".env")]
-    with suppress(Failure, OSError):
+    """Return the project name that a folder's usual files imply, or "" if they cannot be read.
+
+    Only broken files are searched, because a restore must work with those too."""
+    from edgek.errors import Invalid
+    from edgek.projects.compose.reading import loading
+    from edgek.sources.tree import Tree
+
+    files, env_files = usual_files(folder), [os.path.join(folder, ".env")]
+    with suppress(Invalid):
+        return loading.outline(files, Tree(), os.environ, ())[0]
+    with suppress(Failure, Invalid, OSError):
         name = settings(env_files).get("COMPOSE_PROJECT_NAME")
-        name = name or substituted(written_name(map(text_of, usual_files(folder))), env_files)
+        name = name or substituted(written_name(map(text_of, files)), env_files)
         return project_name(name or os.path.basename(folder))
     return ""
 

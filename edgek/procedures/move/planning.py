@@ -16,7 +16,7 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.homes import home
-from edgek.procedures.move import paths, renaming, report
+from edgek.procedures.move import renaming, report
 from edgek.util.classes import evolve
 
 
@@ -94,14 +94,10 @@ def with_dropped_metadata(client: Client, planned: Plan) -> Plan:
 
 def _require_portable(client: Client, outline: MovePlan) -> None:
     """Raise Failure unless the files that a copied project gets mean its data at the new path."""
-    from edgek.projects.compose import home_files
-
     old, new = outline["formerPath"], outline["path"]
     if outline["state"] == "New" and old not in ("", new):
         record = projects.recorded_files(client, outline["project"])
-        paths.require_portable(record.files, old, new)
-        # The variables of the last apply's shell go into the env file.
-        paths.require_portable(home_files.at(record, new, "").files, old, new)
+        renaming.require_portable(evolve(record, folder=old), new)
 
 
 def plan_on(client: Client, options: MoveOptions, target: home.Target | None) -> Plan:

@@ -10,7 +10,6 @@ import posixpath
 from base64 import b64decode
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
-from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.answers.moves import MovePlan
@@ -19,7 +18,7 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures import local_time
 from edgek.procedures.homes import home
-from edgek.procedures.move import paths, pausing
+from edgek.procedures.move import pausing
 from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
@@ -62,21 +61,37 @@ def plan(client: Client, answer: MovePlan, target: home.Target) -> Rename | str:
     if not is_found and record.trusted_folder() != old:
         return "the last apply was not an administrator's in that folder"
     files = {name: b64decode(text) for name, text in look["files"].items() if text is not None}
-    paths.require_portable(
-        files, old, look["path"], partial(_has_files, target) if is_found else None
-    )
+    left_out = {name: why for name, why in record.left_out.items() if name not in files}
+    record = evolve(record, folder=old, files={**record.files, **files}, left_out=left_out)
+    warnings = require_portable(record, look["path"], target if is_found else None)
     request = request._replace(path=look["path"])
     answer = {**answer, "path": look["path"]}
     answer = moves.in_place(client, answer, dry_run=True)
-    root = _plan_home(client, target, evolve(record, folder=old), look, files)
+    root = _plan_home(client, target, record, look, files)
     if is_found:
         _require_data(answer, root, request)
-    lines = list(_lines(answer, root, request, look))
+    lines = [*_lines(answer, root, request, look), *warnings]
     return Rename(answer, target, root, request, is_found, lines)
 
 
-def _has_files(target: home.Target, path: str) -> bool:
-    return bool(home.examine(target, [path])[path]["changedAt"])
+def require_portable(
+    record: ProjectRecord, new: str, moved_on: home.Target | None = None
+) -> list[str]:
+    """Raise Failure unless the project's files mean the same data once its folder is at `new`.
+
+    If a person has moved the folder already, on the host `moved_on`, no apply can complete the
+    record. So if the mounts are unknown, return a warning."""
+    from edgek.procedures.homes import portability
+
+    def has_files(path: str) -> bool:
+        return bool(moved_on and home.examine(moved_on, [path])[path]["changedAt"])
+
+    for obstacle in portability.obstacles(record, {record.folder: new}, has_files):
+        if moved_on and not obstacle.is_certain:
+            return [obstacle.warning(record.project)]
+        again = "run this again" if moved_on else "run `edgek compose up -d` and then this again"
+        raise Failure(f"nothing was changed: {obstacle.problem}", f"{obstacle.remedy}, and {again}")
+    return []
 
 
 def _plan_home(
@@ -87,7 +102,7 @@ def _plan_home(
     files: Mapping[str, bytes],
 ) -> home.Plan:
     """Plan the grants. The only file to write is an env file that must keep the project's name."""
-    record = evolve(record, files={**record.files, **files}, left_out={}, variables={})
+    record = evolve(record, left_out={}, variables={})
     root = home.plan(target, record, look["path"], home.objects(client, record.project))
     changed = {n: text for n, text in root.request.files.items() if text != record.files.get(n)}
     for name in changed.keys() & look["files"].keys() - files.keys():

@@ -54,6 +54,8 @@ def plan(
     console: Console,
 ) -> Plan:
     """Add the project's folder and grants to the agent's plan. Raises Failure."""
+    from edgek.procedures.homes import portability
+
     project = answer["project"]
     if answer["isDeleted"]:
         record, docs = _saved(client, answer, console)
@@ -79,6 +81,8 @@ def plan(
             f"move it away, or name another folder with --to; or run `{root.command}` "
             "and repeat this, which then saves those files as a restore point",
         )
+    obstacles = portability.obstacles(record, {record.folder: root.path})
+    root.lines.extend(obstacle.warning(project) for obstacle in obstacles)
     return Plan(answer, options, record.folder, target, root)
 
 

@@ -11,14 +11,19 @@ import posixpath
 import shlex
 from collections import ChainMap
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
-from edgek.api.machinery.places import FileSpot
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.projects.compose.names import VARIABLE_PREFIX, dns_name, files_in, project_name
-from edgek.projects.compose.reading.values import Report, Value
-from edgek.projects.compose.reading.variables import read_env, substitute
+from edgek.errors import FieldError, Invalid
+from edgek.projects.compose.names import VARIABLE_PREFIX, Purpose, dns_name, files_in, project_name
+from edgek.projects.compose.project import Project
+from edgek.projects.compose.reading import loading
+from edgek.projects.compose.reading.values import Report
+from edgek.projects.compose.reading.variables import read_env
+from edgek.util.classes import evolve
+from edgek.util.safe_text import decoded
 
 DOTENV = ".env"
 _REMARK = "# Added by edgek, so that this folder means the project as it was last applied.\n"
@@ -38,13 +43,55 @@ class HomeFiles(NamedTuple):
     needs_flags: bool  # A plain `edgek compose up -d` would mean another project.
 
 
-def at(record: ProjectRecord, path: str, written_name: str) -> HomeFiles:
-    """Return what a home at `path` gets. `written_name` is the `name` in the Compose files."""
+class _Tree(NamedTuple):
+    files: Mapping[str, bytes]  # by absolute path
+
+    def read(self, path: str) -> bytes | None:
+        return self.files.get(path)
+
+    def names(self, path: str) -> None:
+        return None
+
+    def executable(self, path: str) -> bool:
+        return False
+
+
+def load(record: ProjectRecord, folder: str, name: str = "") -> Project:
+    """Load the recorded files, with all profiles, as if they were in `folder`. Raises Invalid."""
+
+    def whole(file: str) -> str:
+        return posixpath.normpath(posixpath.join(folder, file))
+
+    def require_recorded(file: str) -> None:
+        if reason := record.left_out.get(posixpath.relpath(file, folder)):
+            message = f"it is not recorded, since {_WHY_LEFT_OUT.get(reason, reason)}"
+            hint = "keep it as an ordinary, small file in the project's folder"
+            raise Invalid(f"read {file}", (FieldError("", message, hint, file),))
+
+    was_in = record.variables.get("PWD", "")  # It may be the folder, by way of a link.
+    stays = folder == record.folder and posixpath.basename(was_in) != posixpath.basename(folder)
+    return loading.load(
+        [whole(file) for file in record.options.get("filename") or files_in(record.files)],
+        _Tree({whole(file): content for file, content in record.files.items()}),
+        {**record.variables, "PWD": was_in if was_in and stays else folder},
+        name=name,
+        profiles=["*"],
+        env_files=[whole(file) for file in record.options.get("env-file", ())],
+        without=record.options.get("without", ()),
+        project_directory=folder,
+        purpose=Purpose.SHOW,
+        needs_values=False,
+        on_definition=require_recorded,
+    )
+
+
+def at(record: ProjectRecord, path: str) -> HomeFiles:
+    """Return what a home at `path` gets."""
     files = dict(record.files)
     env_files = list(record.options.get("env-file", ()))
     holder = env_files[-1] if env_files and env_files[-1] in files else DOTENV
     known = _variables(files, env_files or [DOTENV])
-    settings = _settings(record, path, written_name, known) if files else {}
+    settings = _settings(record, path, known) if files else {}
     notes = [] if files else ["The project's own files are not recorded, so bring them yourself."]
     if settings:
         files[holder] = _with_settings(files.get(holder, b""), settings)
@@ -59,40 +106,30 @@ def at(record: ProjectRecord, path: str, written_name: str) -> HomeFiles:
     return HomeFiles(files, command, notes, needs_flags)
 
 
-def compose_texts(record: ProjectRecord) -> list[str]:
-    """Return the texts of the Compose files that were merged, as far as they are recorded."""
-    return [_text(record.files.get(name, b"")) for name in record.options.get("filename", ())]
-
-
 def shown(files: Mapping[str, bytes]) -> Iterator[str]:
     """Yield the files as lines for a person to check. An env file's values may be secrets, so only
     those of Compose's own settings are shown."""
     for name, content in sorted(files.items()):
         yield f"{name}:"
         report = Report()
-        entries = read_env(_text(content), name, ChainMap(), report)
+        text = decoded(content, "replace")
+        entries = read_env(text, name, ChainMap(), report)
         if report.errors or "env" not in posixpath.basename(name) or name.endswith("ml"):
-            yield from (f"  | {line}" for line in _text(content).splitlines())
+            yield from (f"  | {line}" for line in text.splitlines())
             continue
         for variable, value in entries.items():
             yield f"  | {variable}={value.data if variable.startswith(VARIABLE_PREFIX) else '...'}"
-
-
-def _text(content: bytes) -> str:
-    return content.decode("utf-8-sig", errors="replace")
 
 
 def _variables(files: Mapping[str, bytes], env_files: list[str]) -> ChainMap[str, str]:
     """Return the variables that the env files set."""
     known = ChainMap[str, str]()
     for name in env_files:
-        read_env(_text(files.get(name, b"")), name, known, Report())
+        read_env(decoded(files.get(name, b""), "replace"), name, known, Report())
     return known
 
 
-def _settings(
-    record: ProjectRecord, path: str, written_name: str, known: ChainMap[str, str]
-) -> dict[str, str]:
+def _settings(record: ProjectRecord, path: str, known: ChainMap[str, str]) -> dict[str, str]:
     """Return the variables that the env file must gain."""
     settings = {
         name: value
@@ -100,11 +137,11 @@ def _settings(
         if name not in {"PWD", *_OF_LOGINS} and not name.startswith(VARIABLE_PREFIX)
         if known.get(name) != value
     }
-    nowhere = Value(None, FileSpot((1, 1), ""))
     name = known.get("COMPOSE_PROJECT_NAME")
-    name = name or substitute(written_name, known.new_child(settings), nowhere, Report())
+    with suppress(Invalid):
+        name = load(evolve(record, variables=settings, left_out={}), path).name
     if dns_name(project_name(name or posixpath.basename(path))) != record.project:
-        settings["COMPOSE_PROJECT_NAME"] = _name_of(record)
+        settings["COMPOSE_PROJECT_NAME"] = name_of(record)
     separator = known.get("COMPOSE_PATH_SEPARATOR") or ":"
     chosen = list(record.options.get("filename", ()))
     named = known.get("COMPOSE_FILE", "").split(separator)
@@ -117,7 +154,7 @@ def _settings(
     return settings
 
 
-def _name_of(record: ProjectRecord) -> str:
+def name_of(record: ProjectRecord) -> str:
     """Return the project's name as Compose had it, which its images and networks may carry."""
     names = (record.variables.get("COMPOSE_PROJECT_NAME", ""), posixpath.basename(record.folder))
     fitting = (name for name in map(project_name, names) if dns_name(name) == record.project)
@@ -127,8 +164,8 @@ def _name_of(record: ProjectRecord) -> str:
 def _with_settings(content: bytes, settings: Mapping[str, str]) -> bytes:
     """Return an env file with the settings. They come first, so that its lines can refer to them,
     and also last if it has other values for them."""
-    content = content.removeprefix(b"\xef\xbb\xbf")
-    own = read_env(_text(content), "", ChainMap(), Report())
+    content = decoded(content, "replace").encode()  # The file may be UTF-16.
+    own = read_env(content.decode(), "", ChainMap(), Report())
     first = _lines(settings)
     last = _lines({name: value for name, value in settings.items() if name in own})
     return b"\n".join(filter(None, (first, content, last)))

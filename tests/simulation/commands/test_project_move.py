@@ -72,7 +72,9 @@ def test_a_disk_without_room_is_refused(site):
 
 
 def test_a_file_that_names_the_old_path_is_refused(site):
-    site.up(f"{COMPOSE_FILE}x-data: {site.shop.path}/files\n")
+    mount = f"${{APPS:-{site.shop.path}}}/files:/files"
+    tool = f"  tool: {{image: 'sound:1', profiles: [rare], volumes: ['{mount}']}}\n"
+    site.up(COMPOSE_FILE.replace("services:\n", f"services:\n{tool}"))
 
     site.refuses(f"edgek project move shop n2:{drive.FOLDERS}/new --yes", "names the old path")
 

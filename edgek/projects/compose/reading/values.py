@@ -113,10 +113,11 @@ class Report:
         self.refuse(at, message, hint)
         raise invalid(self.errors, self.errors[0].file)
 
-    def warn(self, at: Value, message: str, hint: str = "") -> None:
+    def warn(self, at: Value, message: str, hint: str = "", code: str = "") -> None:
         """Record a warning at a value's place, unless there are ERRORS_MAX already."""
         if len(self.warnings) < ERRORS_MAX:
-            self.warnings.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
+            place = at.spot.file, *at.spot
+            self.warnings.append(FieldError(at.path, message, hint, *place, code=code))
 
     def passwords_in(self, at: Value) -> list[str]:
         """Return the list of likely passwords substituted into a value. Callers may add to it."""

@@ -17,10 +17,11 @@ _USE = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|\{(?:([A-Za-z_]\w*)(?:\}|(:?[-+?]))
 SECRET_NAME = re.compile(
     r"(?i)PASS|PWD|(^|_)PW$|SECRET|TOKEN|KEY|CREDENTIAL|PRIVATE|SALT|AUTH|HASH"
 )
+UNSET = "UnsetVariable"  # the code of that warning
 _BRACE = re.compile("[{}]")
-_ENTRY = re.compile(
+_ENTRY = re.compile(  # The possessive repeats keep no state for each character in quotes.
     r"""\#[^\n]* | (?:export[^\S\n]+)? (?P<name>[\w.\[\]-]+) [^\S\n]* (?:$ | [=:] [^\S\n]*
-    (?: '(?P<single>(?:\\.|[^\\'])*)' | "(?P<double>(?:\\.|[^\\"])*)"
+    (?: '(?P<single>(?:\\.|[^\\']++)*+)' | "(?P<double>(?:\\.|[^\\"]++)*+)"
       | (?P<bare>$|[^\s'"][^\n]*) )) | (?P<wrong>\S[^\n]*)""",
     re.VERBOSE | re.DOTALL | re.MULTILINE,
 )
@@ -52,7 +53,8 @@ def substitute(
                 hint = value[:200] or "set it in .env"
                 report.refuse(at, f"the variable {name} needs a value", hint)
         elif not operator and not is_set:
-            report.warn(at, f"the variable {name} is not set, so it is empty", "set it in .env")
+            message = f"the variable {name} is not set, so it is empty"
+            report.warn(at, message, "set it in .env", UNSET)
         report.spend(at, len(value or ""))
         if name and value and name != "PWD" and SECRET_NAME.search(name):
             report.passwords_in(at).append(value)
