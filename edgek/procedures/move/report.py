@@ -130,6 +130,8 @@ def old_home_lines(folders: list[OldFolder]) -> Iterator[str]:
     for node in sorted({old["node"] for old in folders}):
         there = [old for old in folders if old["node"] == node]
         yield f"The old data on {node} is kept, and nothing uses it. To remove it, run there:"
-        for grant in sorted({old["grant"] for old in there} - {""}):
-            yield f"  {host_command('revoke', 'folder', grant)}"
-        yield f"  sudo rm -r {shlex.join(sorted(old['path'] for old in there))}"
+        # A grant that is in use cannot be revoked, and then nothing may be removed.
+        grants = sorted({old["grant"] for old in there} - {""})
+        steps = [host_command("revoke", "folder", grant) for grant in grants]
+        steps.append(f"sudo rm -r {shlex.join(sorted(old['path'] for old in there))}")
+        yield f"  {' && '.join(steps)}"

@@ -239,7 +239,13 @@ def _refuse_stale(draft: Draft, bind: _Bind, binds: list[_Bind], made: dict[str,
     beside = [b for b in binds if b.unit.owner == bind.unit.owner]
     for top, claim in held.items():
         is_away = (claim.node, claim.path) != (node, claim.folder)
-        if is_away and (_is_below(bind, top) or storage.holds(bind.source, top)):
+        if any(at == node and storage.holds(path, bind.path) for at, path in claim.left):
+            message = f"the data has been moved away from {bind.path}, and is {claim.where()}"
+            name = top if top.startswith(("/", ".")) else f"./{top}"
+            draft.refuse(
+                bind.at, message, f"write that folder as {name}, in the project's new home"
+            )
+        elif is_away and (_is_below(bind, top) or storage.holds(bind.source, top)):
             hint = "keep the mount as it was, or see Data in `edgek help compose`"
             draft.refuse(bind.at, f"it would get stale files: {top} is {claim.where()}", hint)
         elif (

@@ -9,7 +9,7 @@ from edgek.api import levels
 from edgek.api.document import Document, annotations_of
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE, ONLY, PROVISIONED_BY
-from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, IMAGE_VOLUME
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, FORMER_FOLDERS, IMAGE_VOLUME
 from edgek.api.kinds.pod import unkept_paths
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.host.mounts import folders
@@ -111,7 +111,10 @@ def _locate(claim: Document, volumes: Mapping[str, Document]) -> Held:
 
 def _folders_of(claim: Document, volumes: Mapping[str, Document]) -> set[tuple[str, str]]:
     """Return the node and the path of each folder that a claim has had."""
-    found = set()
+    former = (
+        line.partition(":") for line in annotations_of(claim).get(FORMER_FOLDERS, "").split("\n")
+    )
+    found = {(node, path) for node, _, path in former if path}
     for volume in volumes.values():
         marks = annotations_of(volume)
         is_own = volume["spec"].get("claimRef", {}).get("uid", "") == claim["metadata"].get("uid")

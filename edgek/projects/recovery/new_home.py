@@ -27,6 +27,7 @@ from edgek.projects.project import AnyWorkload, Project
 from edgek.util.classes import evolve, frozen
 
 HOSTNAME = "kubernetes.io/hostname"
+FORMER_FOLDERS_MAX = 8
 
 
 @frozen(kw_only=True)
@@ -134,9 +135,19 @@ def stranded_paths(workload: AnyWorkload, change: Change, leaving: Collection[st
 
 def move_claim(claim: PersistentVolumeClaim, change: Change) -> tuple[Write, ...]:
     """Return the write that points a folder's claim at its folder in the new home."""
-    marks: dict[str, str | None] = {pvc.FOLDER: directory_for(claim, change)}
-    marks[pvc.FOLDER_NODE] = change.node
+    marks = folder_marks(claim, change.node, directory_for(claim, change))
     return edit(claim, with_annotations(claim, marks))
+
+
+def folder_marks(claim: PersistentVolumeClaim, node: str, directory: str) -> dict[str, str | None]:
+    """Return the annotations that give a claim another folder, and remember the one it leaves."""
+    old = claim.metadata.annotations
+    marks: dict[str, str | None] = {pvc.FOLDER: directory, pvc.FOLDER_NODE: node}
+    if claim.folder() and not marks.items() <= old.items():
+        former = old.get(pvc.FORMER_FOLDERS, "").splitlines()
+        former.append(f"{old.get(pvc.FOLDER_NODE)}:{claim.folder()}")
+        marks[pvc.FORMER_FOLDERS] = "\n".join(former[-FORMER_FOLDERS_MAX:])
+    return marks
 
 
 def directory_for(claim: PersistentVolumeClaim, change: Change) -> str:

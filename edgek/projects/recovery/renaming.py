@@ -12,7 +12,6 @@ from pathlib import PurePosixPath
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
-from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.cluster.cache import claims
@@ -101,7 +100,7 @@ def writes(plan: Plan, snapshot: Snapshot, now: float, *, is_found: bool) -> Ite
     yield from new_home.move_record(plan.project, change, snapshot)
     for part in parts_inside(plan):
         claim, volume = part.claim, part.volume
-        marks: dict[str, str | None] = {pvc.FOLDER: part.directory}
+        marks = new_home.folder_marks(claim, change.node, part.directory)
         moved = with_annotations(_at(volume, part.directory), {pv.GRANT_AT: None})
         if is_found:
             epoch = switch.next_epoch(volume, snapshot)

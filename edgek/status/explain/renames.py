@@ -1,5 +1,6 @@
 """Warns of a claim that nothing uses any more while a newer one has its role, as after a Compose
-project or a volume was renamed, or a mount was corrected. The functions are pure.
+project or a volume was renamed, or a mount was corrected. It also warns of a folder that `up` has
+made anew without asking. The functions are pure.
 
 The old claim has the warning, so a claim in use costs no search, and a role that covers only the
 new namespace learns nothing of the old one.
@@ -8,13 +9,17 @@ new namespace learns nothing of the old one.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import PurePosixPath
 
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds.cronjob import CronJob
-from edgek.api.kinds.persistentvolumeclaim import IMAGE_VOLUME, PersistentVolumeClaim
+from edgek.api.kinds.persistentvolumeclaim import (
+    IMAGE_VOLUME,
+    LEFT_AT,
+    STARTED_EMPTY_AT,
+    PersistentVolumeClaim,
+)
 from edgek.api.kinds.pod_state import created_at
 from edgek.api.machinery import times
 from edgek.api.meta import DISMISSED, ObjectKey
@@ -23,11 +28,18 @@ from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.settled import Caution
+from edgek.controllers.storage.emptied import is_inbox, marked_at
 from edgek.projects.project import compose_name
 
 
 def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution]:
     """Call it for a claim whose volume is usable."""
+    if has_started_empty(old):
+        yield Caution(
+            f"{old.folder()} was missing, so `up` started it empty",
+            "if it should have its files, stop the project and put them back, or restore it; "
+            f"then, or to go on without them: `{command('dismiss', old.key)}`",
+        )
     if _is_used(old, snapshot):
         return
     corrected = list(_at_its_image_volume(old, snapshot))
@@ -53,6 +65,11 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
                 f"or leave both as they are: `{done}`",
                 successor=new.key,
             )
+
+
+def has_started_empty(claim: PersistentVolumeClaim) -> bool:
+    """Return whether `up` has made the claim's folder anew, and nobody has accepted that."""
+    return marked_at(claim, STARTED_EMPTY_AT) > _dismissed_at(claim) and not is_inbox(claim)
 
 
 def copy_command(old: ObjectKey, new: ObjectKey) -> str:
@@ -134,6 +151,4 @@ def _mounts(spec: PodSpec) -> dict[tuple[str, str], str]:
 
 
 def _dismissed_at(claim: PersistentVolumeClaim) -> float:
-    with suppress(ValueError):
-        return times.to_epoch(times.from_wire(claim.metadata.annotations.get(DISMISSED, "")))
-    return float("-inf")
+    return max(marked_at(claim, DISMISSED), marked_at(claim, LEFT_AT))

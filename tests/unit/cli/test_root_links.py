@@ -13,7 +13,7 @@ import pytest
 
 from edgek.cli.compose.inspect import config
 from edgek.cli.compose.programs import cp as compose_cp
-from edgek.cli.compose.starting import grants
+from edgek.cli.compose.starting import leaving
 from edgek.cli.console import Terminal
 from edgek.cli.containers import container_path
 from edgek.cli.manifests import schema
@@ -131,9 +131,9 @@ def test_a_copy_does_not_follow_the_link_that_an_older_version_has_left(site):
 def test_no_folder_is_made_behind_a_link(site):
     (site.granted / "data").symlink_to(site.system)
     with pytest.raises(Failure, match="is a symbolic link"):
-        grants._make_folder(site.granted / "data/new", agreed=True)
+        leaving._make_folder(site.granted / "data/new", agreed=True)
     assert not os.listdir(site.system)
-    grants._make_folder(site.granted / "new/deeper", agreed=True)
+    leaving._make_folder(site.granted / "new/deeper", agreed=True)
     assert (site.granted / "new/deeper").is_dir()
 
 

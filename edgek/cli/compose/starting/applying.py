@@ -14,7 +14,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
-from edgek.cli.compose.starting import grants, own_folder, questions, selection
+from edgek.cli.compose.starting import grants, leaving, own_folder, questions, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
@@ -116,6 +116,7 @@ class ServiceApply:
             context.client, context.reader.console, context.namespace, previews
         )
         leftovers = self._leftovers(present, stated, previews)
+        left = leaving.confirm_mounts(context, request.docs, agreed=self._flags.agreed)
         points = preview.get("nextPoints", ())
         point_question.before_apply(
             context.client, points, context.reader.console, dry_run=context.dry_run
@@ -129,6 +130,8 @@ class ServiceApply:
         self._prune(leftovers, previews)
         if not context.dry_run:
             context.reader.trust.remember()
+            for claim in left:
+                leaving.note(context, claim, is_final=True)
             self._start_unchanged(changed, present)
             sys.stderr.writelines(f"{it}\n" for it in renames.after(context.client, outcomes))
         lacks = request.with_grants(preview.get("lacks", []))

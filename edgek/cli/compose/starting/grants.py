@@ -1,20 +1,19 @@
-"""Gets the host ready for a project before it is applied: its grants, and its removed folders."""
+"""Gets the host ready for a project before it is applied, by offering the grants that it lacks."""
 
 from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from edgek.api.pruning import PROJECT
 from edgek.cli.compose import origin
+from edgek.cli.compose.starting import leaving
 from edgek.cli.console import Terminal
 from edgek.client import kinds
 from edgek.client.failure import Failure
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from edgek.api.document import Doc
     from edgek.cli.compose.context import Context
     from edgek.procedures.manifests.closed_mounts import Closed
-    from edgek.projects.compose.host import Held
 
 GRANT_S = 30.0  # for the agent to publish a grant
 POLL_S = 0.1
@@ -46,8 +44,6 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
     node = compose.local_node()
     if not node:
         return False
-    claims = {doc["metadata"]["name"] for doc in docs if doc["kind"] == "PersistentVolumeClaim"}
-    held = context.reader.hosts[context.namespace].folders.values()
     partly_closed = lacking_grants.note_closed(context.reader, docs, context.namespace, node)
     grants = lacking_grants.find(context.client, context.reader, docs, context.namespace, node)
     optional = _warn_of(partly_closed, grants)
@@ -75,9 +71,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
         gives |= _offer_optional(context, command, node, agreed=agreed)
     if gives and has_run:
         _say("A service that keeps running gets the grants with `edgek compose restart`.")
-    mounted = [claim for claim in held if claim.name in claims]
-    for path in _removed_folders(context, mounted, node):
-        _make_folder(path, agreed=agreed)
+    leaving.make_removed_folders(context, docs, node, agreed=agreed)
     return gives
 
 
@@ -165,54 +159,3 @@ def _are_published(context: Context, node: str) -> bool:
     keeps_owners = {str(grant): KEEPS in grant.options for grant in published}
     recorded = (entry.grant for entry in ledger.recorded() if not entry.pending)
     return all(keeps_owners.get(str(grant)) == (KEEPS in grant.options) for grant in recorded)
-
-
-def _removed_folders(context: Context, claims: Iterable[Held], node: str) -> list[Path]:
-    """Return the project's data folders that a person has removed, and that nothing runs on."""
-    from edgek.api.kinds.persistentvolume import ONLY
-
-    removed = []
-    for claim in claims:
-        path = Path(claim.path)
-        is_here = claim.node == node and path.is_relative_to(os.path.realpath(context.directory))
-        is_removed = is_here and ONLY not in claim.marks and _is_missing(path)
-        if is_removed and not _is_in_use(context, claim.name):
-            removed.append(path)
-    return removed
-
-
-def _is_missing(path: Path) -> bool:
-    """Return whether a path is known not to exist, and leads through no symbolic link."""
-    try:
-        path.lstat()
-    except OSError as error:
-        return isinstance(error, FileNotFoundError) and os.path.realpath(path) == str(path)
-    return False
-
-
-def _make_folder(path: Path, *, agreed: bool) -> None:
-    """Create a removed folder as Docker does, which the agent never would. Raises Failure."""
-    from edgek.procedures.hosts import local_files
-
-    try:
-        local_files.make_folders(path)
-    except OSError as error:
-        words = ["sudo", "mkdir", "-p", str(path)]
-        question = f"A data folder is missing. To start empty, run `{shlex.join(words)}` now?"
-        sudo_helps = isinstance(error, PermissionError) and shutil.which("sudo")
-        is_allowed = sudo_helps and (agreed or _confirm(question))
-        if not is_allowed or subprocess.run(words).returncode:
-            hint = f"put it back, or to start empty, run `{shlex.join(words)}` or add --yes"
-            raise Failure(f"create the missing folder {path}: {error.strerror}", hint) from None
-    _say(f"Warning: {path} was missing, so it starts empty")
-
-
-def _is_in_use(context: Context, claim: str) -> bool:
-    """Return whether a running container may still have a claim's folder open."""
-    for pod in context.client.get(kinds.find("Pod").path(context.namespace))["items"]:
-        sources = (v.get("persistentVolumeClaim", {}) for v in pod["spec"].get("volumes", ()))
-        statuses = pod.get("status", {}).get("containerStatuses", ())
-        is_running = any("running" in status.get("state", ()) for status in statuses)
-        if is_running and any(source.get("claimName") == claim for source in sources):
-            return True
-    return False

@@ -125,8 +125,8 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     version is ready. If it is undone, the exit code is 1. Without -d, the command prints the
     services' output, and Ctrl-C stops them.
 
-    Unless you add --yes, it asks on a terminal before it rewinds data, or runs another image than
-    the file names.
+    Unless you add --yes, it asks on a terminal before it rewinds data, leaves data behind, or runs
+    another image than the file names.
 
     A service that cannot start makes the exit code 1, but stays applied and starts once the cause
     is gone. With -d, Ctrl-C and --wait-timeout end only the wait. Without it, what services log
