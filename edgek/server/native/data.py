@@ -91,7 +91,8 @@ async def _snapshots(
 
 
 async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
-    """Return the parts of this cluster's points, and a sentence for each unread repository."""
+    """Return the parts of this cluster's points and the volumes of others, from which a claim may
+    have been restored. Also return a sentence for each unread repository."""
     snapshot, parts = context.cache.snapshot, list[layout.Saved]()
     schedules = {each.spec.repository: each for each in snapshot.list(BackupSchedule)}.values()
     unread = dict[str, str]()
@@ -105,8 +106,9 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
         except EdgekError as error:
             unread[schedule.key.name] = error.message
             return
-        own = (point for point in layout.points(saved) if point.saved.get("cluster") == cluster)
-        parts.extend(part for point in own for part in point.parts)
+        for point in layout.points(saved):
+            is_own = point.saved.get("cluster") == cluster
+            parts.extend(part for part in point.parts if is_own or part.get("origin"))
 
     async with trio.open_nursery() as nursery:
         for schedule in schedules:
@@ -116,7 +118,9 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
 
 
 def _holds(part: layout.Saved, place: Place) -> bool:
-    """The backup of an earlier claim of the same name does not count."""
+    """The backup of an earlier claim of the same name counts only if it was restored from that."""
+    if place.claim and part.is_former_copy_of(place.claim.metadata.annotations):
+        return True
     if place.claim and part.get("origin").partition(":")[0] == place.claim.metadata.uid:
         return True
     node, _, path = part.get("path").partition(":")

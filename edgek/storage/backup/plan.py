@@ -36,6 +36,7 @@ from edgek.controllers.storage import losses
 from edgek.errors import BadRequest, NotFound
 from edgek.projects.updates.records.saved_files import LAST_RUN
 from edgek.storage.backup import folders
+from edgek.storage.offsite import layout
 
 VOLUME = "PersistentVolume"
 CLAIM = "PersistentVolumeClaim"
@@ -60,6 +61,7 @@ _DROPPED_MARKS = (
     pv.GRANT_AT,
     pv.PLACED,
     pv.SKIPPED,
+    layout.FORMER_CLAIM,
 )
 # They are about the old cluster's volumes.
 _DROPPED_PREFIXES = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX, pvc.FAILED_OVER_FROM)
@@ -154,6 +156,9 @@ def make(
             doc["metadata"]["annotations"][RESTORED] = _epoch_of(doc, created)
         elif key.kind == CLAIM:
             plan.warnings += _losses(chosen[key])
+            if chosen[key]["spec"].get("volumeName") in with_data:
+                former = f"{chosen[key]['metadata']['uid']} {int(now)}"
+                doc["metadata"]["annotations"][layout.FORMER_CLAIM] = former
         elif key.kind in _SUSPENDED:
             created[key] = {**doc, "spec": {**doc["spec"], "suspend": True}}
             plan.notes.append(f"{key} is suspended; to resume it: {command('patch', key, _RESUME)}")

@@ -51,6 +51,8 @@ FORMAT = 1
 OBJECTS, IMAGE, DATA = "cluster.jsonl", "image.tar", "data"
 POINT, PARTIAL, EMPTY, EXTRA = "point", "partial", "empty", "extra"
 RESTORED = "restored"
+# On a claim that a restore has created: "UID TIME", its uid in the backup and when it was restored.
+FORMER_CLAIM = "edgek.dev/restored-claim"
 ATTRIBUTES = "attributes.gz"  # See `saved_attributes.py`.
 MANY_FILES, CHANGING = "many-files", "changing"
 NO_ROOM, UNVERIFIED = "NoRoom", "Unverified"  # reasons for which a restore fails on its own host
@@ -66,6 +68,13 @@ class Saved(NamedTuple):
     time: float
     host: str
     tags: tuple[str, ...]
+
+    def is_former_copy_of(self, annotations: Mapping[str, str]) -> bool:
+        """Return whether it has a restored claim's data from before that restore. The cluster that
+        made it may have gone on since, with other data."""
+        uid, _, time = annotations.get(FORMER_CLAIM, "").partition(" ")
+        is_earlier = time.isdecimal() and self.time <= float(time)
+        return is_earlier and self.get("origin").startswith(f"{uid}:")
 
     def all(self, name: str) -> list[str]:
         """Return the values of all tags of the form `name=VALUE`."""

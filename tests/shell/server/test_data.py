@@ -13,7 +13,7 @@ from edgek.cli.output import status_page
 from edgek.cluster.store.api import Create
 from edgek.errors import Unavailable
 from edgek.server.native import data
-from edgek.storage.offsite.layout import Saved
+from edgek.storage.offsite.layout import FORMER_CLAIM, Saved
 from tests.support.server.serverkit import serving
 from tests.support.storage.offsitekit import backup_schedule, static_claim, writer
 
@@ -118,3 +118,14 @@ async def test_data_that_waits_for_its_folder_names_it():
             await world.store.commit([Create(key, {**doc, "metadata": meta})])
         answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
     assert "default/data waits to be put at /srv/app/a.conf on old" in answer["notes"][0]
+
+
+def test_a_restored_claim_has_only_the_backups_of_its_source_up_to_the_restore():
+    marks = {FORMER_CLAIM: f"old {NOW}"}
+
+    def counts(time, uid):
+        return Saved("1", time, "", (f"origin={uid}:1",)).is_former_copy_of(marks)
+
+    assert counts(NOW - HOUR, "old")
+    assert not counts(NOW + HOUR, "old")
+    assert not counts(NOW - HOUR, "older")

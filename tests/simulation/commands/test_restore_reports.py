@@ -1,5 +1,7 @@
 """What a restore says of the files that it changes, and of the backup that it starts."""
 
+import shutil
+
 import pytest
 
 from edgek.errors import UnknownRoute
@@ -89,3 +91,17 @@ def test_an_older_compose_file_is_told_apart_by_its_content(site):
     output = site.changes_nothing(f"edgek project restore shop {point} --file compose.yaml")
 
     assert "It differs in the point of" in output
+
+
+def test_a_project_that_is_back_from_its_backup_has_that_backup(site):
+    site.run("edgek project remove shop --yes")
+    shutil.rmtree(site.shop.folder("n1"))
+    (backup,) = backups(site, "shop")
+    site.run(f"edgek project restore shop {backup['name']} --yes")
+    containers = site.shop.containers()
+
+    site.run(f"{site.shop.compose} up -d")
+
+    (item,) = site.read("edgek project list -n shop")["items"]
+    assert item["lastBackup"]
+    assert site.shop.containers() == containers
