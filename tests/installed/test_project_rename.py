@@ -81,7 +81,7 @@ def test_a_move_within_the_disk_is_a_rename(host):
     inode = as_pi(host, "cd stacks/pictures; echo '# edit' >> compose.yaml; stat -c %i data/photo")
     move = "edgek project move photos :/home/pi/stacks/album --yes"
     as_pi(host, "sed -i 's,./data:,${B}:,' stacks/pictures/compose.yaml")
-    said = as_pi(host, f"echo B=~/stacks/pictures/data >> stacks/pictures/.env; {move}", 1)
+    said = as_pi(host, f"echo B=$PWD/stacks/pictures/data >> stacks/pictures/.env; {move}", 1)
     assert "of compose.yaml names the old path" in said
     as_pi(host, f"sed -i s,^B=.*,B=./data, stacks/pictures/.env; {move}")
     assert as_pi(host, "ls stacks; stat -c %i stacks/album/data/photo") == f"album\n{inode}"
