@@ -37,6 +37,11 @@ def in_place(
     return cast("MovePlan", call(client, "POST", to["project"], "move", **query))
 
 
+def follow_link(client: Client, project: str, claim: str, target: str, *, dry_run: bool) -> None:
+    """Tell the agent that a claim's folder is now where the link in its place leads."""
+    call(client, "POST", project, "move", claim=claim, target=target, dryRun=dry_run and "All")
+
+
 def progress(client: Client, to: Destination) -> MoveProgress:
     answer = call(client, "GET", to["project"], "move", node=to["node"], path=to["path"])
     return cast("MoveProgress", answer)

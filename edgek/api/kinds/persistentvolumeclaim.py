@@ -36,6 +36,7 @@ LOSS_PREFIX = "edgek.dev/loss-"  # writes that it lacks, as JSON; see controller
 # ONLY, for one file there. Its class provisions nothing, so no agent ever gives it an empty volume.
 FOLDER, FOLDER_NODE = "edgek.dev/folder", "edgek.dev/folder-node"
 FOLDER_CLASS = "edgek-folder"
+LINKED = "edgek.dev/linked"  # "true": the project reaches the folder through a symbolic link
 FORMER_FOLDERS = "edgek.dev/former-folders"  # the last that moves have left, as lines of NODE:PATH
 # Times at which `up` went on without the claim's files: after a person's yes, or without asking.
 LEFT_AT, STARTED_EMPTY_AT = "edgek.dev/left-at", "edgek.dev/started-empty-at"

@@ -27,6 +27,7 @@ from edgek.util.safe_text import decoded
 _RECORDS = "/api/v1/namespaces/kube-system/secrets/edgek-project-files-"
 _STATUS = "/apis/edgek.dev/v1/status"
 _SOURCE = "edgek.dev/compose-source"  # as in `compose/host.py`
+_SEPARATE = "for a separate project, put another COMPOSE_PROJECT_NAME in .env"
 
 
 class Origin(NamedTuple):
@@ -95,7 +96,8 @@ def check(implied: Implied) -> None:
         failure = _mismatch(implied, f"was applied from {origin.folder}, not from {here}")
         if node := local_node(client):
             move = how_to_move(dns_name(implied.name), node, here, origin.folder)
-            failure.hint = f"{move}; {failure.hint}"
+            # `up` refuses -p in a copy, and the project's own folder serves every verb.
+            failure.hint = f"{move}; {_SEPARATE if os.path.isdir(origin.folder) else failure.hint}"
         raise failure
 
 
@@ -162,10 +164,7 @@ def _check_services(implied: Implied, created: set[str]) -> None:
 
 
 def _mismatch(implied: Implied, fact: str) -> Failure:
-    hint = (
-        f"if you mean that one, write `edgek compose -p {implied.name}`; "
-        "for a separate project, put another COMPOSE_PROJECT_NAME in .env"
-    )
+    hint = f"if you mean that one, write `edgek compose -p {implied.name}`; {_SEPARATE}"
     return Failure(f"{implied.name} {fact}", hint)
 
 

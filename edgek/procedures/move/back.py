@@ -6,12 +6,15 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
-from edgek.client import failovers, kinds
+from edgek.api.document import annotations_of
+from edgek.api.kinds.persistentvolume import NODE
+from edgek.client import failovers, kinds, projects
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, one_line
 from edgek.client.http import Client
 from edgek.client.losses import lost_spans
 from edgek.client.watching import Deadline
+from edgek.procedures import readiness
 from edgek.procedures.homes import home
 from edgek.procedures.move import planning, report, running
 
@@ -70,7 +73,20 @@ def plan(
             with _noting_failure(name, planned.problems):
                 move = planning.plan_on(client, options, target)
                 planned.moves.append(planning.with_dropped_metadata(client, move))
+    if not state["displaced"]:
+        _note_unready(client, node, planned.problems)
     return planned
+
+
+def _note_unready(client: Client, node: str, problems: dict[str, str]) -> None:
+    """Note the projects with data on the node that do not run, as after an interrupted move."""
+    volumes = client.get(kinds.find("PersistentVolume").path(""))["items"]
+    there = (it for it in volumes if annotations_of(it).get(NODE) == node)
+    owners = {it["spec"].get("claimRef", {}).get("namespace") for it in there}
+    for name in (it["name"] for it in projects.listed(client) if it["name"] in owners):
+        with _noting_failure(name, problems):
+            unready = projects.readiness(client, name)["unready"]
+            readiness.require_ready(f"it is on {node}", unready)
 
 
 def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Result:

@@ -225,6 +225,9 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
             stop = f"{delete} deploy,job -l {PROJECT}={draft.namespace}"
             drop = f"{delete} pvc/{claim.name} pv/{claim.volume}"
             hint = f"to use these instead, run `{stop} && {drop}`, and apply again"
+            if draft.site.host.resolve(claim.path) == bind.path:
+                message = f"{claim.path} has become a link to {bind.path}"
+                hint = "to use the data there, run `edgek compose up -d` in a terminal"
         elif claim.volume and claim.path == claim.folder:
             hint = f"to make this the project's folder, run `edgek project move {to_here}`"
         draft.warn(bind.at, message, hint)

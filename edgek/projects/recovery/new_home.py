@@ -57,7 +57,8 @@ def folder_of(project: str, snapshot: Snapshot) -> str:
     """Return the folder that holds the project's data folders, or else that of an administrator's
     last apply."""
     for claim in snapshot.list(PersistentVolumeClaim, project):
-        source = claim.metadata.annotations.get(SOURCE, "")
+        marks = claim.metadata.annotations
+        source = "" if pvc.LINKED in marks else marks.get(SOURCE, "")
         if source == "." and claim.folder():
             return claim.folder()
         if source and claim.folder().endswith(f"/{source}"):

@@ -12,8 +12,10 @@ from pathlib import PurePosixPath
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
+from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -88,9 +90,29 @@ def check(plan: Plan, snapshot: Snapshot) -> None:
         raise Conflict(message, hint="run the command again")
     move_plan.check(plan, snapshot)
     for part in parts_inside(plan):
-        if part.volume.metadata.annotations.keys() & {pv.MOVE, pv.HOLD, pv.FROM_COPY, pv.PLACING}:
-            message = f"cannot move {plan.project}: {part.claim.folder()} is being copied"
-            raise Conflict(message, hint="try again when that has ended; see `edgek status`")
+        _refuse_busy(part)
+
+
+def _refuse_busy(part: Part) -> None:
+    if part.volume.metadata.annotations.keys() & {pv.MOVE, pv.HOLD, pv.FROM_COPY, pv.PLACING}:
+        message = f"cannot move {part.claim.key.namespace}: {part.claim.folder()} is being copied"
+        raise Conflict(message, hint="try again when that has ended; see `edgek status`")
+
+
+def follow_link(key: ObjectKey, target: str, snapshot: Snapshot, now: float) -> list[Write]:
+    """Return the commit that points a claim at the target of the link which has replaced its
+    folder. Raises Conflict."""
+    claim = snapshot.get(pvc.PersistentVolumeClaim, key.namespace, key.name)
+    volume = claims.volume_of(claim, snapshot) if claim else None
+    if not (claim and volume and volume.is_folder() and volume.path() == claim.folder()):
+        raise Conflict(f"the data of {key.name} is not in its folder", hint="see `edgek data`")
+    for other in snapshot.indexed(PersistentVolume, "node", volume.node()):
+        if other.key != volume.key and _is_in(other.path(), target):
+            hint = "move the data into a folder of its own"
+            raise Conflict(f"{target} holds the volume {other.key.name}", hint=hint)
+    part = Part(claim, volume, target, "")
+    _refuse_busy(part)
+    return [*_repoint(part, {pvc.FOLDER: target, pvc.LINKED: "true"}, snapshot, now, is_found=True)]
 
 
 def writes(plan: Plan, snapshot: Snapshot, now: float, *, is_found: bool) -> Iterator[Write]:
@@ -99,18 +121,25 @@ def writes(plan: Plan, snapshot: Snapshot, now: float, *, is_found: bool) -> Ite
     change = evolve(plan.change, takes_all_files=True)
     yield from new_home.move_record(plan.project, change, snapshot)
     for part in parts_inside(plan):
-        claim, volume = part.claim, part.volume
-        marks = new_home.folder_marks(claim, change.node, part.directory)
-        moved = with_annotations(_at(volume, part.directory), {pv.GRANT_AT: None})
-        if is_found:
-            epoch = switch.next_epoch(volume, snapshot)
-            moved = with_annotations(moved, {pv.EPOCH: str(epoch), pv.FOUND_AT: str(int(now))})
-            marks |= switch.epoch_marks(claim, epoch, snapshot)
-        yield from edit(volume, moved, expected=True)
-        yield from edit(claim, with_annotations(claim, marks))
+        marks = new_home.folder_marks(part.claim, change.node, part.directory)
+        yield from _repoint(part, marks, snapshot, now, is_found=is_found)
     yield from moved_workloads.follow(plan.project, change, (), snapshot)
     for point in snapshot.list(RestorePoint, plan.project):
         yield from moved_workloads.move_point(point, change)
+
+
+def _repoint(
+    part: Part, marks: dict[str, str | None], snapshot: Snapshot, now: float, *, is_found: bool
+) -> Iterator[Write]:
+    """Yield the writes that give a volume its new path, and its claim these annotations."""
+    claim, volume = part.claim, part.volume
+    moved = with_annotations(_at(volume, part.directory), {pv.GRANT_AT: None})
+    if is_found:
+        epoch = switch.next_epoch(volume, snapshot)
+        moved = with_annotations(moved, {pv.EPOCH: str(epoch), pv.FOUND_AT: str(int(now))})
+        marks = marks | switch.epoch_marks(claim, epoch, snapshot)
+    yield from edit(volume, moved, expected=True)
+    yield from edit(claim, with_annotations(claim, marks))
 
 
 def _at(volume: PersistentVolume, path: str) -> PersistentVolume:

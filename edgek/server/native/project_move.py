@@ -1,6 +1,7 @@
 """The routes of `edgek project move`, at /apis/edgek.dev/v1/projects/NAME/move, for administrators.
 
 POST ?node=[&path=&bandwidth=&granted=&dryRun=]  asks for the move, and answers with its plan
+POST ?claim=&target=[&dryRun=]                   follows the link that has replaced a claim's folder
 GET  ?node=[&path=]                              how far the move to that place is
 DELETE [?dryRun=]                                cancels the move
 
@@ -11,6 +12,7 @@ the folder is at the path already, and nothing is copied. A path alone means the
 
 from __future__ import annotations
 
+import posixpath
 import secrets
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,6 +23,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.meta import ObjectKey
 from edgek.api.podspec.devices import is_device
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
@@ -51,6 +54,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         raise NotFound(f'there is no project "{project}"', hint="`edgek project list` lists them")
     if request.method == "DELETE":
         return Reply.json(await _cancel(context, project, request))
+    if request.method == "POST" and request.query.get("claim"):
+        return Reply.json(await _follow_link(context, project, request))
     node, path = request.query.get("node"), request.query.get("path")
     if path and not node and not (node := move_plan.host_of(project, snapshot)):
         raise BadRequest(f"{project} is not on one host", hint=f"name one, as in NODE:{path}")
@@ -68,6 +73,17 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         return await _start(context, move_plan.of(project, node, path, snapshot), request)
 
     return Reply.json(await with_retries(context, plan_and_start))
+
+
+async def _follow_link(context: Context, project: str, request: Request) -> dict[str, str]:
+    target = request.query.get("target")
+    if "\0" in target or target == "/" or target != posixpath.normpath(f"/{target.lstrip('/')}"):
+        raise BadRequest("expected the absolute path of a folder")
+    key = ObjectKey("PersistentVolumeClaim", project, request.query.get("claim"))
+    writes = renaming.follow_link(key, target, context.cache.snapshot, context.now())
+    if not dry_run(request):
+        await commit(context, writes)
+    return {"path": target}
 
 
 async def _start(context: Context, plan: Plan, request: Request) -> answers.MovePlan:

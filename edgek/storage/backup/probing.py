@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 
 import orjson
 
@@ -29,12 +30,16 @@ async def probe(context: Context, access: Access, *, create: bool) -> Probe:
     local = await node_volumes(context)
     me = context.config.node_name
     here = context.cache.snapshot.indexed(PersistentVolume, "node", me)
+    paths = []
+    for volume in (volume for volume in here if volume.path()):
+        with suppress(Unavailable):  # One project's absent disk must hold up no other's backup.
+            paths.append(local.reach(volume.path()))
     job = {
         "repository": access.repository,
         "secret": dict(access.secret),
         "proxy": outbound.environment(),
         "create": create,
-        "volumes": [local.reach(volume.path()) for volume in here if volume.path()],
+        "volumes": paths,
     }
 
     async def feed(send: programs.Send) -> None:

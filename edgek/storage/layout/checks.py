@@ -157,7 +157,8 @@ def static_path(
     if is_removed(facts, mount_point):
         make = f"`sudo mkdir -p {quote(path)}`"
         empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
-        return f"{path} {released_texts.FOLDER_MISSING}. Put it back{empty}"
+        renamed = "If its project's folder was renamed, `edgek project move` takes the new path"
+        return f"{path} {released_texts.FOLDER_MISSING}. Put it back{empty}. {renamed}"
     if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and facts.writable:
         return ""
     if type_ in ("", "DirectoryOrCreate", "Directory") and not facts.mount.is_remote:

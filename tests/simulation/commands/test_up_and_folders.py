@@ -1,11 +1,12 @@
 """`compose up` after the project's data has left its place."""
 
+import os
 import shutil
 
 import pytest
 
 from edgek.cli.console import Terminal
-from tests.simulation.commands.site import COMPOSE_FILE
+from tests.simulation.commands.site import COMPOSE_FILE, FILES
 
 STARTED_EMPTY = "was missing, so `up` started it empty"
 RENAMED = COMPOSE_FILE.replace(" db:", " new:")
@@ -65,3 +66,38 @@ def test_a_terminal_is_asked_before_a_mount_leaves_its_claim(site):
 def test_a_script_is_warned_when_a_mount_leaves_its_claim(site):
     site.up(RENAMED)
     assert "taken its place" in status(site)
+
+
+def move_and_link(site):
+    site.run(f"{site.shop.compose} down")
+    folder = site.shop.folder("n1") / "files"
+    target = folder.parent.parent / "ssd/files"
+    target.parent.mkdir()
+    shutil.move(folder, target)
+    folder.symlink_to(os.path.relpath(target, folder.parent))
+    return target
+
+
+def test_a_folder_that_has_become_a_link_is_followed_after_one_question(site):
+    shop, questions = site.shop, []
+    before = shop.data(FILES)
+    target = move_and_link(site)
+    site.refuses(f"{shop.compose} up -d --yes", "nothing was changed", answer=no)
+    site.run(f"{shop.compose} up -d", answer=lambda: questions.append(1) or "y")
+    assert len(questions) == 1
+    assert shop.directory(FILES) == target
+    assert before <= shop.data(FILES)
+    assert "arning" not in site.attempt(f"{shop.compose} up -d", answer=no).notes
+    newest = shop.write()
+    site.world.net.run(400.0)  # Replicas are made every five minutes.
+    assert newest <= shop.kept_in("/replica-")
+    assert "/project/shop on n1" in site.run("edgek project move shop n2 --dry-run")
+    site.run(f"edgek project restore shop {site.point} --yes")
+    assert shop.directory(FILES) == target
+    assert not newest & shop.data()
+
+
+def test_a_link_that_a_service_may_have_made_is_not_offered(site):
+    site.up(COMPOSE_FILE.replace("- db:/db", "- db:/db\n      - .:/all"), "--yes")
+    move_and_link(site)
+    site.refuses(f"{site.shop.compose} up -d", "a service may have made", answer=yes)

@@ -14,7 +14,15 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
-from edgek.cli.compose.starting import grants, leaving, own_folder, questions, selection
+from edgek.cli.compose.starting import (
+    grants,
+    leaving,
+    links,
+    own_folder,
+    ports,
+    questions,
+    selection,
+)
 from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
@@ -92,6 +100,7 @@ class ServiceApply:
         """Apply the services, and return those that were running and stay as they are."""
         context = self._context
         own_folder.require(context, self.project)
+        links.offer(context, self.project)
         if not self._data_for:
             context.reader.unpulled_images = set()
         stated = self._prepare_host()
@@ -112,6 +121,7 @@ class ServiceApply:
         preview = self._agree_on_versions(request)
         previews = preview["items"]
         projects.check_hosts(context.namespace, previews)
+        ports.require_free(context.client, context.namespace, previews)
         projects.warn_of_other_sources(
             context.client, context.reader.console, context.namespace, previews
         )

@@ -58,7 +58,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
     has_run = bool(docs) and context.reader.hosts[context.namespace].runs
     gives = bool(grants) and (agreed or _confirm("Give them now?"))
     if gives:
-        _give(context, grants, node)
+        give(context, grants, node)
     elif grants and required:
         hint = "run these commands or add --yes"
         raise Failure("the command was not run, because the grants were not given", hint)
@@ -99,7 +99,7 @@ def _offer_optional(context: Context, command: str, node: str, *, agreed: bool) 
     if not Terminal().can_ask or not (agreed or _confirm(f"Run `{command}` now?")):
         return False
     try:
-        _give(context, [command], node)
+        give(context, [command], node)
     except Failure:
         _say("Going on without that grant.")
         return False
@@ -131,7 +131,7 @@ def _is_new(context: Context) -> bool:
     return PROJECT not in (namespace["metadata"].get("labels") or {})
 
 
-def _give(context: Context, commands: Iterable[str], node: str) -> None:
+def give(context: Context, commands: Iterable[str], node: str) -> None:
     """Run the commands, and wait until the node has published its grants. Raises Failure."""
     for command in commands:
         words = shlex.split(command)

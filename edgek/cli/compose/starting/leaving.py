@@ -45,7 +45,7 @@ def confirm_mounts(context: Context, docs: Sequence[Doc], *, agreed: bool) -> se
     if _ask([*left], "Go on without that data?", hint, agreed=agreed or context.dry_run):
         return set(left.values())
     for fact in left:
-        warn(_one_line(fact))
+        warn(one_line(fact))
     return set()
 
 
@@ -98,13 +98,14 @@ def _ask(facts: Sequence[str], question: str, hint: str, *, agreed: bool) -> boo
     if not facts or agreed or not (terminal.can_ask and terminal.is_live):
         return False
     for fact in facts:
-        terminal.note(_one_line(fact))
+        terminal.note(one_line(fact))
     if not terminal.confirm(question):
         raise Failure("nothing was started", hint)
     return True
 
 
-def _one_line(text: str) -> str:
+def one_line(text: str) -> str:
+    """Return a text with paths in it as one harmless line."""
     return printable(text).replace("\n", r"\n")
 
 
@@ -143,7 +144,7 @@ def _make_folder(path: Path, *, agreed: bool) -> None:
         if not (sudo_helps and agreed) or subprocess.run(words).returncode:
             hint = f"put it back, or to start empty, run `{shlex.join(words)}` or add --yes"
             raise Failure(f"create the missing folder {path}: {error.strerror}", hint) from None
-    warn(_one_line(f"{path} was missing, so it starts empty"))
+    warn(one_line(f"{path} was missing, so it starts empty"))
 
 
 def is_in_use(context: Context, claim: str) -> bool:

@@ -16,10 +16,7 @@ from edgek.projects.compose.project import Project
 def require(context: Context, project: Project) -> None:
     """Raise Failure if this host has, or had, the data of these files in another folder."""
     here = os.path.realpath(context.directory)
-    mounts = (
-        it for service in project.doc["services"].values() for it in service.get("volumes", ())
-    )
-    sources = [os.path.join(here, it["source"]) for it in mounts if it["type"] == "bind"]
+    sources = bind_sources(here, project)
     if not sources:
         return
     for name in (context.namespace, *_with_same_files(context)):
@@ -27,6 +24,14 @@ def require(context: Context, project: Project) -> None:
             if name == context.namespace or _is_missing(home):
                 message = f"nothing was changed: the folder of {name} is {home}, not {here}"
                 raise Failure(message, origin.how_to_move(name, "", here, home))
+
+
+def bind_sources(here: str, project: Project) -> list[str]:
+    """Return the paths that the project in this folder mounts."""
+    mounts = (
+        it for service in project.doc["services"].values() for it in service.get("volumes", ())
+    )
+    return [os.path.join(here, it["source"]) for it in mounts if it["type"] == "bind"]
 
 
 def _with_same_files(context: Context) -> Iterator[str]:
@@ -58,6 +63,8 @@ def _other_homes(context: Context, name: str, here: str, sources: list[str]) -> 
         is_elsewhere = at_hand != data and home != here and Path(home, marks[SOURCE]) == data
         is_mounted = any(Path(os.path.realpath(it)).is_relative_to(at_hand) for it in sources)
         is_own = is_mounted and at_hand.is_relative_to(here)
+        if name != context.namespace and _is_missing(str(at_hand)):
+            continue  # A renamed folder would have brought the data along.
         if is_elsewhere and is_own and marks.get(FOLDER_NODE) == origin.local_node(client):
             yield home
 

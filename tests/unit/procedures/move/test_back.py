@@ -32,3 +32,16 @@ def test_no_further_move_begins_after_ctrl_c_or_the_timeout(monkeypatch, how):
     with pytest.raises(Failure, match="the agents go on"):
         run(monkeypatch, Failure("the agents go on", **how), tried)
     assert tried == ["blog"]
+
+
+def test_a_repeated_command_names_a_service_that_is_still_down(monkeypatch):
+    down = {"workload": "deployment/web", "service": "web", "reason": "it waits", "failing": False}
+    state = {"displaced": [], "hasReturned": True}
+    monkeypatch.setattr(back.failovers, "progress", lambda *_: state)
+    monkeypatch.setattr(back.projects, "listed", lambda _: [{"name": "blog"}, {"name": "far"}])
+    monkeypatch.setattr(back.projects, "readiness", lambda *_: {"unready": [down]})
+    meta = {"annotations": {back.NODE: "cellar"}}
+    volume = {"metadata": meta, "spec": {"claimRef": {"namespace": "blog"}}}
+    client = SimpleNamespace(get=lambda _: {"items": [volume]})
+    (line,) = back.plan(None, client, "cellar", "", "", None).lines()
+    assert line.startswith("blog stays where it is: it is on cellar, but it is not ready")

@@ -1,0 +1,62 @@
+"""What `compose up` refuses before it stops anything."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from edgek.api.kinds.hostports import AS_DOCKER
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.cli.compose.starting import own_folder, ports
+from edgek.client.failure import Failure
+from edgek.network import listeners
+from edgek.projects.compose.host import SOURCE
+from edgek.projects.membership import SERVICE
+
+
+def pod(project, service, port, node="pi"):
+    meta = {"name": service, "namespace": project, "labels": {SERVICE: service}}
+    meta["annotations"] = {AS_DOCKER: "true"}
+    spec = {"nodeName": node, "containers": [{"ports": [{"hostPort": port}]}]}
+    return {"metadata": meta, "spec": spec, "status": {"phase": "Running"}}
+
+
+def client_with(items):
+    return SimpleNamespace(remote=False, get=lambda _: {"items": items, "node": "pi"})
+
+
+def change_port(port, *pods):
+    before, after = (
+        {"metadata": it["metadata"], "spec": {"template": it}}
+        for it in (pod("blog", "web", 80), pod("blog", "web", port))
+    )
+    previews = [{"kind": "Deployment", "before": before, "after": after}]
+    ports.require_free(client_with(pods), "blog", previews)
+
+
+def test_a_running_service_is_not_replaced_by_one_whose_port_is_taken(monkeypatch):
+    programs = [listeners.Listener("TCP", "::", port, 0, port) for port in (22, 83)]
+    monkeypatch.setattr(listeners, "sockets", lambda: programs)
+    web = pod("blog", "web", 80)
+    others = pod("shop", "app", 81), pod("shop", "far", 82, "attic"), pod("blog", "db", 83)
+    with pytest.raises(Failure, match="81/TCP of web is in use by app of the project shop"):
+        change_port(81, web, *others)
+    with pytest.raises(Failure, match="22/TCP of web is in use by a program on pi"):
+        change_port(22, web, *others)
+    change_port(82, web, *others)
+    change_port(83, web, *others)
+    change_port(81, *others)  # Nothing runs that the apply could take down.
+
+
+def test_a_new_folder_with_the_same_file_is_not_taken_for_a_renamed_one(tmp_path, monkeypatch):
+    marks = {FOLDER: f"{tmp_path}/gone/data", FOLDER_NODE: "pi", SOURCE: "data"}
+    claims = client_with([{"metadata": {"annotations": marks}}])
+    (here := tmp_path / "new").mkdir()
+    monkeypatch.setattr(own_folder, "_with_same_files", lambda _: ["gone"])
+    claims.get = lambda path, get=claims.get: {} if "/new/" in path else get(path)
+    context = SimpleNamespace(client=claims, directory=str(here), namespace="new")
+    mounts = [{"type": "bind", "source": "./data"}]
+    project = SimpleNamespace(doc={"services": {"web": {"volumes": mounts}}})
+    own_folder.require(context, project)
+    (here / "data").mkdir()
+    with pytest.raises(Failure, match="the folder of gone is"):
+        own_folder.require(context, project)
