@@ -298,6 +298,12 @@ def _folder_lines(node: str, found: Survey) -> Iterator[str]:
     written = sorted(name for name, state in found["files"].items() if state != "same")
     if written:
         yield f"{path} on {node} gets the files of the last apply: {', '.join(written)}."
+    if written and owner == "root":
+        files = [PurePosixPath(path, name) for name in written]
+        made = {up for file in files for up in file.parents if first and up.is_relative_to(first)}
+        paths = map(str, sorted({*made, *files}))
+        command = f"sudo chown -h USER: {shlex.join(paths)}"
+        yield f"They belong to root. To edit them as another user, run afterwards: {command}"
     for name in (name for name in written if found["files"][name] == "differs"):
         yield f"The {name} that is there differs, and is kept beside it under another name."
     for name in found["absent"]:
