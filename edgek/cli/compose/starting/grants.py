@@ -44,6 +44,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
     node = compose.local_node()
     if not node:
         return False
+    held = context.reader.hosts[context.namespace].folders.values()  # A grant discards `hosts`.
     partly_closed = lacking_grants.note_closed(context.reader, docs, context.namespace, node)
     grants = lacking_grants.find(context.client, context.reader, docs, context.namespace, node)
     optional = _warn_of(partly_closed, grants)
@@ -71,7 +72,7 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
         gives |= _offer_optional(context, command, node, agreed=agreed)
     if gives and has_run:
         _say("A service that keeps running gets the grants with `edgek compose restart`.")
-    leaving.make_removed_folders(context, docs, node, agreed=agreed)
+    leaving.make_removed_folders(context, docs, held, node, agreed=agreed)
     return gives
 
 

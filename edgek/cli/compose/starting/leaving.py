@@ -25,10 +25,11 @@ if TYPE_CHECKING:
     from edgek.projects.compose.host import Held, Host
 
 
-def make_removed_folders(context: Context, docs: Sequence[Doc], node: str, *, agreed: bool) -> None:
+def make_removed_folders(
+    context: Context, docs: Sequence[Doc], held: Iterable[Held], node: str, *, agreed: bool
+) -> None:
     """Create the data folders of these objects that a person has removed. Raises Failure."""
     names = {doc["metadata"]["name"] for doc in docs if doc["kind"] == "PersistentVolumeClaim"}
-    held = context.reader.hosts[context.namespace].folders.values()
     removed = _removed_folders(context, [claim for claim in held if claim.name in names], node)
     facts = [f"The data folder {claim.path} is missing." for claim in removed]
     said_yes = _ask(facts, "Start empty?", "put the folder back, and try again", agreed=agreed)

@@ -6,10 +6,11 @@ import pytest
 
 from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
-from edgek.cli.compose.starting import own_folder, ports
+from edgek.cli.compose.starting import grants, own_folder, ports
 from edgek.client.failure import Failure
 from edgek.network import listeners
-from edgek.projects.compose.host import SOURCE
+from edgek.procedures.manifests import compose, lacking_grants
+from edgek.projects.compose.host import SOURCE, Host
 from edgek.projects.membership import SERVICE
 
 
@@ -60,3 +61,14 @@ def test_a_new_folder_with_the_same_file_is_not_taken_for_a_renamed_one(tmp_path
     (here / "data").mkdir()
     with pytest.raises(Failure, match="the folder of gone is"):
         own_folder.require(context, project)
+
+
+def test_the_folders_are_checked_after_a_grant_has_discarded_the_survey(monkeypatch):
+    hosts = {"blog": Host()}
+    context = SimpleNamespace(name="blog", namespace="blog", dry_run=False, shown_grants=set())
+    context.client, context.reader = None, SimpleNamespace(hosts=hosts)
+    context.directory = "."
+    monkeypatch.setattr(compose, "local_node", lambda: "pi")
+    monkeypatch.setattr(lacking_grants, "find", lambda *_: ["sudo edgek host folder /a"])
+    monkeypatch.setattr(grants, "give", lambda *_: hosts.clear())
+    assert grants.offer(context, [], agreed=True)
