@@ -4,8 +4,10 @@ import shutil
 
 import pytest
 
-from edgek.errors import UnknownRoute
+from edgek.controllers.access import project_rights
+from edgek.errors import Forbidden, UnknownRoute
 from edgek.server.volumes import file_changes
+from edgek.util.classes import evolve
 from tests.simulation.commands.site import COMPOSE_FILE
 from tests.simulation.storage.tasks import Patched
 
@@ -105,3 +107,19 @@ def test_a_project_that_is_back_from_its_backup_has_that_backup(site):
     (item,) = site.read("edgek project list -n shop")["items"]
     assert item["lastBackup"]
     assert site.shop.containers() == containers
+
+
+def test_a_client_that_may_not_read_the_files_gets_only_their_count(site):
+    def refuse(*_):
+        raise Forbidden("it may not read them")
+
+    async def as_user(context, *arguments):
+        return await count_here(evolve(context, rights=object()), *arguments)
+
+    count_here = file_changes.count_here
+    site.shop.write()
+    with Patched(
+        [(project_rights, "require_claim", refuse), (file_changes, "count_here", as_user)]
+    ):
+        files = site.read(f"edgek project restore shop {site.point} --yes")["files"]
+    assert files == {"back": 0, "changed": 2, "gone": 0, "first": {}}
