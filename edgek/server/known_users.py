@@ -24,11 +24,14 @@ def principal_of(context: Context, name: str, fingerprint: str) -> Principal:
     groups = tuple(user["spec"].get("groups", ()))
 
     def valid() -> bool:
+        nonlocal user
+        if is_expired(context, user):  # An extension that comes too late revives no session.
+            return False
         try:
-            present = _pinned(context, name, fingerprint)
+            user = _pinned(context, name, fingerprint)
         except Unauthorized:
             return False
-        return set(groups) <= set(present["spec"].get("groups", ()))
+        return set(groups) <= set(user["spec"].get("groups", ()))
 
     allowed = (group for group in groups if not group.startswith(RESERVED))
     return Principal(name, (*allowed, AUTHENTICATED), user["metadata"]["uid"], valid)

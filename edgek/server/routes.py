@@ -156,7 +156,8 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case _ if verb in CLUSTER_VERBS:
             return Route("cluster", native=verb, rest=rest)  # Its handler checks the method.
         case ("dashboard", "link" | "login" | "watch" as part):
-            _allow(method, ("GET",) if part == "watch" else ("POST",))
+            methods = {"link": ("POST",), "login": ("POST", "DELETE"), "watch": ("GET",)}
+            _allow(method, methods[part])
             return Route("watches" if part == "watch" else "login", rest=rest)
         case ("dashboard", "projects") | ("dashboard", "projects", _, "files" | "dismissal"):
             _allow(method, ("GET",))

@@ -50,22 +50,32 @@ async def run(
 async def _open_while_needed(port: Port, context: Context) -> None:
     port.report("")
     if any(port.logins_folder.glob("*.json")):
-        from edgek.server.dashboard import lasting
-
-        lasting.reconcile(context)
+        _reconcile_logins(context)
     with context.cache.changes((User, ServiceAccount, Pod)) as changes:
+
+        async def follow_objects() -> None:
+            await changes.wait()
+            if port.logins is not None:
+                _reconcile_logins(context)
+
         while True:
             while not _is_needed(port, context):
-                await _wait_for_change(port, changes.wait)
+                await _wait_for_change(port, follow_objects)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_serve, port, context)
                 while _is_needed(port, context):
-                    await _wait_for_change(port, changes.wait)
+                    await _wait_for_change(port, follow_objects)
                 port.tried = trio.Event()
                 nursery.cancel_scope.cancel()
             port.number = 0
             port.report("")
             log.info("api.port_closed")
+
+
+def _reconcile_logins(context: Context) -> None:
+    from edgek.server.dashboard import lasting
+
+    lasting.reconcile(context)
 
 
 async def _wait_for_change(port: Port, wait_for_objects: Callable[[], Awaitable[object]]) -> None:

@@ -101,6 +101,7 @@ class Facts:
     unlabelled: tuple[Finding, ...] = ()  # about granted folders that SELinux closes
     has_routes: bool = False
     lacks_docker_grant: bool = False
+    shows_proxy_password: bool = False  # The settings file has one, and anybody may read it.
     unchecked: tuple[tuple[str, str], ...]  # A check's name, and why it was not done.
 
 
@@ -139,6 +140,12 @@ def _settings(facts: Facts) -> Iterator[Finding]:
             "The other checks used the defaults."
         )
         yield Finding("settings", ERROR, message, (_edit_settings(facts),))
+    if facts.shows_proxy_password:
+        file = shlex.quote(str(facts.settings_file))
+        message = f"Every user of this host can read the proxy's password in {file}."
+        group = f'"$(id -g {shlex.quote(facts.rootless.user)})"'  # The agent must still read it.
+        fix = f"sudo chgrp {group} {file} && sudo chmod 640 {file}"
+        yield Finding("settings", WARNING, message, (fix,))
 
 
 def _installation(facts: Facts) -> Iterator[Finding]:

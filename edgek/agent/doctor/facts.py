@@ -10,6 +10,7 @@ import re
 import socket
 import stat
 import time
+import tomllib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -41,6 +42,7 @@ from edgek.network.foreign import filter_chains
 from edgek.network.links.host import Links
 from edgek.network.listeners import sockets
 from edgek.network.nftables.nfnl import Netfilter
+from edgek.util.safe_text import decoded
 
 CONNECT_TIMEOUT_S = 2.0
 SURVEY_S = 5.0  # for the search of all granted folders
@@ -77,6 +79,7 @@ def gather(file: Path | None) -> Facts:
         config=config,
         settings_file=file or FILE_DEFAULT,
         mistakes=mistakes,
+        shows_proxy_password=_shows_proxy_password(file or FILE_DEFAULT),
         rootless=found,
         systemd=has_systemd(),
         unit=unit,
@@ -164,6 +167,14 @@ def _settings(
         return load({}, os.environ, file), ()
     except Invalid as invalid:
         return defaults, tuple(map(str, invalid.errors)) or (invalid.message,)
+
+
+def _shows_proxy_password(file: Path) -> bool:
+    try:
+        proxy = tomllib.loads(decoded(file.read_bytes())).get("http_proxy", "")
+        return "@" in str(proxy) and bool(file.stat().st_mode & stat.S_IROTH)
+    except (OSError, ValueError):  # `_settings` reports that.
+        return False
 
 
 def _unit() -> dict[str, str]:

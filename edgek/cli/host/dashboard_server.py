@@ -124,6 +124,10 @@ class Gateway:
         if (method, target) == ("POST", LOGIN_PATH):
             await _reply(browser, 200, self.sessions.login(await _small_body(http, browser)))
             return
+        if (method, target) == ("DELETE", LOGIN_PATH):
+            self.sessions.end(token_of(headers))
+            await _reply(browser, 200, {})
+            return
         is_file = method in ("GET", "HEAD") and bool(_FILE.fullmatch(target))
         if not is_file:
             self.sessions.user_of(token_of(headers))

@@ -1,7 +1,8 @@
 """Begins, checks and ends the logins that outlast a restart.
 
 A login stands for whoever asked for its link: a User, or an account of this host that may use the
-socket. It has what that person has now, until a time that is fixed at its beginning.
+socket. It has what that person has now, until a time that is fixed at its beginning. It ends
+for good when its User expires, so it records that time: an extension may come before its next use.
 
 Only a hash of its secret is stored. A login cannot make another link, and does not work while the
 host's clock is earlier than its beginning.
@@ -23,7 +24,7 @@ from edgek.host.facts import local_users
 from edgek.server import known_users
 from edgek.server.context import Context
 from edgek.server.dashboard import sessions
-from edgek.server.dashboard.login_files import Login, LoginFiles, hash_of
+from edgek.server.dashboard.login_files import TIME_MAX, Login, LoginFiles, hash_of
 from edgek.server.port import Port
 
 DAYS_MAX = 30
@@ -61,6 +62,7 @@ def begin(context: Context, user: Principal, ttl_s: int, address: str) -> str:
         address=address,
         created=now,
         expires=now + ttl_s,
+        user_expires=_expiry_of(context, user.name),
     )
     earlier = [each for each in current(context) if each.user == user.name]
     _files(context).add(login)
@@ -77,6 +79,12 @@ def end(context: Context, login: Login) -> None:
     reconcile(context)
 
 
+def log_out(context: Context, token: str) -> None:
+    """End the login of a token, if it is a lasting one. Raises StoreUnavailable."""
+    if login := _files(context).find(token):
+        end(context, login)
+
+
 def current(context: Context) -> list[Login]:
     """This host's logins that have not ended for good, oldest first."""
     stored = _files(context).oldest_first() if context.port else []
@@ -84,12 +92,15 @@ def current(context: Context) -> list[Login]:
 
 
 def reconcile(context: Context) -> None:
-    """Remove the logins that have ended, and keep the port open for the others."""
+    """Remove the logins that have ended, note their Users' expiry, and keep the port open."""
     needed_s = 0.0
     for login in _files(context).oldest_first():
         if _has_ended(context, login):
             with suppress(StoreUnavailable):
                 _files(context).remove(login)
+        elif login.user_expires != (expiry := _expiry_of(context, login.user)):
+            with suppress(StoreUnavailable):
+                _files(context).add(evolve(login, user_expires=expiry))
         elif not login.key_fingerprint:  # A User keeps the port open anyway.
             left_s = login.expires - max(context.now(), login.created)
             needed_s = max(needed_s, left_s + LINGER_S)
@@ -116,8 +127,9 @@ def user_of(context: Context, token: str) -> Principal | None:
 
 
 def _has_ended(context: Context, login: Login) -> bool:
+    ends = (login.expires, login.user_expires, _expiry_of(context, login.user))
     return (
-        context.now() >= login.expires
+        context.now() >= min(filter(None, ends), default=0)
         or login.cluster != _port(context).trust.cluster_id
         or login.key_fingerprint != _key_of(context, login.user, login.uid)
     )
@@ -141,6 +153,13 @@ def _key_of(context: Context, name: str, uid: str) -> str:
     """The fingerprint of this very User's key, or "" if there is no such User."""
     user = context.store.get(ObjectKey(User.KIND, "", name))
     return user["spec"]["keyFingerprint"] if user and user["metadata"]["uid"] == uid else ""
+
+
+def _expiry_of(context: Context, name: str) -> int:
+    """When a User expires, or 0 if there is no such time or User."""
+    user = context.store.get(ObjectKey(User.KIND, "", name))
+    expires = user and user["spec"].get("expires")
+    return min(max(1, int(times.from_wire(expires).timestamp())), TIME_MAX - 1) if expires else 0
 
 
 def _may_use_socket(context: Context, name: str, uid: str) -> bool:

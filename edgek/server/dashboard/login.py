@@ -36,7 +36,7 @@ def user_of_session(context: Context, token: str) -> Principal:
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
-    """`link` makes a code for the client's own identity, and `login` redeems it.
+    """`link` makes a code for the client's own identity, and `login` redeems it or logs out.
 
     With `?open=true`, a client of the socket gets a code too, and the port is opened for it.
     With `?ttlSeconds=N`, the login is stored, and lasts that long."""
@@ -50,6 +50,11 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
     port = context.port
     if port is None or context.config.witness:
         raise BadRequest("make login link: this host has no TLS port", hint="run this on a node")
+    if request.method == "DELETE":
+        lasting.log_out(context, token_of(request.headers))
+        sessions_of(context).end(token_of(request.headers))
+        audit.log.info("logout: user=%r from=%s", request.user.name, request.peer.address)
+        return Reply.json({})
     if is_login:
         return Reply.json(_log_in(context, port, request), headers=_NOT_STORED)
     # Such a session could outlive the credential or the permission that it came from.

@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 FORMAT = 1
 ID_CHARS = 10
-_TIME_MAX = 10**11  # It is in the year 5138, which can still be shown as a date.
+TIME_MAX = 10**11  # It is in the year 5138, which can still be shown as a date.
 
 
 @frozen(kw_only=True)
@@ -31,6 +31,7 @@ class Login:
     address: str  # The browser had it when it logged in.
     created: int
     expires: int
+    user_expires: int = 0  # The User's expiry as this host last saw it, or 0 for none.
 
     @property
     def id(self) -> str:
@@ -87,10 +88,11 @@ def _read(path: Path) -> Login:
         address=str(saved["address"]),
         created=_time(saved["created"]),
         expires=_time(saved["expires"]),
+        user_expires=_time(saved.get("user_expires", 0)),
     )
 
 
 def _time(saved: float) -> int:
-    if not 0 <= saved < _TIME_MAX:
+    if not 0 <= saved < TIME_MAX:
         raise ValueError(f"{saved} is not a time in seconds")
     return int(saved)

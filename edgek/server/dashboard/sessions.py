@@ -75,6 +75,9 @@ class Sessions:
     def new_token(self, user: Principal) -> str:
         return self._tokens.add(user, self._now(), SESSION_PREFIX)
 
+    def end(self, token: str) -> None:
+        self._tokens.remove(token)
+
     def login(self, body: bytes) -> dict[str, str]:
         """Exchange {"code": ...} for {"token": ...}, once. Raises BadRequest and Unauthorized."""
         return {"token": self.new_token(self.redeem(body).user)}

@@ -112,3 +112,18 @@ def test_an_editors_login_has_that_role_and_ends_with_the_user(two, observer, tm
 def test_a_session_of_the_command_gets_no_lasting_login(two, observer):
     with login_link([*two[1].prefix, "edgek"]) as link, observer.profile(link) as profile:
         assert post(opened(profile, link, None), LINK) == 403
+
+
+def test_a_log_out_ends_the_login_on_the_server(two, observer):
+    lasting, _ = link_of(two[0], "dashboard", "--ttl", "1d")
+    with login_link([*two[0].prefix, "edgek"]) as local:
+        for link in (lasting, local):
+            with observer.profile(link, **PHONE) as phone:
+                page = opened(phone, link, None)
+                token = page.evaluate(
+                    "sessionStorage['edgek.session'] ?? localStorage['edgek.session']"
+                )
+                page.get_by_role("button", name="Log out").click()
+                expect_logged_out(page)
+                ask = "headers => fetch('/api', {headers}).then(answer => answer.status)"
+                assert page.evaluate(ask, {"authorization": f"Bearer {token}"}) == 401

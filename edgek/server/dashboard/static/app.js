@@ -1,6 +1,7 @@
 // The frame of the page: navigation, the router, and what to say when the connection or a view fails.
 import { useConnection } from "./api.js";
 import { Badge, ErrorNote, Loading, html, render, useEffect, useErrorBoundary, useRef, useState } from "./lib.js";
+import { hasToken, logOut } from "./session.js";
 
 const TABS = { projects: "Projects", overview: "Hosts", workloads: "Workloads", loops: "Loops", services: "Services",
   volumes: "Volumes", data: "Data", events: "Events", conflicts: "Conflicts" };
@@ -93,7 +94,8 @@ function App() {
       <nav aria-label="Views">${Object.entries(TABS).map(([view, label]) => html`
         <a href="#/${view === "projects" ? "" : view}" aria-current=${view === route.view ? "page" : undefined}>${label}</a>`)}
       </nav>
-      ${connection.connected && html`<span class="session">${connection.user} on ${connection.node} <${Badge} tone="ok">Live<//></span>`}
+      ${connection.connected && html`<span class="session">${connection.user} on ${connection.node} <${Badge} tone="ok">Live<//>
+        ${hasToken() && html`<button onClick=${logOut}>Log out</button>`}</span>`}
     </header>
     <${Banner} connection=${connection} />
     <main id="main" tabindex="-1" ref=${main} class=${connection.state === "lost" ? "stale" : ""}>

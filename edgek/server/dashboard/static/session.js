@@ -4,6 +4,7 @@
 
 const KEY = "edgek.session";
 const LINK = "#login=";
+const LOGIN = "/apis/edgek.dev/v1/dashboard/login";
 
 // It is read once, so that a login in another tab never changes whom this page acts as.
 let token = sessionStorage.getItem(KEY) ?? localStorage.getItem(KEY);
@@ -17,7 +18,7 @@ async function logIn() {
   history.replaceState(null, "", "#/");
   try {
     const body = JSON.stringify({ code });
-    const answer = await fetch("/apis/edgek.dev/v1/dashboard/login", { method: "POST", body });
+    const answer = await fetch(LOGIN, { method: "POST", body });
     const login = await (await checked(answer)).json();
     token = login.token;
     sessionStorage.removeItem(KEY);
@@ -38,6 +39,20 @@ export function forgetToken() {
     if (storage.getItem(KEY) === token) storage.removeItem(KEY);
   }
   token = null;
+}
+
+/** Whether the page has a login to end. A client certificate is none. */
+export const hasToken = () => Boolean(token);
+
+/** Ends the login on the node. If that fails, the token is kept for another try. */
+export async function logOut() {
+  try {
+    await response(LOGIN, { method: "DELETE" });
+  } catch (error) {
+    if (error.status !== 401) return alert(`You are still logged in. ${error.message}`);
+  }
+  forgetToken();
+  location.reload();
 }
 
 async function checked(answer) {

@@ -392,3 +392,21 @@ def test_a_host_whose_only_runtime_is_dockers_is_warned(tmp_path, docker, crun):
     facts = rootless.read("edgek", None, tmp_path)._replace(uid=999, crun=crun, missing=())
     fixes = [f.fix[0] for f in rootless.check(facts) if "removing Docker" in f.message]
     assert [fix.split()[-1] for fix in fixes] == ["crun"] * (docker and not crun)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_the_fix_for_a_readable_proxy_password_leaves_the_file_to_the_agent(tmp_path):
+    file = tmp_path / "my agent.toml"
+    file.write_text('http_proxy = "http://proxy.lan:3128"')
+    file.chmod(0o644)
+    assert not facts._shows_proxy_password(file)
+    file.write_text('http_proxy = "http://lab:sesame@proxy.lan:3128"')
+    shows = facts._shows_proxy_password(file)
+    found = attrs.evolve(
+        WELL, settings_file=file, shows_proxy_password=shows, **host(user="nobody")
+    )
+    (finding,) = checks.findings(found)
+    assert "sesame" not in str(finding)
+    subprocess.run(["sh", "-c", finding.fix[0].replace("sudo ", "")], check=True)
+    assert (file.stat().st_gid, file.stat().st_mode & 0o777) == (65534, 0o640)
+    assert not facts._shows_proxy_password(file)
