@@ -184,13 +184,16 @@ def chosen(context: Context, names: Sequence[str]) -> list[Service]:
 
 
 def running(context: Context, name: str, index: int | None = None) -> Container:
-    """Fetch a running container of one service. Raises Failure."""
-    for service in listed(context):
-        if service.container == dns_name(name):
-            if all(container.state != "running" for container in service.containers):
-                warn_of_unreachable(context)
-            return service.running(index)
-    raise Failure(f'service "{name}" is not running')
+    """Fetch a running container of one service, or else of its `run`. Raises Failure."""
+    service = next((it for it in listed(context) if it.container == dns_name(name)), None)
+    if service is None or all(it.state != "running" for it in service.containers):
+        is_away = service is not None and warn_of_unreachable(context)
+        for it in () if index or is_away else one_offs(context):
+            if dns_name(it.service) == dns_name(name) and it.state == "running":
+                return it
+    if service is None:
+        raise Failure(f'service "{name}" is not running')
+    return service.running(index)
 
 
 def warn_of_unreachable(context: Context) -> list[str]:

@@ -33,12 +33,16 @@ def act(verb: str, found: Sequence[Named], given: Given) -> None:
 
 def change_state(verb: str, found: Sequence[Named], timeout: int | None) -> None:
     """Stop, start or restart containers project by project, and print their names."""
-    from edgek.cli.compose.stopping.lifecycle import restart, start, stop
+    from edgek.cli.compose.stopping.lifecycle import restart, start, stop, stop_one_off
 
     command = {"start": start, "stop": stop, "restart": restart}[verb]
     named = {it.container.name for it in found}
     by_project: dict[str, list[Named]] = {}
-    for it in found:
+    one_offs = [it for it in found if it.service is None and verb == "stop"]
+    if one_offs and timeout is not None:
+        message = f"{one_offs[0].word} is the container of a `compose run`"
+        raise Failure(message, "leave out -t, and it gets the service's stop_grace_period")
+    for it in (it for it in found if it not in one_offs):
         service = _service(it, f"delete pod {it.container.pod_name}")
         left_out = {c.name for c in service.containers if c.state == "running"} - named
         if left_out and verb != "start":
@@ -47,6 +51,9 @@ def change_state(verb: str, found: Sequence[Named], timeout: int | None) -> None
                 message, f"run `edgek compose -p {it.context.name} {verb} {service.name}`"
             )
         by_project.setdefault(it.context.namespace, []).append(it)
+    for it in one_offs:
+        stop_one_off(it.context, it.container)
+        click.echo(it.word)
     flags = [] if timeout is None else [f"--timeout={timeout}"]
     for group in by_project.values():
         _compose(group[0].context, command, *flags, "--", *(it.container.service for it in group))
@@ -82,12 +89,15 @@ def _exec(it: Named, given: Given) -> None:
 
 
 def _logs(it: Named, given: Given) -> None:
-    from edgek.cli.compose.inspect.logs import logs
+    from edgek.cli.compose.inspect.logs import logs, print_one_off
 
-    service = _service(it, f"logs {it.container.pod_name}")
     flags = [f"--{name}" for name in ("follow", "timestamps") if given[name]]
     flags += [f"--{name}={given[name]}" for name in ("tail", "since", "until") if given[name]]
-    _compose(it.context, logs, "--no-log-prefix", _index(it, service), *flags, "--", service.name)
+    if it.service is None:
+        print_one_off(it.context, it.container, logs.make_context("logs", flags).params)
+    else:
+        flags += ["--no-log-prefix", _index(it, it.service)]
+        _compose(it.context, logs, *flags, "--", it.service.name)
 
 
 def _cp(it: Named, given: Given) -> None:

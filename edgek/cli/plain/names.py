@@ -12,7 +12,7 @@ from edgek.cli.compose.services import ALIASES, Container, Service
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.projects.compose.names import dns_name
-from edgek.projects.membership import SERVICE
+from edgek.projects.membership import ONE_OFF, SERVICE
 
 LIST_THEM = "`edgek ps -a` lists the containers"
 _ID = re.compile("[0-9a-f]{4,64}")
@@ -40,6 +40,9 @@ def _namespaces(client: Client, word: str) -> set[str]:
             is_likely = word.lower() in aliases or dns_name(word).startswith(meta["namespace"])
             if is_likely or not word or _ID.fullmatch(word):
                 found.add(meta["namespace"])
+        with tolerating("Forbidden"):  # A `run` may have any name, and its project no Service.
+            for pod in client.get(f"/api/v1/pods?labelSelector={ONE_OFF}")["items"]:
+                found.add(pod["metadata"]["namespace"])
         return found
     with tolerating("Forbidden", "NotFound"):  # This lists only what the user may see.
         return {project["name"] for project in client.get("/apis/edgek.dev/v1/projects")["items"]}

@@ -31,3 +31,28 @@ def test_up_exec_run_and_down(node: Node, tmp_path: Path) -> None:
         assert not node.json("get", "pods", "-n", "smoke")["items"]
     finally:
         node.edgek("delete", "namespace", "smoke", "--ignore-not-found")
+
+
+def test_a_detached_run_beside_a_service_whose_secret_is_unset(node: Node, tmp_path: Path) -> None:
+    def edgek(line: str, code: int = 0) -> str:
+        done = node.run("env", "-C", str(tmp_path), "edgek", *line.split(), check=False)
+        assert done.returncode == code, done.stderr
+        return done.stdout + done.stderr
+
+    service = "image: 'localhost/edgek-hello:1', entrypoint: [env], stop_grace_period: 0s"
+    (tmp_path / "compose.yaml").write_text(
+        f"name: lab\nservices:\n  tools: {{{service}}}\n  mail: {{{service}, secrets: [key]}}\n"
+        "secrets: {key: {environment: UNSET_KEY}}"
+    )
+    try:
+        edgek("compose run -d -it --name shell1 tools sh")
+        assert "uid=" in edgek("compose exec tools id")
+        assert "uid=" in edgek("exec shell1 id")
+        assert "not found" in edgek("get secret key -n lab", 1)
+        assert "leave out -t" in edgek("stop -t 60 shell1", 1)
+        assert edgek("stop shell1") == "shell1\n"
+        assert "Exited" in edgek("ps -a -f name=shell1")
+        assert "#" in edgek("logs -f --tail 5 shell1")  # the shell's prompt
+        edgek("compose down")
+    finally:
+        node.edgek("delete", "namespace", "lab", "--ignore-not-found")

@@ -23,6 +23,7 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
@@ -140,6 +141,16 @@ def follow(
 ) -> None:
     """Print the output of the named services, or of all, until `until` is true of them."""
     _Follower(context, names, _Printer(context, style), Span(since or 0.0)).run(until)
+
+
+def print_one_off(context: Context, container: Container, given: Doc) -> None:
+    """Print the log of a `run`, which never restarts, with the parameters of `logs`."""
+    printer = _Printer(context, Style(prefix=False, timestamps=given["timestamps"]))
+    printer.make_room([container])
+    log = _Log(container, Span(given["since"] or 0.0, given["until"] or math.inf, given["tail"]))
+    printer.write(log.history(context.client))
+    for line in log.unread(context.client, follow="true") if given["follows"] else ():
+        printer.write([line])
 
 
 def last_lines(context: Context, container: Container, count: int = 10) -> list[str]:

@@ -41,7 +41,7 @@ class ServiceCommand(click.Command):
 
 # The options that `program_of` reads, and the argument `service`.
 program_options = options.stacked(
-    flags.harmless("-t", "--tty"),
+    click.option("-t", "--tty", is_flag=True, hidden=True),
     click.option("-i", "--interactive/--no-interactive", default=True, hidden=True),
     click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Give it no terminal."),
     click.option("-d", "--detach", is_flag=True, help="Run it in the background."),
@@ -55,11 +55,13 @@ program_options = options.stacked(
 def program_of(given: dict[str, Any]) -> Program:
     """Return the program that a command line asks for.
 
-    A terminal changes the bytes that pass it, so there is none if input or output is redirected."""
+    A terminal changes the bytes that pass it, so there is none if input or output is redirected.
+    A detached program uses neither, so -t is enough for it."""
+    has_terminal = (given["detach"] and given["tty"]) or (os.isatty(0) and os.isatty(1))
     return Program(
         given["argv"],
         stdin=given["interactive"] and not given["detach"] and sys.stdin is not None,
-        tty=not given["no_tty"] and os.isatty(0) and os.isatty(1),
+        tty=not given["no_tty"] and has_terminal,
         user=given["user"],
         workdir=given["workdir"],
         env=given["env"],

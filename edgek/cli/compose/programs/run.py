@@ -158,7 +158,7 @@ def _request(
         user=program.user,
         workdir=program.workdir,
         variables=variables(program.env),
-        stdin=program.stdin,
+        stdin=program.stdin or (program.detach and given["interactive"]),  # for a waiting shell
         tty=program.tty,
         remove=given["rm"],
         no_deps=given["no_deps"],

@@ -156,7 +156,7 @@ def _kill(context: Context, chosen: Sequence[Service], name: str) -> None:
             _post(context, container.pod, "signal", container=container.container, signal=name)
         _stop(context, [service for service in chosen if service.name in starting], 0)
         for container in running if is_fatal else ():
-            _wait_for_exit(context, container)
+            _wait_for_exit(context, container, Deadline(PATIENCE_S))
     for killed in sorted(starting | {container.service for container in running}):
         progress.report(context, killed, "Killed")
 
@@ -170,6 +170,15 @@ def stop_services(context: Context, chosen: Sequence[Service], timeout: int | No
         ending.wait_for_data(context.client, context.namespace, Deadline(0))
     for service in dependents_first(chosen):
         progress.report(context, service.name, "Stopped")
+
+
+def stop_one_off(context: Context, container: Container) -> None:
+    """End the container of a `run` by its pod's deadline, which keeps its log. Raises Failure."""
+    if container.state != "exited":
+        deadline = allow_time(context, [container.pod], None)
+        path = kinds.find("pods").path(context.namespace, container.pod_name)
+        context.client.patch(path, {"spec": {"activeDeadlineSeconds": 1}})
+        _wait_for_exit(context, container, deadline)
 
 
 def is_down(service: Service) -> bool:
@@ -286,14 +295,13 @@ def _post(context: Context, pod: Doc, subresource: str, **query: str) -> None:
             raise
 
 
-def _wait_for_exit(context: Context, container: Container) -> None:
+def _wait_for_exit(context: Context, container: Container, deadline: Deadline) -> None:
     """Wait until the run that the container had has ended. Raises Failure."""
 
     def has_exited(pod: Doc | None) -> bool:
         state = container._replace(pod=pod or {}).status.get("state")
-        return bool(state != container.status["state"])
+        return bool(state != container.status.get("state"))
 
     kind = kinds.find("pods")
-    deadline = Deadline(PATIENCE_S)
     if not until(context.client, kind, context.namespace, container.pod_name, has_exited, deadline):
         raise timed_out(f"{container.name} to end")

@@ -13,6 +13,7 @@ from edgek.api.document import Doc
 from edgek.api.machinery.fields import did_you_mean
 from edgek.api.machinery.places import FileSpot
 from edgek.errors import Invalid
+from edgek.projects.compose.dependencies import with_dependencies
 from edgek.projects.compose.names import Purpose, project_name
 from edgek.projects.compose.project import Project, Tree
 from edgek.projects.compose.reading import builds, paths, volumes_from
@@ -87,7 +88,7 @@ def load(
     completed_builds = {}
     if purpose is not Purpose.SHOW_WRITTEN:
         completed_builds = loader.complete_builds(defined)
-        loader.complete(root, {*profiles}, {*without})
+        loader.complete(root, {*profiles}, {*without}, services)
     dockerfiles = filter(None, map(builds.dockerfile, completed_builds.values()))
     if purpose is not Purpose.RUN:
         paths.make_absolute(root, loader.folder)
@@ -214,8 +215,13 @@ class _Loader:
             if service.entries("build")
         }
 
-    def complete(self, root: Value, profiles: set[str], without: set[str]) -> None:
-        """Keeps the active services and what they use, and fills in what they leave out."""
+    def complete(
+        self, root: Value, profiles: set[str], without: set[str], named: Collection[str]
+    ) -> None:
+        """Keeps the active services and what they use, and fills in what they leave out.
+
+        If a command has `named` services, a secret or config that only others use may be missing.
+        It is empty then, and must not be applied."""
         defined = root.entries("services")
         services = self._active_services(root, profiles, without)
         sections = {section: root.entries(section) for section in SECTIONS}
@@ -235,13 +241,16 @@ class _Loader:
             if self.purpose is Purpose.RUN:
                 volumes_from.name_services(service, services, self.report)
             self._complete_dependencies(service, services, defined, without)
+        needed = _needed_resources(services, named or services) if self.inputs.needs_values else ()
+        for service in services.values():
             for section, key, at in _references(service):
                 found = sections[section].get(key)
                 if found is None or not isinstance(found.data, dict):
                     hint = did_you_mean(key, sections[section]) or f"add it to the top `{section}`"
                     self.report.refuse(at, f"the {section[:-1]} {key[:80]!r} is not defined", hint)
                 elif key not in root.entries(section):
-                    root.data[section].data[key] = self._complete_resource(section, key, found)
+                    self._complete_resource(section, key, found, required=(section, key) in needed)
+                    root.data[section].data[key] = found
         order = self._in_order(services)
         if self.purpose is Purpose.RUN:
             self.report.check()
@@ -372,7 +381,9 @@ class _Loader:
         if needed:
             service.data.setdefault("depends_on", service.made({})).data = needed
 
-    def _complete_resource(self, section: str, key: str, resource: Value) -> Value:
+    def _complete_resource(
+        self, section: str, key: str, resource: Value, *, required: bool
+    ) -> None:
         """Complete a volume, network, secret or config. The last two get their `data`."""
         if self.purpose is Purpose.RUN:
             drop_unused(resource, self.report)
@@ -380,9 +391,9 @@ class _Loader:
         if isinstance(name, str):
             resource.data |= resource.data["external"].made({"external": True, "name": name}).data
         if section in ("volumes", "networks") or resource.get("external"):
-            return resource
+            return
         if self.purpose is not Purpose.RUN:
-            return resource
+            return
         known = self.known_to(section, key)
         data = b""
         given = [key for key in ("file", "environment", "content") if key in resource.data]
@@ -391,16 +402,15 @@ class _Loader:
             self.report.refuse(at, "expected exactly one of file, environment and content")
         elif given == ["file"]:
             file = self.merger.in_tree(self._host_path(at.data, at))
-            data = self.inputs.read(file, at, required=self.inputs.needs_values)
+            data = self.inputs.read(file, at, required=required)
             if data and self.inputs.tree.executable(file):
                 resource.data["executable"] = at.made(True)
-        elif given == ["environment"] and at.data not in known:
+        elif given == ["environment"] and at.data not in known and required:
             self.report.refuse(at, f"the variable {at.data[:80]} is not set", "set it in .env")
         else:
-            text = at.data if given == ["content"] else known[at.data]
+            text = at.data if given == ["content"] else known.get(at.data, "")
             data = text.encode(errors="surrogateescape")
         resource.data["data"] = at.made(data)
-        return resource
 
 
 def _check_text(value: Value, report: Report) -> None:
@@ -423,6 +433,14 @@ def _identity(value: Value) -> Any:
     if not isinstance(value.data, dict):
         return value.data
     return value.get("host_ip") or "0.0.0.0", *map(value.get, ("published", "target", "protocol"))
+
+
+def _needed_resources(services: dict[str, Value], named: Collection[str]) -> set[tuple[str, str]]:
+    """Return what the named services use, with their dependencies and all that may share a pod."""
+    graph = {name: {"depends_on": at.entries("depends_on")} for name, at in services.items()}
+    sharing = [name for name, at in services.items() if ":" in str(at.get("network_mode"))]
+    users = with_dependencies(graph, [*named, *sharing])
+    return {(it.section, it.name) for name in users for it in _references(services[name])}
 
 
 def _references(service: Value) -> list[_Reference]:
