@@ -116,7 +116,7 @@ def test_a_session_of_the_command_gets_no_lasting_login(two, observer):
 
 def test_a_log_out_ends_the_login_on_the_server(two, observer):
     lasting, _ = link_of(two[0], "dashboard", "--ttl", "1d")
-    with login_link([*two[0].prefix, "edgek"]) as local:
+    with login_link([*two[1].prefix, "edgek"]) as local:
         for link in (lasting, local):
             with observer.profile(link, **PHONE) as phone:
                 page = opened(phone, link, None)
