@@ -106,6 +106,7 @@ def test_a_single_file_is_read_without_a_grant_and_written_with_it(host):
     host.run("mkdir -p /srv/notes; echo note > /srv/notes/a")
     said = up(host, "notes", "--yes", volumes=["/srv/notes/a:/a"])
     assert "hub cannot write to /srv/notes/a" in said
+    assert "to accept that, add --trust-edgek" in said
     assert re.findall(r"host folder (\S+)", said) == ["/srv/notes"]
     assert inside(host, "notes", "cat /a") == (0, "note\n")
     said = up(host, "notes", typed="\ny\n", volumes=["/srv/notes/a:/a"])

@@ -96,8 +96,8 @@ def _warn_of(mounts: Sequence[Closed], grants: Sequence[str]) -> list[str]:
 def _offer_optional(context: Context, command: str, node: str, *, agreed: bool) -> bool:
     """Offer a grant that the project may do without, and return whether it was given.
 
-    edgek can reach such a folder, so its grant has a question that only a person may answer."""
-    if not Terminal().can_ask or not (agreed or _confirm(f"Run `{command}` now?")):
+    If the grant has a risk, its own command asks about that, or refuses without a terminal."""
+    if not (agreed or _confirm(f"Run `{command}` now?")):
         return False
     try:
         give(context, [command], node)
