@@ -32,12 +32,18 @@ BEFORE_SWITCH = (WAITING, FETCHING, STOPPING)
 def init_good_template(
     workload: Workload, snapshot: Snapshot, now: float, me: str
 ) -> tuple[Write, ...]:
-    """Return the writes that give a service its first good template, if one is known by now."""
+    """Return the writes that give a service its first good template, if one is known by now.
+
+    That ends the probation of a first version, which has nothing to go back to. Until then, nothing
+    would record which version the data belongs to, or keep it off data that a newer one has had."""
     own = history.of(workload.key.namespace, snapshot)
     entry = history.inherited_entry(workload, snapshot)
     if own is None or entry is None:
         update = update_of(workload)
-        is_due = (update is None or update.state == OFF) and not rollback_of(workload, snapshot)
+        if update and update.state != OFF:
+            is_due = update.good is None and update.group is None
+        else:
+            is_due = not rollback_of(workload, snapshot)
         good = versions.good_template(workload, snapshot) if is_due else None
         return record_good(workload, good, now, me) if good else ()
     if entry.uid == workload.metadata.uid:

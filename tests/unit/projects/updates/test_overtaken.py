@@ -3,6 +3,7 @@
 import pytest
 from attrs import evolve
 
+from edgek.api.apps import Deployment
 from edgek.api.kinds.pod_state import AWAITS_POINT, OVERTAKEN
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.podspec.options import COMPOSE_RUN
@@ -11,7 +12,7 @@ from edgek.projects.updates.points import new_points, retention, timeline
 from edgek.projects.updates.triggers import image_gate, on_apply
 from edgek.status.behaviours.registry import settled
 from tests.support.benches.controllerkit import Bench
-from tests.support.benches.groupkit import database
+from tests.support.benches.groupkit import database, group_policy
 from tests.support.objects.storagekit import claim_yaml
 from tests.unit.projects.updates.grouped import WithPoints
 from tests.unit.projects.updates.versions import (
@@ -130,3 +131,28 @@ def test_a_first_run_needs_a_point_only_if_the_project_has_data(has_data):
     how = {"by_hand": True, "first_images": ["web:1"]}
     bench.commit(*on_apply.writes(as_writes(claim), bench.snapshot, CONFIG, **how))
     assert history.has_run(history.of("default", bench.snapshot), BUILT) != has_data
+
+
+class JustStarted(Migrated):
+    """As `Migrated`, with a rollback rule, and before the first probation could have ended."""
+
+    def __init__(self):
+        rule = {"probation": "5m", "deadline": "10m", "data": "Restore"}
+        policy = group_policy(ruled=False, rollback=rule, images={"follow": "Pin"})
+        self.started = []
+        WithPoints.__init__(self, database()[0], policy=policy)
+        volume = {"persistentVolumeClaim": {"claimName": "tables"}}
+        self.up(service("db", volume=volume), service("web"))
+        self.run_once(EDITED)
+        (self.before,) = self.points()
+
+
+def test_a_first_version_under_a_rule_is_held_and_is_what_a_rollback_returns_to():
+    site = JustStarted()
+    assert site.holds_old()
+    site.edit(Deployment, "web", lambda doc: doc["spec"].update(replicas=0))
+    site.work()
+    site.up(service("web", 2).replace("\nspec:\n", "\nspec:\n  replicas: 1\n"))
+    assert site.started == ["web:2"]
+    site.fail()
+    assert (site.restored, site.running(), site.holds_old()) == ([site.before], OLD, False)
