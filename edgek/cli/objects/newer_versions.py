@@ -32,7 +32,13 @@ def lines(found: Sequence[Doc], items: Sequence[Doc], title: Callable[[Doc], str
         for it in newer:
             link = f" ({it['source']})" if it["source"] else ""
             said.append(f"  {title(it)}: {_tagged(it)} -> {', '.join(it['tags'])}{link}")
-        said.append(_next_step(newer))
+            if major := it.get("major"):  # An older agent does not say.
+                said.append(
+                    f"    {major} is a new major version, which may need more than a new tag. "
+                    f"Follow its upgrade notes{link}."
+                )
+        if plain := [it for it in newer if it["tags"] != [it.get("major")]]:
+            said.append(_next_step(plain))
     return said
 
 

@@ -16,13 +16,14 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import urlencode, urljoin, urlsplit
 
 import orjson
 import trio
 from attrs import evolve
 
+from edgek.api.machinery import times
 from edgek.api.stored.offers import LOGIN_NEEDED, NO_LOGIN, Offer
 from edgek.controllers.scheduling.images import runs
 from edgek.errors import EdgekError
@@ -36,6 +37,7 @@ TIMEOUT_S = 15.0  # of one request
 BYTES_MAX = 4 << 20  # of one answer, as Podman allows for a manifest
 REDIRECTS_MAX = 3
 PAGE_TAGS = 1000  # the most that Amazon's registry allows
+CREATED_MIN = 1e9  # Reproducible builds state a time in 1970 or 1980.
 WAIT_S, WAIT_MAX_S = 600.0, 86400.0  # after a 429 that names no time, and the longest obeyed
 _ACCEPT = (
     "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, "
@@ -49,6 +51,11 @@ _MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 
 Platforms = dict[str, list[str]]  # by architecture, the digests that a host would choose from
 Page = tuple[list[str], str]  # some tags, and the query for the next page, or "" at the end
+
+
+class Origin(NamedTuple):
+    created: float | None  # when the image was built, if it says so
+    source: str  # a web address, or ""
 
 
 class Passing(EdgekError):
@@ -68,6 +75,7 @@ class Registries:
         self.challenges: dict[str, str] = {}  # by host
         self.limited: dict[tuple[str, Credentials | None], float] = {}  # until when, monotonic
         self.built: dict[str, list[str]] = {}  # the architectures, by digest
+        self.origins: dict[str, Origin] = {}  # by digest. Docker Hub counts each reading as a pull.
 
     async def look(self, name: str, logins: Sequence[Credentials], down: dict[str, str]) -> Tag:
         """`down` collects the outages of one check, by host. Raises EdgekError."""
@@ -121,18 +129,28 @@ class Tag:
                 built[self.digest] = [name for name in names if name.isalnum()][:20]
         return built.get(self.digest, [])
 
-    async def source(self) -> str:
-        """Return the link to the image's source, or "". Raises EdgekError."""
-        with suppress(*_MALFORMED):
+    async def origin(self, tag: str) -> Origin:
+        """Describe the image of any tag in this repository. Raises EdgekError."""
+        other = Tag(self._shared, evolve(self._place, tag=tag), self._login, self._down)
+        other._authorization = self._authorization
+        await other.resolve()
+        if other.digest not in self._shared.origins:
+            self._shared.origins[other.digest] = await other._read_origin()
+        return self._shared.origins[other.digest]
+
+    async def _read_origin(self) -> Origin:
+        created, link = 0.0, ""
+        with suppress(OverflowError, *_MALFORMED):
             manifest = await self._get("manifests", self.digest)
-            if "manifests" in manifest and not versions.source(manifest.get("annotations")):
+            link = versions.source(manifest.get("annotations"))
+            if "manifests" in manifest:
                 images = [it for it in manifest["manifests"] if it["platform"]["os"] == "linux"]
                 manifest = await self._get("manifests", images[0]["digest"])
-            if link := versions.source(manifest.get("annotations")):
-                return link
             config = await self._get("blobs", manifest["config"]["digest"])
-            return versions.source(config["config"]["Labels"])
-        return ""
+            labels = (config.get("config") or {}).get("Labels")
+            link = link or versions.source(manifest.get("annotations")) or versions.source(labels)
+            created = times.from_wire(config["created"]).timestamp()
+        return Origin(created if created > CREATED_MIN else None, link)
 
     async def first_page(self) -> Page:
         """Begin to list the repository's tags. Raises EdgekError."""

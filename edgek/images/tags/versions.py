@@ -33,8 +33,10 @@ def parse(tag: str) -> Version | None:
     return Version((prefix, len(numbers), has_year, suffix), numbers)
 
 
-def newer(tag: str, others: Iterable[str]) -> list[str]:
-    """Return the newest patch, minor and major version after this tag, as far as they exist."""
+def higher(tag: str, others: Iterable[str]) -> list[list[str]]:
+    """Return the higher patch, minor and major versions of the tag's shape, as far as they exist.
+
+    Each list has the last version of every series, such as 2.x and 3.x, with the highest first."""
     if (own := parse(tag)) is None:
         return []
     later = sorted(
@@ -42,11 +44,24 @@ def newer(tag: str, others: Iterable[str]) -> list[str]:
         for other in others
         if (version := parse(other)) and version.shape == own.shape and version > own
     )
-    newest: dict[int, str] = {}
+    levels: dict[int, dict[int, str]] = {}
     for numbers, other in later:
         first_change = next(n for n, number in enumerate(numbers) if number != own.numbers[n])
-        newest[first_change] = other
-    return list(newest.values())
+        levels.setdefault(first_change, {})[numbers[first_change]] = other
+    return [list(reversed(series.values())) for series in levels.values()]
+
+
+def is_major(tag: str, other: str) -> bool:
+    """Return whether the two versions differ in their first number, which is not a year."""
+    own, new = parse(tag), parse(other)
+    return bool(own and new and not own.shape[2] and own.numbers[0] != new.numbers[0])
+
+
+def is_irregular(tag: str) -> bool:
+    """Return whether the tag has digits outside a version, so that its successors may differ in
+    shape. Those may be a date, a hash or the number of a build."""
+    version = parse(tag)
+    return any(map(str.isdigit, version.shape[3] if version else tag))
 
 
 def source(labels: object) -> str:

@@ -69,6 +69,7 @@ async def _newer_versions(context: Context, request: Request) -> list[Document]:
                 "service": wording.service_of(chosen[key], context.cache.snapshot, container),
                 "image": image,
                 "tags": newer.tags,
+                "major": newer.major,
                 "source": newer.source,
                 "problem": newer.problem,
             }

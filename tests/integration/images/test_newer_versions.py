@@ -47,10 +47,12 @@ def registry(tmp_path):
             server.kill()
 
 
-async def push(registry, tags):
+async def push(registry, tags, year):
     """Give one image without layers these tags, and return its digest."""
     base = f"http://{registry}/v2/web"
-    config = json.dumps({"config": {"Labels": {"org.opencontainers.image.source": LINK}}}).encode()
+    labels = {"org.opencontainers.image.source": LINK}
+    created = f"{year}-03-01T10:00:00.123456789Z"
+    config = json.dumps({"created": created, "config": {"Labels": labels}}).encode()
     upload = (await fetch("POST", f"{base}/blobs/uploads/", timeout_s=30)).headers["location"]
     await fetch("PUT", f"{upload}&digest={digest(config)}", body=config, timeout_s=30)
     entry = {"mediaType": CONFIG, "digest": digest(config), "size": len(config)}
@@ -67,12 +69,16 @@ async def test_a_newer_version_is_told_and_never_taken(registry, tmp_path):
     def checker():
         return Checker(world.cache, world.store, "n1", Registries(tmp_path), time.time)
 
-    pulled = await push(registry, "1.25.4 1.25.5 1.26.0 1.27.0-rc1 1.27.0-alpine 2 latest")
+    await push(registry, "20.04.1", 2020)
+    pulled = await push(registry, "1.25.4 1.25.4-ls7", 2024)
+    await push(registry, "1.25.5 1.25.5-ls8", 2025)
+    await push(registry, "1.26.0 1.27.0-rc1 1.27.0-alpine 2 2.0.0 latest", 2026)
     image, file = f"{registry}/web:1.25.4", tmp_path / "compose.yaml"
     services = {
         "web": {"image": image},
         "fixed": {"image": f"{registry}/web:1.25.5@{pulled}"},
         "gone": {"image": f"{registry}/gone:1.0@{pulled}"},
+        "built": {"image": f"{registry}/web:1.25.4-ls7@{pulled}"},
         "local": {"image": image, "pull_policy": "never"},
     }
     file.write_text(json.dumps({"name": "blog", "services": services}))
@@ -86,11 +92,19 @@ async def test_a_newer_version_is_told_and_never_taken(registry, tmp_path):
         before = world.store.revision()
 
         print(said := await edgek("update"))
-        assert f"service web of blog: {image} -> 1.25.5, 1.26.0 ({LINK})\n" in said
+        assert f"service web of blog: {image} -> 1.25.5, 1.26.0, 2.0.0 ({LINK})\n" in said
+        assert "2.0.0 is a new major version, which may need more than a new tag" in said
+        assert f"Follow its upgrade notes ({LINK})." in said
+        assert "1.25.4-ls7 is incomplete: edgek cannot compare a tag of this form" in said
         assert "gives no list of this image's tags" in said
         assert "without the old digest, into the Compose file" in said
         answer = json.loads(await edgek("update", "--all", "-o", "json"))
         found = {it["service"]: it["tags"] for it in answer["newerVersions"]}
-        assert found == {"fixed": ["1.26.0"], "gone": [], "web": ["1.25.5", "1.26.0"]}
+        assert found == {
+            "built": [],
+            "fixed": ["1.26.0", "2.0.0"],
+            "gone": [],
+            "web": ["1.25.5", "1.26.0", "2.0.0"],
+        }
         assert {it["state"] for it in answer["items"]} == {"Current"}
         assert world.store.revision() == before

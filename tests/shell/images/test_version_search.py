@@ -1,7 +1,7 @@
 """How the search for newer versions reads pages of tags, and how it spares the registries."""
 
 import json
-from urllib.parse import urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
@@ -29,14 +29,35 @@ class Site(Hosts):
         super().__init__()
         self.pages, self.answer, self.client = {}, self.usual, registry.Registries(own)
         self.search = version_search.VersionSearch(self.client)
-        config = self.keep({"config": {"Labels": {"org.opencontainers.image.source": LINK}}})
-        image = self.keep({"config": {"digest": config}})
-        self.index = self.keep({"manifests": [{"digest": image, "platform": {"os": "linux"}}]})
+        self.created = {"1.0": "2024-01-01"}  # by tag; every other image is newer
+        self.index = self.built("2024-01-01")
 
-    def usual(self, _method, url, _headers):
-        if url.endswith("/manifests/1.0"):
-            return Response(200, {"docker-content-digest": self.index}, b"")
+    def built(self, day):
+        labels = {"org.opencontainers.image.source": LINK}
+        config = self.keep({"created": day and f"{day}T00:00:00Z", "config": {"Labels": labels}})
+        image = self.keep({"config": {"digest": config}})
+        return self.keep({"manifests": [{"digest": image, "platform": {"os": "linux"}}]})
+
+    def usual(self, method, url, _headers):
+        if method == "HEAD":
+            index = self.built(self.created.get(url.rpartition("/")[2], "2026-01-01"))
+            return Response(200, {"docker-content-digest": index}, b"")
         return self.pages.get(urlsplit(url).query) if "/tags/list" in url else None
+
+    def serve(self, tags, *, takes_tags=True):
+        """List these tags in their order. Without `takes_tags`, `last` must be from a link."""
+        places = {tag: n + 1 for n, tag in enumerate(tags)}
+
+        def answer(method, url, headers):
+            if "/tags/list" not in url:
+                return self.usual(method, url, headers)
+            start = places.get(parse_qs(urlsplit(url).query).get("last", [""])[0], 0)
+            if start % 1000 and not takes_tags:
+                return Response(400, {}, b"")
+            names = tags[start : start + 1000]
+            return page(*names, following=f"?last={names[-1]}" if tags[start + 1000 :] else "")
+
+        self.answer = answer
 
     async def find(self, *logins, tag="1.0"):
         self.asked, question = [], (f"reg.test/web:{tag}", logins)
@@ -66,7 +87,7 @@ async def test_pages_are_read_once_from_the_registry_alone_and_kept_for_that_log
 
 
 async def test_a_short_list_is_read_anew_and_a_name_costs_no_request(site):
-    for tags, requests in ([], 1), (["1.1"], 5), (["1.2"], 1):
+    for tags, requests in ([], 1), (["1.1"], 9), (["1.2"], 3):
         site.pages = {FIRST: page("1.0", *tags)}
         assert ((await site.find()).tags, len(site.asked)) == (tags, requests)
     assert (await site.find(tag="latest"), site.asked) == (None, [])
@@ -85,18 +106,18 @@ async def test_a_registry_may_omit_the_link_or_refuse_a_large_page(site, pages):
     assert (found.tags, found.problem) == (["1.1"], "")
 
 
-async def test_an_endless_list_ends_with_what_was_found(site):
+async def test_an_endless_list_names_no_version(site):
     site.pages = {FIRST: page("1.1", following=f"?{FIRST}")}
     found = await site.find()
-    assert (found.tags, found.pages) == (["1.1"], version_search.PAGES_MAX)
-    assert "too long" in found.problem
+    assert (found.tags, found.pages) == ([], version_search.PAGES_MAX)
+    assert "too long to read to the end, but it has higher versions" in found.problem
 
 
 async def test_a_limit_is_obeyed_and_holds_up_no_update(site):
     site.pages = {FIRST: page("1.1", following="?more"), "more": LIMIT}
-    for tags, requests in (["1.1"], 2), ([], 0):
+    for requests in 2, 0:
         found = await site.find()
-        assert (found.tags, len(site.asked)) == (tags, requests)
+        assert (found.tags, len(site.asked)) == ([], requests)
         assert "limits the rate" in found.problem
     assert (await site.client.look("reg.test/web:1.0", [], {})).digest == site.index
 
@@ -115,7 +136,8 @@ async def test_the_limit_that_a_check_has_met_is_obeyed(site):
 async def test_a_mirror_is_asked_first_and_gets_no_credentials(site, tmp_path, answer, tag):
     (tmp_path / "registries.conf").write_text(registries.podman_conf(["reg.test=one.test"], []))
     site.pages = {FIRST: page("1.2")}
-    site.answer = lambda *asked: answer if "one.test" in asked[1] else site.usual(*asked)
+    listing = "one.test/v2/web/tags/list"
+    site.answer = lambda *asked: answer if listing in asked[1] else site.usual(*asked)
     assert (await site.find(ANN)).tags == [tag]
     assert {login for _, url, login in site.asked if "one.test" in url} == {""}
 
@@ -124,3 +146,68 @@ async def test_a_mirror_is_asked_first_and_gets_no_credentials(site, tmp_path, a
 async def test_a_broken_list_is_a_problem(site, body):
     site.answer = lambda *_: Response(200, {}, body)
     assert (await site.find()).problem == "reg.test gives no list of this image's tags"
+
+
+@pytest.mark.parametrize(("later", "major"), [([], ""), (["6.0.0"], "6.0.0")])
+async def test_a_higher_number_with_an_older_image_is_not_named(site, later, major):
+    site.created = {"5.2.2": "2025-06-01", "20.04.1": "2020-10-01", "14.3.9": "2021-11-01"}
+    site.serve(["14.3.8", "14.3.9", "20.04.1", "5.2.2", "5.2.3", *later])
+    found = await site.find(tag="5.2.2")
+    assert (found.tags, found.major, found.problem) == (["5.2.3", *later], major, "")
+
+
+async def test_a_new_year_is_no_major_version(site):
+    site.created = {"2024.12": "2024-12-01"}
+    site.serve(["2025.1"])
+    found = await site.find(tag="2024.12")
+    assert (found.tags, found.major) == (["2025.1"], "")
+
+
+@pytest.mark.parametrize("day", [None, "never", "1970-01-01", "2024-01-01", "2023-12-30"])
+async def test_a_version_whose_date_decides_nothing_is_told_and_not_advised(site, day):
+    site.created["2.0"] = day
+    site.serve(["2.0"])
+    found = await site.find()
+    assert not found.tags
+    assert "cannot compare it with 2.0" in found.problem
+
+
+async def test_only_a_few_images_are_read(site):
+    tags = [f"{major}.{minor}" for major in range(2, 50) for minor in range(9)]
+    site.created |= {tag: f"2019-01-{n % 28 + 1:02}" for n, tag in enumerate(tags)}
+    site.serve(tags)
+    found = await site.find()
+    assert (found.tags, len(site.asked)) == ([], 1 + 4 * (1 + version_search.SERIES_MAX))
+    assert "cannot compare it with 46.8" in found.problem
+
+
+@pytest.mark.parametrize("tag", ["4.0.14.2939-ls281", "version-4.0.14", "20250101"])
+async def test_a_tag_that_cannot_be_compared_is_told(site, tag):
+    site.serve([tag, "4.0.15.2941-ls290", "version-4.0.15", "20260101"])
+    assert (await site.find(tag=tag)).problem == version_search.IRREGULAR
+
+
+def history(releases, commits):
+    """Return the tags as they were pushed, with those of many commits before each release."""
+    return [tag for it in releases for tag in (*(f"git-{it}-{n}" for n in range(commits)), it)]
+
+
+@pytest.mark.parametrize(("tag", "newer"), [("v1.61", ["v1.63", "v2.0"]), ("v2.0", [])])
+async def test_a_long_list_with_the_oldest_first_is_read_from_the_own_tag(site, tag, newer):
+    site.created = {tag: "2025-01-01"}
+    site.serve(history([*(f"v1.{n}" for n in range(64)), "v2.0"], 2999))  # 195,000 tags
+    found = await site.find(tag=tag)
+    assert (found.tags, found.problem) == (newer, "")
+    assert sum("/tags/list" in url for _, url, _ in site.asked) <= 15  # of 195 pages
+
+
+async def test_a_long_lexical_list_is_read_whole(site):
+    site.created = {"v1.9": "2025-01-01"}
+    site.serve(sorted(history(["v1.9", "v1.10"], 4000)))
+    assert (await site.find(tag="v1.9")).tags == ["v1.10"]
+
+
+async def test_a_list_is_read_on_if_the_registry_refuses_to_skip(site):
+    site.serve(history(["1.0", "1.1"], 6500), takes_tags=False)
+    found = await site.find()
+    assert (found.tags, found.problem) == (["1.1"], "")

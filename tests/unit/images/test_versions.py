@@ -22,7 +22,7 @@ from edgek.images.tags import versions
     ],
 )
 def test_only_versions_of_the_same_shape_are_compared(tag, others, newer):
-    assert versions.newer(tag, others.split()) == newer.split()
+    assert [level[0] for level in versions.higher(tag, others.split())] == newer.split()
 
 
 @pytest.mark.parametrize(
