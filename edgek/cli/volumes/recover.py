@@ -66,6 +66,7 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     if not source and form != "text":
         reports.show(listing, form)
         return
+    is_named = bool(source)
     if not source:
         source = _offer(listing, place, asks)
     if not source:
@@ -75,6 +76,9 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
         if asks:
             terminal.confirm_or_abort("Go on?")
+    elif asks and is_named and not (force or listing["risk"]) and _replaces_live(chosen, listing):
+        question = f"Stop the pods, and replace the intact volume with {chosen['id']}?"
+        terminal.confirm_or_abort(question)
     if listing["risk"] and chosen.get("losesSince", True) and asks and not force:
         terminal.confirm_or_abort(f"Warning: {listing['risk']}.\nIs that host switched off?")
         force = True
@@ -90,6 +94,13 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
             f"the data is not in place yet, and the claim's pods wait: {escaped(done['stalled'])}",
             f"the agent keeps trying; see: edgek why pvc/{place.name} -n {place.namespace}",
         )
+
+
+def _replaces_live(chosen: Item, listing: Item) -> bool:
+    live = [
+        item for item in listing["items"] if item["kind"] == "bound" and not _why_unusable(item)
+    ]
+    return any(item["id"] != chosen["id"] for item in live)
 
 
 def _listing(place: Place, backups: bool) -> Item:

@@ -108,6 +108,8 @@ def _counts(part: Part, snapshot: Snapshot, source: str) -> bool:
     if replicas.claim_of(part.replica, snapshot) is None:
         return False
     volume = replicas.volume_of(part.replica, snapshot)
+    if volume and volume.node() == part.copy.node and volume.epoch() > part.copy.epoch:
+        return False  # A failover has made the volume of this copy.
     return volume is None or source in ("", volume.node())
 
 

@@ -50,7 +50,7 @@ class Home(NamedTuple):
         for path in sorted(self.root.changed_at()):
             yield f"  What {path} on {self.root.node} holds from before goes to the trash."
         if self.root.changed_at():
-            yield "  The trash keeps that for as long as a loss of the project is not dismissed."
+            yield "  The trash keeps that for a day, or until the project's losses are dismissed."
         yield "  Edits that were never applied, and any other files in the old folder, stay behind."
 
 

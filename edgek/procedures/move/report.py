@@ -49,7 +49,9 @@ def plan_lines(plan: MovePlan) -> Iterator[str]:
         yield f"What {claim['folder']} on {node} holds from before goes to the trash."
         if claim["hasLostWrites"]:
             yield "  Only it has the writes that `edgek status` reports as lost."
-            yield "  The trash keeps it until you dismiss that loss."
+            yield "  The trash keeps it until you dismiss that loss, and then a day at most."
+        else:
+            yield "  The trash is emptied after a day, also of any lost writes that only it has."
     yield from (_staying_line(place, node) for place in plan["staying"])
     yield from addresses.change_lines(plan.get("addresses", ()), is_done=False)
     if count := len(plan["pointsLeft"]):

@@ -1,4 +1,4 @@
-"""Chooses the point that `edgek project restore` goes to, by the agent's standings. It is pure."""
+"""Finds the points that `edgek project restore` may go to, and says why others do not fit."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from datetime import datetime
 from edgek.api.answers.projects import History, Point
 from edgek.client.failure import Failure
 from edgek.procedures import local_time
+from edgek.procedures.chooser import is_good
 from edgek.procedures.points import STANDINGS, every_point, lacked
 
 PASSED_OVER_MAX = 3  # that are named
@@ -32,17 +33,6 @@ def up_to(history: History, moment: datetime | None) -> list[Point]:
     ]
 
 
-def is_good(point: Point) -> bool:
-    """Return whether a point may be taken without being named."""
-    return point["standing"] == "Good" and not point["foreign"]
-
-
-def newest(points: list[Point]) -> Point:
-    """Return the first good point, and if possible one that is whole and can be restored now."""
-    good = filter(is_good, points)
-    return min(good, key=lambda point: (bool(point["problem"]), point["partial"]))
-
-
 def passed_over_lines(points: list[Point], chosen: Point | None) -> Iterator[str]:
     """Say why the points that are newer than the chosen one are not taken."""
     newer = [point for point in points if not chosen or point["takenAt"] > chosen["takenAt"]]
@@ -58,6 +48,8 @@ def _flaw(point: Point) -> str:
         return "it is of another cluster"
     if not is_good(point):
         return STANDINGS[point["standing"]].meaning
+    if not point["problem"] and point.get("startedByRestoreOf"):
+        return "the restore of another project started it, so it may have the same mistake"
     return point["problem"] or f"it lacks {lacked(point) or 'some data'}"
 
 

@@ -10,7 +10,7 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.file_sessions import session_at
 from edgek.client.http import Client
-from edgek.procedures import local_time, points
+from edgek.procedures import chooser, local_time, points
 from edgek.procedures.restore import choice, one_file
 from edgek.storage.file_access import Refused
 
@@ -28,7 +28,7 @@ def advice(client: Client, path: str, plan: one_file.Plan, console: Console) -> 
         chosen = next((it for it in (*every, *history["items"]) if it["name"] == plan.point), None)
         older = (it for it in every if chosen and it["takenAt"] < chosen["takenAt"])
         present, read_bytes = b"", _size(plan)
-        for point in filter(choice.is_good, older):
+        for point in filter(chooser.is_good, older):
             try:
                 other = one_file.plan_from(client, point["name"], path, options, console)
             except one_file.NotInPoint:

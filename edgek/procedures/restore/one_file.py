@@ -21,7 +21,7 @@ from edgek.client.console import Console, require_consent, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, escaped
 from edgek.client.file_sessions import is_local, session_at
 from edgek.client.http import Client
-from edgek.procedures import local_time
+from edgek.procedures import chooser, local_time
 from edgek.procedures.restore import choice, planning
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.projects.compose.names import dns_name
@@ -146,8 +146,8 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
             client, planning.point_name(client, options, console), path, options, console
         )
     fitting = planning.points_up_to(client, options.project, options.at, console)
-    flawed = [point for point in fitting if not choice.is_good(point)]
-    good = filter(choice.is_good, fitting)
+    flawed = [point for point in fitting if not chooser.is_good(point)]
+    good = filter(chooser.is_good, fitting)
     for point in sorted(good, key=lambda it: "startedByRestoreOf" in it):
         try:
             found = plan_from(client, point["name"], path, options, console)

@@ -6,12 +6,12 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from edgek.api.answers.projects import History, Point
+from edgek.api.answers.projects import History, Point, RestorePlan
 from edgek.client import projects
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
-from edgek.procedures import local_time, points
+from edgek.procedures import chooser, local_time, points
 from edgek.procedures.move import planning as move
 from edgek.procedures.restore import choice, rewind
 from edgek.procedures.restore.options import RestoreOptions
@@ -21,16 +21,43 @@ if TYPE_CHECKING:
 
 
 def point_name(client: Client, options: RestoreOptions, console: Console) -> str:
-    """Return the name of the point that the options mean."""
+    """Return the name of the point that the options mean, unless they name a time."""
     if options.point.startswith(("replica-", "backup-")):  # The agent looks for it.
         return options.point
-    if options.at is None:
-        history = projects.history(client, options.project)
-        return points.find_point(history, options.point or choice.before_update(history))["name"]
-    fitting = points_up_to(client, options.project, options.at, console)
-    chosen = choice.newest(fitting)
-    say_lines(console, choice.passed_over_lines(fitting, chosen))
-    return chosen["name"]
+    history = projects.history(client, options.project)
+    return points.find_point(history, options.point or choice.before_update(history))["name"]
+
+
+def _plan_at(client: Client, options: RestoreOptions, at: str, console: Console) -> RestorePlan:
+    """Plan the restore to a time. Only the agent's plan tells whether the data is lost."""
+    project, now = options.project, datetime.now(UTC)
+    fitting = points_up_to(client, project, at, console)
+    chosen = usual = chooser.best(fitting)
+    answer = _plan_to(client, options, usual["name"])
+    asker = chooser.Asker(console, not (options.yes or options.dry_run))
+    others = [point for point in fitting if chooser.is_good(point) and not _follows_data(point)]
+    if "lostNodes" in answer:
+        chosen = chooser.best(fitting, is_lost=True)
+    elif _follows_data(usual) and others and local_time.parse(at, now) == now:
+        why = f"The replica of {project} follows its data, so it may have your mistake too."
+        chosen = asker.offer(project, usual, chooser.best(others), why)
+    if chosen is usual:
+        say_lines(console, choice.passed_over_lines(fitting, usual))
+        return answer
+    return _plan_to(client, options, chosen["name"])
+
+
+def _plan_to(client: Client, options: RestoreOptions, point: str) -> RestorePlan:
+    """The files that would change are counted only for a plan that a person reads."""
+    files = options.dry_run or not options.yes
+    return projects.plan_restore(
+        client, options.project, point, discard=options.discards, files=files
+    )
+
+
+def _follows_data(point: Point) -> bool:
+    """A replica with a time in its name was set aside before an emptying, and no longer changes."""
+    return point["store"] == "replica" and "@" not in point["name"]
 
 
 def points_up_to(client: Client, project: str, at: str, console: Console) -> list[Point]:
@@ -45,7 +72,7 @@ def points_up_to(client: Client, project: str, at: str, console: Console) -> lis
     history = points.whole_history(client, project, console, limit)
     say_lines(console, [f'"{at}" is {local_time.show(min(moment, _time_of(history)))}.'])
     fitting = choice.up_to(history, limit)
-    if not any(map(choice.is_good, fitting)):
+    if not any(map(chooser.is_good, fitting)):
         say_lines(console, choice.passed_over_lines(fitting, None))
         raise choice.none_fits(history, fitting)
     return fitting
@@ -66,8 +93,10 @@ def plan(
 
     If an earlier command was interrupted after the data was back, only its move is left."""
     project = options.project
-    point = point_name(client, options, console)
-    answer = projects.plan_restore(client, project, point, discard=options.discards)
+    if options.at is None:
+        answer = _plan_to(client, options, point_name(client, options, console))
+    else:
+        answer = _plan_at(client, options, options.at, console)
     if "doneRequest" in answer:
         if options.to is not None:
             hint = f"to move the project, run: edgek project move {project} NODE:PATH"

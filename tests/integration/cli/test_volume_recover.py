@@ -148,3 +148,14 @@ def test_a_copy_on_a_silent_node_is_not_called_lost(monkeypatch, capsys):
     errors = capsys.readouterr().err
     assert "try again" in errors
     assert "the claim has" not in errors
+
+
+@pytest.mark.parametrize(("answer", "recovered"), [("n", 0), ("y", 1)])
+def test_an_intact_volume_is_replaced_after_a_question(posted, monkeypatch, answer, recovered):
+    live = {**ITEMS[0], "id": "bound-1", "kind": "bound", "name": "pvc-1"}
+    listing = {"items": [live, ITEMS[0]], "silent": [], "risk": ""}
+    monkeypatch.setattr(recover, "_listing", lambda *_: listing)
+    monkeypatch.setattr(options, "on_terminal", lambda *_: True)
+    monkeypatch.setattr("click.termui.visible_prompt_func", lambda _: answer)
+    run(["volume", "recover", "data", "--from", "replica-0"])
+    assert len(posted) == recovered

@@ -142,6 +142,7 @@ def test_a_move_back_says_if_it_trashes_the_only_copy_of_lost_writes(has_lost_wr
     plan["claims"] = [{**claim, "hasLostWrites": has_lost_writes}]
     text = "\n".join(report.plan_lines(plan))
     assert "goes to the trash" in text
+    assert "a day" in text
     assert ("Only it has the writes" in text) is has_lost_writes
 
 

@@ -4,6 +4,7 @@ from datetime import datetime
 
 import pytest
 
+from edgek.procedures import chooser
 from edgek.procedures.points import STANDINGS
 from edgek.procedures.restore import choice
 
@@ -20,7 +21,7 @@ def point(store, hour, **more):
 def chosen(hour, *points):
     history = {"project": "blog", "items": [], "restores": [], "otherItems": points}
     fitting = choice.up_to(history, datetime.fromisoformat(at(hour)))
-    best = choice.newest(fitting)
+    best = chooser.best(fitting)
     return [best["name"], *(line.split()[0] for line in choice.passed_over_lines(fitting, best))]
 
 
@@ -59,6 +60,6 @@ def test_no_part_is_newer_than_the_time():
 
 def test_another_clusters_point_is_taken_only_by_name():
     foreign = point("backup", 2, foreign=True)
-    assert not choice.is_good(foreign)
+    assert not chooser.is_good(foreign)
     hint = choice.none_fits({"project": "blog"}, [foreign]).hint
     assert "edgek project restore blog backup-2" in hint

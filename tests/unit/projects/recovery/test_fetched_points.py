@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 from edgek.api.codec import structure_lenient
 from edgek.cluster.cache.index import Index
-from edgek.procedures import points
+from edgek.procedures import chooser, points
 from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.status.reports import project_reports
@@ -21,6 +21,6 @@ def test_a_stored_point_of_another_cluster_is_marked_and_passed_over():
     history = project_reports.history_of(Project("default", objects), 2e9)
     reasons = ["from a replica", "from a backup", "from ANOTHER CLUSTER's backup"]
     assert list(map(points.reason, history["items"])) == reasons
-    assert choice.newest(choice.up_to(history, None)) == history["items"][1]
+    assert chooser.best(choice.up_to(history, None)) == history["items"][1]
     assert choice.up_to(history, datetime(2026, 1, 1, tzinfo=UTC)) == []
     assert "its oldest is from-replica-20261230-200000 of" in choice.none_fits(history, []).hint

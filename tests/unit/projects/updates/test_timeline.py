@@ -12,7 +12,7 @@ from edgek.cli.projects import listing
 from edgek.client.failure import Failure
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import emptied, losses
-from edgek.procedures import points
+from edgek.procedures import chooser, points
 from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.projects.recovery import fetched_points
@@ -86,7 +86,7 @@ class Site(WithHistory):
 
     def chosen(self, at=None, **options):
         fitting = choice.up_to(self.timeline(at, **options), at and datetime.fromtimestamp(at, UTC))
-        return choice.newest(fitting)["name"] if any(map(choice.is_good, fitting)) else None
+        return chooser.best(fitting)["name"] if any(map(chooser.is_good, fitting)) else None
 
 
 class Data(NamedTuple):
@@ -266,8 +266,8 @@ def test_a_point_that_is_dated_after_now_is_named_and_not_taken():
     site.work(1500)
     newer = site.copy()
     fitting = choice.up_to(site.timeline(behind_s=1500), None)
-    assert choice.newest(fitting)["name"] == older
-    (line,) = choice.passed_over_lines(fitting, choice.newest(fitting))
+    assert chooser.best(fitting)["name"] == older
+    (line,) = choice.passed_over_lines(fitting, chooser.best(fitting))
     assert line.startswith(newer)
     assert "clock" in line
 
