@@ -48,7 +48,7 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
     help="With --kit: go on with the folders that are still on this host, or set them aside. "
     "The default is to keep them if they are newer than the backup.",
 )
-@click.option("-y", "--yes", is_flag=True, help="With --kit: do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @shared.passphrase_option
 @shared.source_options
 @click.option("--point", metavar="ID", help="The repository's point in time, if not the newest.")
@@ -121,7 +121,7 @@ def restore(
             file = stack.enter_context(archive.opened(path))
             origin = BackupFile(file, path, passphrase, bytes_per_s)
         wanted = restoring.Options(origin, point, namespace, claim, moves, partial)
-        plan = restoring.plan(client, wanted, console)
+        plan = restoring.plan(client, wanted, console, may_ask=not (yes or dry_run))
         if dry_run:
             restoring.show(plan, console)
         elif restoring.run(client, plan, console):
@@ -134,7 +134,7 @@ def _from_kit(wanted: KitOptions, *, yes: bool, dry_run: bool) -> None:
     client, console = Client(), Terminal()
     agree = functools.partial(consent.agree, console, yes=yes, dry_run=dry_run)
     from_kit.require_access(client, wanted, console, agree)
-    plan = from_kit.plan(client, wanted, console)
+    plan = from_kit.plan(client, wanted, console, may_ask=not (yes or dry_run))
     agree(plan.lines())
     if from_kit.run(client, plan, console):
         raise SystemExit(shared.PARTIAL)

@@ -96,14 +96,14 @@ def add(
     if old is not None:
         from edgek.procedures.replace.new_host import Options
 
-        _replace(Options(destination, builds.Builds(file), old, name, flags, dry_run), yes, form)
+        _replace(Options(destination, builds.Builds(file), old, name, flags, dry_run, yes), form)
         return
     console = Terminal()
     name = node_add.add(destination, builds.Builds(file), name, flags, console)
     console.say(f"node {name} is ready")
 
 
-def _replace(chosen: Options, yes: bool, form: str) -> None:
+def _replace(chosen: Options, form: str) -> None:
     from edgek.procedures.replace import new_host, planning, procedure
 
     client, console = Client(), Terminal(is_document=form != "text")
@@ -117,7 +117,8 @@ def _replace(chosen: Options, yes: bool, form: str) -> None:
             if chosen.dry_run:
                 console.say("Nothing was changed (dry run).")
             else:
-                procedure.require_switched_off(chosen.old, console, yes=yes or new.stage != "New")
+                yes = chosen.yes or new.stage != "New"
+                procedure.require_switched_off(chosen.old, console, yes=yes)
                 procedure.run(client, plan, console)
     reports.show(document, form)
 

@@ -17,6 +17,7 @@ from edgek.cli.volumes.places import warn_of_silent
 from edgek.client.failure import Failure, escaped, explaining_older_agent
 from edgek.client.http import Client
 from edgek.client.volumes import Place, url
+from edgek.procedures.points import STANDINGS
 
 Item = dict[str, Any]
 EMPTY, BACKUP = "empty", "backup"
@@ -148,6 +149,8 @@ def _table(items: list[Item]) -> str:
         host = f" on {item['node']}" if item["node"] and item["reachable"] else ""
         notes += f"{item['id']}{host}: {escaped(why)}\n" if why else ""
         notes += f"{item['id']} {FAILED}.\n" if item.get("failedUpdate") else ""
+        if standing := STANDINGS.get(item.get("standing", "")):
+            notes += f"{item['id']} is marked as {standing.label}, because {standing.meaning}.\n"
         for span in () if why else item["lostWrites"]:
             start = "until" if span["since"] == BEGINNING else f"from {span['since']} to"
             has_ended = span["since"] <= (item["time"] or "") < span["until"]

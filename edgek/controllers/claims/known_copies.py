@@ -41,6 +41,7 @@ class KnownCopy:
     cluster: str = ""  # the id of the cluster that made this backup, unless that is this one
     point: str = ""  # the id of the project's backup of which it is a part
     foreign: bool = False  # This cluster was not restored from that one, so the data is not its.
+    standing: str = "Good"  # in its project's history, if the caller has looked there
 
     def is_usable(self) -> bool:
         return self.reachable and not self.problem
@@ -49,8 +50,8 @@ class KnownCopy:
 def of(
     claim: PersistentVolumeClaim, snapshot: Snapshot, on_disk: Iterable[KnownCopy] = ()
 ) -> list[KnownCopy]:
-    """Return the copies, best first: the usable ones, then by epoch, then by time. Foreign
-    backups come last, even after the unusable copies."""
+    """Return the copies, best first: the usable ones, then the good ones, by epoch and time.
+    Foreign backups come last, even after the unusable copies."""
     return ranked([*_volumes(claim, snapshot), *_replicas(claim, snapshot), *on_disk])
 
 
@@ -62,6 +63,7 @@ def ranked(found: Iterable[KnownCopy]) -> list[KnownCopy]:
         key=lambda c: (
             c.foreign,
             not c.is_usable(),
+            c.standing != "Good",
             -c.epoch,
             c.kind != BOUND,
             is_covered(c, every),

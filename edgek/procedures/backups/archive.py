@@ -24,7 +24,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import groupby
-from typing import IO, Any
+from typing import IO, Any, NotRequired, TypedDict
 
 from edgek.api.document import Doc
 from edgek.client.console import Console
@@ -46,13 +46,33 @@ class Damaged(Exception):
     """The decrypted contents are not those of a backup."""
 
 
+class SavedImage(TypedDict):
+    path: str
+    name: str
+    id: str
+    architecture: NotRequired[str]
+    sizeBytes: NotRequired[int]  # only in a file
+    snapshot: NotRequired[str]  # only in a repository
+
+
+class SavedVolume(TypedDict):
+    name: str
+    namespace: str
+    claim: str
+    node: str
+    path: NotRequired[str]  # This key and the next are only in a file.
+    sizeBytes: NotRequired[int]
+    snapshot: NotRequired[str]  # In a restore from a file, it identifies that file.
+    replica: NotRequired[dict[str, str]]  # the name, node and time of the one that was read
+
+
 @dataclass(frozen=True)
 class Backup:
     header: Doc  # format, cluster, node, version, created, withVolumes
     authority: Doc = field(repr=False)  # certificate, key
     objects: list[Doc] = field(repr=False)  # The Secrets are among them.
-    images: list[Doc]  # path, name, id, sizeBytes
-    volumes: list[Doc]  # path, name, namespace, claim, node, sizeBytes, perhaps replica
+    images: list[SavedImage]
+    volumes: list[SavedVolume]
     missing: list[str]
     # The `image` or `namespace` of each of `missing`. Older versions do not record it.
     missing_facts: dict[str, Doc] = field(default_factory=dict)

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from edgek.api import released_texts
-from edgek.api.document import Doc
+from edgek.api.document import Doc, Document
 from edgek.host.runtime import image_names
 from edgek.procedures.backups import archive
 
 
-def volume_name(item: Doc) -> str:
+def volume_name(item: Document) -> str:
     """Name a volume by the claim that it has or had."""
     return f"{item['namespace']}/{item['claim']}" if item["claim"] else str(item["name"])
 

@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from edgek.api.answers.backups import RepositoryPoint
-from edgek.api.document import Doc
 from edgek.client import backups
 from edgek.client.backups import Access
 from edgek.client.console import Bar, Console
@@ -17,7 +16,7 @@ from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.reading import content
 from edgek.procedures.backups import omissions
-from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.archive import Backup, SavedVolume
 from edgek.storage.offsite import layout
 
 _VARIABLES = ("RESTIC_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
@@ -40,12 +39,16 @@ class Repository:
             self._sizes |= point.get("sizes", {})
         return points
 
-    def read(self, point: str | None, claim: str | None) -> Backup:
-        """Return the objects and the contents of a point in time."""
-        return self.contents(_chosen(self.points(), point, claim))
+    def up_to(self, point: str | None, claim: str | None) -> list[RepositoryPoint]:
+        """Return the named or the newest point in time, after the earlier ones of its schedule."""
+        points = self.points()
+        wanted = _chosen(points, point, claim)
+        end = next(index for index, each in enumerate(points) if each["id"] == wanted)
+        origin = points[end]["cluster"], points[end]["schedule"]
+        return [p for p in points[: end + 1] if (p["cluster"], p["schedule"]) == origin]
 
     def contents(self, point: str) -> Backup:
-        """As `read`, for the id of a point that is known to exist."""
+        """Return the objects and the contents of a point in time that is known to exist."""
         text = b"".join(self.file("Reading the objects", point, layout.OBJECTS))
         try:
             about, keys, *objects = map(json.loads, text.splitlines())
@@ -53,7 +56,7 @@ class Repository:
             if header["format"] != layout.FORMAT:
                 hint = f"install edgek {header['version']} or newer"
                 raise Failure(f"the point {point} has the unknown format {header['format']}", hint)
-            images = [{**item, "path": f"images/{n}"} for n, item in enumerate(about["images"])]
+            images = [item | {"path": f"images/{n}"} for n, item in enumerate(about["images"])]
             header["paths"] = about["paths"]
             header["projectTimes"] = [p.get("takenAt") for p in about.get("projects", {}).values()]
             parts = images, about["volumes"], about["missing"], about.get("missingFacts", {})
@@ -67,7 +70,7 @@ class Repository:
                 bar.advance(len(data))
                 yield data
 
-    def fetch(self, item: Doc, directory: str) -> str:
+    def fetch(self, item: SavedVolume, directory: str) -> str:
         """Have the agent fetch a volume, and return the name of its copy."""
         query = {"snapshot": item["snapshot"], "volume": item["name"], "directory": directory}
         if size := self._sizes.get(item["snapshot"]):

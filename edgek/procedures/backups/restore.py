@@ -1,6 +1,6 @@
 """Restores a backup from a file or a repository: all of it, one namespace, or one claim.
 
-It replaces nothing, and so it asks nothing. A file is checked whole before anything changes.
+It replaces nothing, so it needs no consent. A file is checked whole before anything changes.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from edgek.client.http import Client
 from edgek.procedures.backups import sending
 from edgek.procedures.backups.archive import Backup, BackupFile
 from edgek.procedures.backups.repository import Repository
+from edgek.procedures.chooser import Asker
 
 CLAIM = "PersistentVolumeClaim"
 
@@ -44,7 +45,7 @@ class Plan:
         return sending.result_lines(self.backup, self.expected, namespace, dry_run=True)
 
 
-def plan(client: Client, options: Options, console: Console) -> Plan:
+def plan(client: Client, options: Options, console: Console, *, may_ask: bool = False) -> Plan:
     """Read the backup, and ask the agent what it would restore. Raises Failure."""
     from edgek.procedures.backups import homes  # It is slow to import.
 
@@ -52,13 +53,13 @@ def plan(client: Client, options: Options, console: Console) -> Plan:
     source: Repository | BackupFile
     if isinstance(options.source, Access):
         source = Repository(client, options.source, console)
-        found = source.read(options.point, claim)
+        found = _read(source, options, claim, Asker(console, may_ask))
     else:
         source = options.source
         found = source.verified(console)
         # The header of an age file is random, so it tells the file from all others.
         header = hashlib.sha256(os.pread(source.file.fileno(), 256, 0)).hexdigest()
-        found = replace(found, volumes=[item | {"snapshot": header} for item in found.volumes])
+        found = replace(found, volumes=[{**item, "snapshot": header} for item in found.volumes])
     if not claim:
         say_lines(Noting(console), homes.move_warnings(found, options.moves, options.namespace))
     found = _only_claim(found, claim) if claim else homes.with_moved_records(found, options.moves)
@@ -69,6 +70,29 @@ def plan(client: Client, options: Options, console: Console) -> Plan:
         hint = f"`edgek volume recover {claim}` gives it the data of a copy"
         raise Failure(f"the claim {claim} exists, and is left as it is", hint)
     return Plan(options, source, found, expected)
+
+
+def _read(source: Repository, options: Options, claim: str | None, asker: Asker) -> Backup:
+    """Return the named point or the newest, or an earlier one that a person chooses."""
+    from edgek.procedures.backups import doubts, saved_projects  # These are slow to import.
+
+    points = source.up_to(options.point, claim)
+    found = source.contents(points[-1]["id"])
+    if options.point:
+        return found
+    if options.namespace and isinstance(options.source, Access) and options.source.address:
+        asker = asker._replace(command="restore with --point {id} instead")
+    elif claim:
+        asker = asker._replace(
+            command=f"run afterwards: edgek volume recover {claim} --from {{name}}"
+        )
+    for project in [options.namespace] if options.namespace else saved_projects.with_data(found):
+        if point := doubts.earlier_point(project, points, found, asker, claim):
+            older = source.contents(point["id"])
+            found = (
+                older if options.namespace else saved_projects.with_project(found, older, project)
+            )
+    return found
 
 
 def show(plan: Plan, console: Console) -> None:

@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from edgek.api.answers.backups import Restoration
-from edgek.api.document import Doc
 from edgek.client import backups, cluster
 from edgek.client.console import Console
 from edgek.client.failure import UNREACHABLE, Failure, tolerating
@@ -127,7 +126,9 @@ def _finished_earlier(
     return Sent(staged, [path for path in plan["images"] if path in plan.get("imported", ())], [])
 
 
-def _due(found: Backup, plan: Restoration, sent: Sent) -> tuple[list[Doc], list[Doc]]:
+def _due(
+    found: Backup, plan: Restoration, sent: Sent
+) -> tuple[list[archive.SavedVolume], list[archive.SavedImage]]:
     """Return the volumes and the images that the agent still needs."""
     names = plan["volumes"].keys() - sent.staged.keys()
     paths = {*plan["images"]} - {*sent.images}
@@ -140,14 +141,16 @@ def send_data(
 ) -> Sent:
     """Send the volumes and images that the plan asks for from a file."""
     sent = _finished_earlier(found, plan, console, is_off_site=False)
-    volumes, images = ({item["path"]: item for item in due} for due in _due(found, plan, sent))
+    due_volumes, due_images = _due(found, plan, sent)
+    volumes = {volume["path"]: volume for volume in due_volumes}
+    images = {image["path"]: image for image in due_images}
     rate = source.bytes_per_s
     with age.decrypting(source.file, source.passphrase, source.name) as plain:
         for path, chunks in archive.streams(plain):
-            if item := images.get(path):
-                what = f"image {item['name']}"
-                data = archive.transfer(console, what, chunks, rate, item["sizeBytes"])
-                backups.import_image(client, item["name"], data)
+            if image := images.get(path):
+                what = f"image {image['name']}"
+                data = archive.transfer(console, what, chunks, rate, image["sizeBytes"])
+                backups.import_image(client, image["name"], data)
                 sent.images.append(path)
             elif item := volumes.get(path):
                 what, name = f"volume {omissions.volume_name(item)}", item["name"]
@@ -186,9 +189,9 @@ def fetch_data(
     for item in volumes:
         with reading(f"the volume {omissions.volume_name(item)}"):
             sent.staged[item["name"]] = source.fetch(item, plan["volumes"][item["name"]])
-    for item in images:
-        with reading(what := f"image {item['name']}"):
-            data = source.file(what, item["snapshot"], layout.IMAGE)
-            backups.import_image(client, item["name"], data)
-            sent.images.append(item["path"])
+    for image in images:
+        with reading(what := f"image {image['name']}"):
+            data = source.file(what, image["snapshot"], layout.IMAGE)
+            backups.import_image(client, image["name"], data)
+            sent.images.append(image["path"])
     return sent

@@ -12,10 +12,11 @@ from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.cluster.security.authority import fingerprint
-from edgek.procedures import local_time
+from edgek.procedures import chooser, local_time
+from edgek.procedures.backups import doubts, saved_projects
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
-from edgek.procedures.kit import kit_projects, probing
+from edgek.procedures.kit import probing
 from edgek.procedures.kit.kits import Kit
 from edgek.storage.offsite import layout, states
 
@@ -27,6 +28,7 @@ class Choice(NamedTuple):
     backup: Backup
     warnings: list[str]
     older: Mapping[str, Choice] = {}  # the origin of each project that is not of that point
+    history: _History | None = None  # It is None if a person has named the point.
 
 
 def require_access(
@@ -100,20 +102,35 @@ def _completed(history: _History, newest: RepositoryPoint) -> Choice:
     """Take each project that the newest point lacks in part from its own newest whole point."""
     backup = history.contents(newest["id"])
     older = {}
-    for project in kit_projects.partial(newest, backup):
+    for project in saved_projects.partial(newest, backup):
         if whole := _newest_whole(history, project, backup):
             older[project] = whole
-            backup = kit_projects.with_project(backup, whole.backup, project)
-    backup = kit_projects.with_lacking_images(backup, history.points)
-    return Choice(newest, backup, _rivals(history, newest), older)
+            backup = saved_projects.with_project(backup, whole.backup, project)
+    backup = saved_projects.with_lacking_images(backup, history.points)
+    return Choice(newest, backup, _rivals(history, newest), older, history)
+
+
+def past_doubts(choice: Choice, asker: chooser.Asker) -> Choice:
+    """Take a project from its last good point if its newest is in doubt, and a person wants it."""
+    if (history := choice.history) is None:
+        return choice
+    backup, older = choice.backup, dict(choice.older)
+    points = list(filter(history.is_of_site, history.points))
+    for project in saved_projects.with_data(backup):
+        origin = older.get(project, choice)
+        earlier = points[: points.index(origin.point) + 1]
+        if point := doubts.earlier_point(project, earlier, origin.backup, asker):
+            older[project] = Choice(point, history.contents(point["id"]), [])
+            backup = saved_projects.with_project(backup, older[project].backup, project)
+    return choice._replace(backup=backup, older=older)
 
 
 def _newest_whole(history: _History, project: str, newest: Backup) -> Choice | None:
     for point in reversed(history.points):
-        if kit_projects.may_be_whole(point, project) and history.is_of_site(point):
+        if saved_projects.may_be_whole(point, project) and history.is_of_site(point):
             backup = history.contents(point["id"])
-            if project not in kit_projects.partial(point, backup):
-                is_usable = kit_projects.fits(newest, backup, project)
+            if project not in saved_projects.partial(point, backup):
+                is_usable = saved_projects.fits(newest, backup, project)
                 return Choice(point, backup, []) if is_usable else None
     return None
 

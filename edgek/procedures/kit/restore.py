@@ -27,6 +27,7 @@ from edgek.client.watching import Deadline
 from edgek.procedures.backups import homes, repository, sending, survivors
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
+from edgek.procedures.chooser import Asker
 from edgek.procedures.homes import home
 from edgek.procedures.kit import kit_plan, kit_point, site, unfinished
 from edgek.procedures.kit.kits import Kit
@@ -97,7 +98,7 @@ def require_access(client: Client, options: Options, console: Console, agree: Ag
     kit_point.require_access(client, options.kit, _this_agent(client)["node"], console, agree)
 
 
-def plan(client: Client, options: Options, console: Console) -> Plan:
+def plan(client: Client, options: Options, console: Console, *, may_ask: bool = False) -> Plan:
     """Raises Failure."""
     kit, here = options.kit, _this_agent(client)
     access = Access(address=kit.repository, secret=kit.secret, bytes_per_s=options.bytes_per_s)
@@ -113,6 +114,7 @@ def plan(client: Client, options: Options, console: Console) -> Plan:
     if is_begun := _has_objects_of(client, choice.backup, here):
         steps = _remaining_steps(client, target, choice.backup, options.moves)
     else:
+        choice = kit_point.past_doubts(choice, Asker(console, may_ask))
         steps = kit_plan.make(client, target, choice, options.moves, options.surviving)
     return Plan(options, source, target, choice.backup, is_begun, steps)
 

@@ -11,22 +11,31 @@ from edgek.client import project_objects, projects
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures import chooser
 from edgek.procedures.hosts.ssh import step
 from edgek.procedures.replace import copies
 
 
 def in_history(history: History) -> list[Point]:
-    """Return this cluster's backups in a history, without taken-back ones if there are others."""
-    own = [p for p in history["otherItems"] if p["store"] == copies.BACKUP and not p["foreign"]]
-    return [point for point in own if point.get("standing") != "TakenBack"] or own
+    """Return this cluster's backups in a history."""
+    return [p for p in history["otherItems"] if p["store"] == copies.BACKUP and not p["foreign"]]
 
 
 def restore(
-    client: Client, project: str, claims: Collection[str], node: str, path: str, console: Console
+    client: Client,
+    project: str,
+    claims: Collection[str],
+    node: str,
+    path: str,
+    console: Console,
+    *,
+    only_good: bool = False,
 ) -> None:
     """`path` is the project's future folder. Raises Failure if a claim is left without data."""
     history = projects.history(client, project, "all")
     points = copies.newest(in_history(history), claims)
+    if only_good:
+        points |= copies.newest(list(filter(chooser.is_good, in_history(history))), claims)
     by_name = {point["name"]: point for point in points.values()}
     node = _node_of_the_rest(client, project, claims, node)
     for name in sorted(by_name, key=lambda name: by_name[name]["takenAt"], reverse=True):

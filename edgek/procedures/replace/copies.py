@@ -1,16 +1,17 @@
-"""Chooses the copy that each claim of a dead host goes on from. The functions are pure."""
+"""Chooses the copy that each claim of a dead host goes on from."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
-from typing import NamedTuple, TypedDict, TypeVar
+from typing import NamedTuple
 
 from edgek.api.answers.failovers import Examined, LeftVolume
 from edgek.api.answers.projects import Point
-from edgek.procedures import local_time
+from edgek.procedures import chooser, local_time
 from edgek.procedures.backups.survivors import is_much_smaller
+from edgek.procedures.chooser import C, Copy, time_of
 from edgek.util.humanize import binary_size
 
 REPLICA, BACKUP = "replica", "backup"
@@ -20,17 +21,6 @@ class Volume(LeftVolume, Examined):
     """A volume of the dead host, with what the new host has at its path."""
 
 
-class Copy(TypedDict):
-    """The part of a restore point that the choice needs. A failover's plan has it too."""
-
-    store: str
-    takenAt: str
-    claims: list[str]
-
-
-C = TypeVar("C", bound=Copy)
-
-
 class Choice(NamedTuple):
     """One project's volumes, by what they go on from."""
 
@@ -38,20 +28,23 @@ class Choice(NamedTuple):
     replicated: list[Volume]
     lost: list[Volume]  # from a backup, if there is one
     points: dict[str, Copy]  # the newest replica or backup of each claim that has one
+    is_last_good: bool = False  # A person has passed over newer copies that are in doubt.
 
 
 def newest(points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
     """Return the newest point of each of these claims, unless no point has the claim."""
     having = {claim: [point for point in points if claim in point["claims"]] for claim in claims}
-    return {claim: max(found, key=_time) for claim, found in having.items() if found}
+    return {claim: chooser.newest(found) for claim, found in having.items() if found}
 
 
-def choose(volumes: Sequence[Volume], points: Sequence[Copy]) -> Choice:
+def choose(
+    volumes: Sequence[Volume], points: Sequence[Copy], preferred: Mapping[str, Copy] = {}
+) -> Choice:
     """Choose between a project's files on the new host and its replicas and backups.
 
     If the services have last written to one of these folders, its disk has survived, and the
     folders beside it belong to the same moment. Files that have no other copy are always taken."""
-    best = newest(points, (volume["claim"] for volume in volumes))
+    best = newest(points, (volume["claim"] for volume in volumes)) | dict(preferred)
     whole = [volume for volume in volumes if _is_whole(volume)]
     current = [v for v in whole if _is_current(v, best.get(v["claim"]))]
     only_copies = [v for v in volumes if v["changedAt"] and v["claim"] not in best]
@@ -65,6 +58,19 @@ def choose(volumes: Sequence[Volume], points: Sequence[Copy]) -> Choice:
     replicated = [volume for volume in others if volume["claim"] in in_replica]
     kept = [volume for volume in volumes if volume in taken]
     return Choice(kept, replicated, [v for v in others if v not in replicated], best)
+
+
+def choose_asking(
+    project: str, volumes: Sequence[Volume], points: Sequence[Copy], asker: chooser.Asker
+) -> Choice:
+    """As `choose`, but a person decides if a claim would go on from a copy that is in doubt."""
+    choice = choose(volumes, points)
+    needed = {volume["claim"] for volume in (*choice.replicated, *choice.lost)}
+    having = [point for point in points if needed.intersection(point["claims"])]
+    if not having or chooser.choose(project, having, asker) is chooser.newest(having):
+        return choice
+    good = newest(list(filter(chooser.is_good, points)), needed)
+    return choose(volumes, points, good)._replace(is_last_good=True)
 
 
 def _is_whole(volume: Volume) -> bool:
@@ -86,7 +92,7 @@ def _is_current(volume: Volume, point: Copy | None) -> bool:
     if not volume["changedAt"]:
         return False
     is_original = volume["isKnownDisk"] and volume["epoch"] <= 1
-    return is_original or (point is not None and volume["changedAt"] >= _time(point))
+    return is_original or (point is not None and volume["changedAt"] >= time_of(point))
 
 
 def in_the_way(volumes: Iterable[Volume], kept: Sequence[Volume]) -> list[Volume]:
@@ -112,7 +118,7 @@ def surviving_point(choice: Choice, local_points: Iterable[Point]) -> Point | No
     here = {volume["claim"] for volume in (*choice.kept, *replaced) if has_snapshots(volume)}
     points = [point for point in local_points if here.issuperset(point["claims"])]
     for claim, point in newest(points, (volume["claim"] for volume in replaced)).items():
-        if claim in choice.points and _time(point) > _time(choice.points[claim]):
+        if claim in choice.points and time_of(point) > time_of(choice.points[claim]):
             return point
     return None
 
@@ -152,10 +158,6 @@ def _size_note(volume: Volume) -> str:
 
 def _title(volume: Volume) -> str:
     return volume["path"] if volume["isFolder"] else f"claim {volume['claim']}"
-
-
-def _time(point: Copy) -> float:
-    return datetime.fromisoformat(point["takenAt"]).timestamp()
 
 
 def last_written(volumes: Iterable[Volume]) -> str:

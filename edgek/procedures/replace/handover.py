@@ -4,6 +4,7 @@ until all have succeeded, because the removal deletes the old Node."""
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from edgek.api.document import Doc
@@ -23,6 +24,7 @@ class Handover(NamedTuple):
     volumes: list[str]  # those that go on from their files on the new host
     snapshots: list[str]  # the volumes whose snapshots are on the new host
     lost: dict[str, list[str]]  # by project, the volumes that go on from a backup, if there is one
+    from_good: Sequence[str] = ()  # the projects for which a person has chosen the last good backup
 
 
 def name_for(old: str) -> str:
@@ -31,7 +33,8 @@ def name_for(old: str) -> str:
 
 def encode(old: str, handover: Handover) -> Doc:
     """Return the ConfigMap."""
-    data = {"format": FORMAT, "handover": json.dumps(handover._asdict(), indent=1)}
+    fields = {key: value for key, value in handover._asdict().items() if value != ()}
+    data = {"format": FORMAT, "handover": json.dumps(fields, indent=1)}
     meta = {"name": name_for(old), "namespace": "kube-system"}
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data}
 
@@ -43,7 +46,7 @@ def decode(note: Doc) -> Handover:
         raise Failure("a newer edgek has begun this replacement", "run the command with that one")
     try:
         fields = json.loads(data["handover"])
-        return Handover(*(fields[key] for key in Handover._fields))
+        return Handover(**{key: fields[key] for key in Handover._fields if key in fields})
     except (ValueError, KeyError, TypeError):
         hint = f"to plan anew, run: edgek delete configmap {name} -n kube-system"
         raise Failure("the note of an earlier run is damaged", hint) from None

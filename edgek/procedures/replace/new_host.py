@@ -27,6 +27,7 @@ class Options(NamedTuple):
     name: str  # Without one, the host keeps its own.
     join_flags: list[str]  # for `edgek join`
     dry_run: bool
+    yes: bool = False  # No question is asked.
 
 
 class NewHost(NamedTuple):

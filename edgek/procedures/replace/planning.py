@@ -14,12 +14,13 @@ from edgek.client import cluster, failovers, kinds, project_objects, projects
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.procedures import local_time
+from edgek.procedures import chooser, local_time
+from edgek.procedures.chooser import Copy
 from edgek.procedures.failover.report import project_lines
 from edgek.procedures.homes import home
 from edgek.procedures.hosts.ssh import step
 from edgek.procedures.replace import backups, copies
-from edgek.procedures.replace.copies import Choice, Copy, Volume
+from edgek.procedures.replace.copies import Choice, Volume
 from edgek.procedures.replace.handover import Handover
 from edgek.procedures.replace.new_host import NewHost
 from edgek.util.classes import evolve
@@ -63,7 +64,8 @@ def plan(client: Client, new: NewHost, console: Console) -> Plan:
     volumes = [Volume(**volume, **found[volume["path"]]) for volume in left["volumes"]]
     bound = [volume for volume in volumes if volume["isBound"]]
     items = _failover_items(client, new, console) if bound else []
-    choices, lines = _choices(client, target.node, old, bound, _usable(items))
+    asker = chooser.Asker(console, not (new.options.yes or new.options.dry_run))
+    choices, lines = _choices(client, target.node, old, bound, _usable(items), asker)
     for item in (item for item in items if "damage" in item):
         lines.append(f"Warning: {item['project']} cannot fail over: {item['problem']}.")
     kept = [volume for choice in choices.values() for volume in choice.kept]
@@ -84,6 +86,7 @@ def plan(client: Client, new: NewHost, console: Console) -> Plan:
         volumes=[volume["name"] for volume in kept],
         snapshots=[volume["name"] for volume in volumes if copies.has_snapshots(volume)],
         lost={name: [v["name"] for v in each.lost] for name, each in choices.items() if each.lost},
+        from_good=tuple(name for name, each in choices.items() if each.is_last_good),
     )
     return Plan(
         new,
@@ -118,6 +121,7 @@ def _choices(
     old: str,
     bound: Sequence[Volume],
     replicas: dict[str, ProjectFailover],
+    asker: chooser.Asker,
 ) -> tuple[dict[str, Choice], list[str]]:
     """Choose the copies of each project that still has a volume on the old host, and say which."""
     choices = {}
@@ -127,8 +131,9 @@ def _choices(
         points = list[Copy](backups.in_history(history))
         if (replica := replicas.get(project)) and replica["takenAt"]:
             claims = [claim["name"] for claim in replica["claims"]]
-            points.insert(0, Copy(store=copies.REPLICA, takenAt=replica["takenAt"], claims=claims))
-        choice = copies.choose([volume for volume in bound if volume["project"] == project], points)
+            points.insert(0, _replica_copy(replica["takenAt"], claims, history))
+        volumes = [volume for volume in bound if volume["project"] == project]
+        choice = copies.choose_asking(project, volumes, points, asker)
         choices[project] = choice
         lines += copies.lines(project, new, choice)
         if choice.replicated:
@@ -136,6 +141,19 @@ def _choices(
             lines.append(f"  it starts there, and stops once more for its move to {new}")
         lines += _cautions(project, new, choice, history)
     return choices, lines
+
+
+def _replica_copy(taken_at: str, claims: list[str], history: History) -> Copy:
+    """Return a failover's replica, with the name and the standing that it has in the history."""
+    copy = Copy(
+        name="replica", store=copies.REPLICA, takenAt=taken_at, claims=claims, sizeBytes=None
+    )
+    listed = (p for p in history["otherItems"] if p["store"] == copies.REPLICA)
+    same = next((point for point in listed if point["takenAt"] == taken_at), None)
+    if same:
+        copy |= {"name": same["name"], "sizeBytes": same["sizeBytes"]}
+        copy["standing"] = same.get("standing", "Good")
+    return copy
 
 
 def _usable(items: Sequence[ProjectFailover]) -> dict[str, ProjectFailover]:

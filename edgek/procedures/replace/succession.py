@@ -103,7 +103,10 @@ class Succession:
 
         if lost := lost_claims():
             path = self._handover.homes.get(project, "")
-            backups.restore(self._client, project, lost, self._name, path, self._console)
+            good = project in self._handover.from_good
+            backups.restore(
+                self._client, project, lost, self._name, path, self._console, only_good=good
+            )
             self._restored.add(project)
             for lost in following.poll(lost_claims, Deadline(WAIT_S)):
                 if not lost:

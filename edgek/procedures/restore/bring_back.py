@@ -6,7 +6,7 @@ Root first prepares its folder and grants, so that the data is fetched onto that
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from typing import NamedTuple
 
@@ -23,8 +23,10 @@ from edgek.client.watching import Deadline
 from edgek.procedures import local_time, points, readiness
 from edgek.procedures.backups import restore
 from edgek.procedures.backups.repository import Repository
+from edgek.procedures.chooser import Asker
 from edgek.procedures.homes import home
 from edgek.procedures.move import planning, report, running
+from edgek.procedures.restore import newer_data
 from edgek.procedures.restore.options import RestoreOptions
 
 
@@ -34,13 +36,14 @@ class Plan(NamedTuple):
     former_folder: str = ""
     target: home.Target | None = None  # Both are None if the project gets no folder.
     root: home.Plan | None = None
+    trashed: Sequence[newer_data.Trashed] = ()  # They take the place of the backup's data.
 
     @property
     def path(self) -> str:
         return self.root.path if self.root else ""
 
     def lines(self) -> list[str]:
-        return [*_plan_lines(self.answer), *(self.root.lines if self.root else ())]
+        return [*_plan_lines(self.answer, self.trashed), *(self.root.lines if self.root else ())]
 
     def document(self) -> Doc:
         return {**self.answer, "home": self.root.document() if self.root else None}
@@ -53,7 +56,21 @@ def plan(
     options: RestoreOptions,
     console: Console,
 ) -> Plan:
-    """Add the project's folder and grants to the agent's plan. Raises Failure."""
+    """Add the project's folder, and any newer data, to the agent's plan. Raises Failure."""
+    planned = _with_home(stack, client, answer, options, console)
+    found = list(newer_data.in_trash(client, answer)) if answer["isDeleted"] else []
+    asker = Asker(console, not (options.yes or options.dry_run))
+    is_wanted = found and newer_data.offer(answer, found, asker)
+    return planned._replace(trashed=found) if is_wanted else planned
+
+
+def _with_home(
+    stack: ExitStack,
+    client: Client,
+    answer: BringBackPlan,
+    options: RestoreOptions,
+    console: Console,
+) -> Plan:
     from edgek.procedures.homes import portability
 
     project = answer["project"]
@@ -74,13 +91,8 @@ def plan(
         former_disk="" if options.to else home.disk_of(client, former, record.folder),
         writes=lambda _name, _state: False,  # The files follow the data, which may have them.
     )
-    occupied = sorted(root.changed_at())
-    if occupied and answer["isDeleted"]:
-        raise Failure(
-            f"nothing was changed: {occupied[0]} still holds files",
-            f"move it away, or name another folder with --to; or run `{root.command}` "
-            "and repeat this, which then saves those files as a restore point",
-        )
+    if root.changed_at() and answer["isDeleted"]:
+        raise newer_data.folder_in_the_way(client, answer, root)
     obstacles = portability.obstacles(record, {record.folder: root.path})
     root.lines.extend(obstacle.warning(project) for obstacle in obstacles)
     return Plan(answer, options, record.folder, target, root)
@@ -119,9 +131,14 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> repor
         _replace_lost_data(client, plan, console)
     try:
         readiness.await_data(client, plan.answer["project"], deadline)
-        return _make_home(client, plan, console, deadline)
+        result = _make_home(client, plan, console, deadline)
     finally:
         say_lines(console, _result_lines(plan.answer))
+    if not plan.trashed:
+        return result
+    newer_data.recover(client, plan.answer["project"], plan.trashed)
+    say_lines(console, (f"{each.claim} now has the data of {each.id}." for each in plan.trashed))
+    return _make_home(client, plan, console, Deadline(timeout_s))
 
 
 def _confirm(plan: Plan, console: Console) -> None:
@@ -170,12 +187,11 @@ def _make_home(client: Client, plan: Plan, console: Console, deadline: Deadline)
     return result
 
 
-def _plan_lines(plan: BringBackPlan) -> Iterator[str]:
+def _plan_lines(plan: BringBackPlan, trashed: Sequence[newer_data.Trashed]) -> Iterator[str]:
     project = plan["project"]
     point = plan["point"]
     if plan["isDeleted"]:
         yield f"{project} has been deleted."
-        yield "For a day after that, `edgek volume trash` may list newer data of its volumes."
     else:
         what = "Some data" if plan["intactClaims"] else "The data"
         yield f"{what} of {project} on {' and '.join(plan['lostNodes'])} is out of reach."
@@ -189,6 +205,8 @@ def _plan_lines(plan: BringBackPlan) -> Iterator[str]:
     yield from (f"  {note}" for note in plan["notes"])
     if not plan["intactClaims"]:
         yield from points.outcome_lines(project, point)
+    for each in trashed:
+        yield f"Then {each.claim} gets the data of {local_time.show(each.time)} from the trash."
     yield from points.cautions(point)
     if not plan["isDeleted"]:
         yield "Its Compose files are those of the last apply. The lost volumes are kept."

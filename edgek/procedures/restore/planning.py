@@ -37,7 +37,8 @@ def _plan_at(client: Client, options: RestoreOptions, at: str, console: Console)
     asker = chooser.Asker(console, not (options.yes or options.dry_run))
     others = [point for point in fitting if chooser.is_good(point) and not _follows_data(point)]
     if "lostNodes" in answer:
-        chosen = chooser.best(fitting, is_lost=True)
+        backups = [p for p in fitting if p["store"] == "backup" and not p["foreign"]]
+        chosen = chooser.choose(project, backups, asker, prefers_good=True)
     elif _follows_data(usual) and others and local_time.parse(at, now) == now:
         why = f"The replica of {project} follows its data, so it may have your mistake too."
         chosen = asker.offer(project, usual, chooser.best(others), why)

@@ -15,6 +15,7 @@ from functools import partial
 
 import trio
 
+from edgek.api.answers.projects import Standing
 from edgek.api.codec import unstructure
 from edgek.api.core import Namespace, Node
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, PersistentVolume
@@ -41,6 +42,7 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import losses, move, move_checks, promotion, recovery, switch
 from edgek.controllers.storage.volume import is_abandoned
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.projects.updates.points import timeline
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.offsite import reader, restoring, sender
@@ -106,6 +108,8 @@ async def listing(
     answered = ({context.config.node_name} | replicas.members(snapshot)) - quiet
     unheard = [c for c in _in_store(context, claim) if c.node not in answered]
     copies = heard + saved + [evolve(copy, reachable=not copy.node) for copy in unheard]
+    standings = _standings(key, copies, snapshot, now)
+    copies = [evolve(copy, standing=standings.get(copy, "Good")) for copy in copies]
     items = [_listed(copy, claim, copies, snapshot, now) for copy in known_copies.ranked(copies)]
     return {
         "namespace": key.namespace,
@@ -117,6 +121,15 @@ async def listing(
         "risk": recovery.risk(claim, snapshot),
         "failedOverWith": losses.failed_over_with(claim, snapshot),
     }
+
+
+def _standings(
+    key: ObjectKey, copies: list[KnownCopy], snapshot: Snapshot, now: float
+) -> dict[KnownCopy, Standing]:
+    """Return the standing of each snapshot, replica and backup, as the project's history has it."""
+    taken = [c for c in copies if c.kind in (SNAPSHOT, REPLICA, BACKUP) and c.time]
+    entries = [timeline.Entry(copy.kind, int(copy.time or 0), {}) for copy in taken]
+    return dict(zip(taken, timeline.standings(key.namespace, entries, snapshot, now), strict=True))
 
 
 async def _await_deletions(context: Context, key: ObjectKey) -> None:
@@ -140,7 +153,7 @@ def _listed(
 ) -> Document:
     """Describe one of the claim's `copies`, with the writes that it lacks, or that only it has."""
     since = recovery.lost_since(claim, copy, snapshot, now, copies)
-    item = {**_described(copy), "losesSince": _wire_time(since)}
+    item = {**_described(copy), "losesSince": _wire_time(since), "standing": copy.standing}
     own = [loss for loss in losses.of(claim) if (loss.node, loss.copy) == (copy.node, copy.name)]
     if any(loss.is_rollback() for loss in own):
         item["failedUpdate"] = True

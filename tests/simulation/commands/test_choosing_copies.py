@@ -1,5 +1,8 @@
 """The questions and warnings of the commands that choose among a project's copies."""
 
+import re
+import shutil
+
 import pytest
 
 from tests.simulation.commands.site import FILES
@@ -39,3 +42,29 @@ def test_a_replica_that_a_failover_has_used_up_is_not_listed(site):
 
     (home,) = site.shop.running()
     assert f"replica-{home.split()[-1]}" not in [point["name"] for point in listed]
+
+
+@pytest.mark.parametrize("way", ["terminal", "script", "folder"])
+def test_a_removed_project_can_get_the_writes_that_its_backup_lacks(site, way):
+    shop, command = site.shop, "edgek project restore shop --at now"
+    later = replicated_write(site)
+    assert not later & shop.kept_in("repository/")
+    site.run("edgek project remove shop --yes")
+    if way != "folder":
+        shutil.move(shop.folder("n1"), shop.folder("n1").with_name("aside"))
+
+    if way == "terminal":
+        site.run(command, answer=iter(["2", "y"]).__next__)
+    else:
+        result = site.attempt(f"{command} --yes")
+        assert bool(result.failure) is (way == "folder")
+        assert not later & shop.data()
+        said = result.failure or result.notes
+        printed = re.search(r"(?:from them, run|run afterwards): (.*)", said)[1]
+        for step in printed.split(" && "):
+            if not step.startswith("cd "):
+                site.run(step.replace("edgek compose", shop.compose))
+
+    site.wait(lambda: shop.running() == ["sound:1 on n1"])
+    assert later <= shop.data()
+    assert shop.directory(FILES) == shop.folder("n1") / "files"

@@ -1,9 +1,30 @@
-"""Which point `edgek project restore --at` takes where a newer one may have the mistake too."""
+"""One table of cases, against every command that chooses a copy of lost data."""
 
+import pytest
+
+from edgek.client.backups import Access
+from edgek.controllers.claims import known_copies
+from edgek.controllers.storage import losses
+from edgek.procedures import chooser
+from edgek.procedures.backups import restore
+from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.repository import Repository
+from edgek.procedures.kit import kit_point
+from edgek.procedures.kit.kits import Kit
+from edgek.procedures.replace import backups, copies
 from edgek.procedures.restore import planning
 from edgek.procedures.restore.options import RestoreOptions
 
 MIB = 1 << 20
+# The standings of the backups, oldest first; the index of the last good one, if there is a choice.
+CASES = [
+    (["Good"], None),
+    (["Good", "Good"], None),
+    (["Good", "Good", "Doubtful"], 1),
+    (["Good", "Doubtful", "Doubtful"], 0),
+    (["Good", "Future"], 0),
+    (["Good", "Doubtful", "Good"], None),
+]
 
 
 class Person:
@@ -48,6 +69,99 @@ def project_restore(points, person, monkeypatch, *, plan=("lostNodes",), at="now
         planning.projects, "plan_restore", lambda _c, _p, name, **_: dict.fromkeys(plan, name)
     )
     return planning._plan_at(None, RestoreOptions("blog", yes=yes), at, person)[plan[0]]
+
+
+def node_replace(points, person, monkeypatch):
+    volume = {"claim": "db", "changedAt": None, "foundBytes": None, "sizeBytes": MIB}
+    choice = copies.choose_asking("blog", [volume], points, chooser.Asker(person, True))
+    begun = []
+    monkeypatch.setattr(backups.projects, "history", lambda *_: {"otherItems": points})
+    monkeypatch.setattr(backups.projects, "begin_restore", lambda _, n, *a, **k: begun.append(n))
+    monkeypatch.setattr(backups, "_plan", lambda _client, _project, name, *_: name)
+    monkeypatch.setattr(backups, "_node_of_the_rest", lambda *_: "attic")
+    backups.restore(None, "blog", ["db"], "attic", "", person, only_good=choice.is_last_good)
+    assert begun == [choice.points["db"]["name"]]
+    return begun[0]
+
+
+def repository(points):
+    """A backup has the note of an emptying only if an earlier one has revealed that."""
+    listing, contents, marks = [], {}, {}
+    for index, each in enumerate(points):
+        marks = marks if each["standing"] == "Doubtful" else {}
+        meta = {"name": "db", "namespace": "blog", "annotations": marks}
+        claim = {"kind": "PersistentVolumeClaim", "metadata": meta, "spec": {"volumeName": "v"}}
+        volume = {"name": "v", "namespace": "blog", "node": "n", "snapshot": each["name"]}
+        contents[str(index)] = Backup({}, {}, [claim], [], [volume], [])
+        if each["standing"] == "Doubtful" and not marks:
+            at = int(chooser.time_of(each))
+            marks = losses.marks(losses.Loss("", 1, at - 3600, reason=losses.EMPTIED, noticed=at))
+        listing.append(
+            {"id": str(index), "time": each["takenAt"], "cluster": "c", "schedule": "s"}
+            | {"complete": True, "own": True, "images": []}
+            | {"claims": [{"claim": "blog/db", "snapshot": each["name"]}]}
+            | {"sizes": {each["name"]: f"{each['sizeBytes']}:{each['sizeBytes']}"}}
+        )
+    source = Repository(None, Access("s"), None)
+    source.points, source.contents = lambda: listing, contents.get
+    return source
+
+
+def kit(points, person, monkeypatch):
+    monkeypatch.setattr(kit_point, "site_of", lambda _: "ours")
+    choice = kit_point.choose(Kit("/repository", "s", "ours", {}), repository(points), None)
+    return kit_point.past_doubts(choice, chooser.Asker(person, True)).backup.volumes[0]["snapshot"]
+
+
+def schedule(points, person, _monkeypatch, namespace=None, claim=None):
+    options = restore.Options(Access("s"), namespace=namespace)
+    found = restore._read(repository(points), options, claim, chooser.Asker(person, True))
+    return found.volumes[0]["snapshot"]
+
+
+def one_namespace(*given):
+    return schedule(*given, "blog")
+
+
+def one_claim(*given):
+    return schedule(*given, "blog", "blog/db")
+
+
+COMMANDS = [project_restore, node_replace, kit, schedule, one_namespace, one_claim]
+
+
+@pytest.mark.parametrize(("standings", "good"), CASES)
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_person_chooses_and_a_script_is_warned(command, standings, good, monkeypatch):
+    points = [point(*each) for each in enumerate(standings)]
+    newest, script = points[-1]["name"], Person()
+    if good is None:
+        person = Person("unasked")
+        assert (command(points, person, monkeypatch), person.was_asked) == (newest, False)
+        assert (command(points, script, monkeypatch), "Warning" in script.text) == (newest, False)
+        return
+    pair = [newest, points[good]["name"]]
+    for name in pair:
+        assert command(points, Person(name), monkeypatch) == name
+    usual, other = reversed(pair) if command is project_restore else pair
+    assert command(points, script, monkeypatch) == usual
+    (advice,) = (line for line in script.text.splitlines() if "run afterwards: edgek" in line)
+    assert advice.endswith(other)
+    assert " days old, 1 MiB" in script.text
+
+
+@pytest.mark.parametrize(("standings", "good"), [*CASES, (["Good", "TakenBack"], 0)])
+def test_volume_recover_lists_the_last_good_copy_first(standings, good):
+    known = [
+        known_copies.KnownCopy(kind="backup", name=str(n), node="", time=n, epoch=1, standing=s)
+        for n, s in enumerate(standings)
+    ]
+    assert known_copies.ranked(known)[0] == known[-1 if good is None else good]
+
+
+@pytest.mark.parametrize("command", [project_restore, node_replace])
+def test_a_copy_that_was_taken_back_is_not_offered(command, monkeypatch):
+    assert command([point(0), point(1, "TakenBack")], Person("unasked"), monkeypatch) == "backup-0"
 
 
 def test_the_replica_of_data_in_use_is_a_question_only_for_now(monkeypatch):

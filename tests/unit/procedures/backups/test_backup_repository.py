@@ -71,7 +71,7 @@ def test_only_a_damaged_volume_is_left_out_and_on_request(monkeypatch, capsys, p
         return plan | {"kept": [], "warnings": [], "created": 4, "node": "a"}
 
     found = Backup({"created": "T"}, {}, [], [], volumes, [])
-    monkeypatch.setattr(repository.Repository, "read", lambda *_: found)
+    monkeypatch.setattr(restore, "_read", lambda *_: found)
     monkeypatch.setattr(repository.Repository, "fetch", fetch)
     monkeypatch.setattr(sending, "send_objects", send)
     code = run(["restore", "--schedule=s", "-n", "shop", *["--partial"] * partial])

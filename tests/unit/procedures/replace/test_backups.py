@@ -3,7 +3,7 @@
 import pytest
 
 from edgek.client.failure import Failure
-from edgek.procedures.replace import backups
+from edgek.procedures.replace import backups, copies
 
 
 def backup(name, hour, claims=("db",), **more):
@@ -22,8 +22,8 @@ def test_only_this_clusters_backups_count():
 
 def test_a_backup_that_was_taken_back_counts_only_if_there_is_no_other():
     taken_back = backup("undone", 2, standing="TakenBack")
-    assert names(backup("own", 1), taken_back) == ["own"]
-    assert names(taken_back) == ["undone"]
+    assert copies.newest([backup("own", 1), taken_back], ["db"])["db"]["name"] == "own"
+    assert copies.newest([taken_back], ["db"])["db"]["name"] == "undone"
 
 
 @pytest.fixture

@@ -8,9 +8,10 @@ from dataclasses import replace
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
+from edgek.client.failure import Failure
 from edgek.cluster.store.api import key_in
 from edgek.host.runtime import image_names
-from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.archive import Backup, SavedImage
 from edgek.procedures.backups.omissions import concerns
 from edgek.storage.backup.plan import CLAIM, NAMED_BY, VOLUME, strings
 
@@ -32,6 +33,11 @@ def partial(point: RepositoryPoint, found: Backup) -> list[str]:
     return sorted(projects - {project_record.NAMESPACE})
 
 
+def with_data(found: Backup) -> list[str]:
+    """Return the projects of which the backup has a volume."""
+    return sorted({item["namespace"] for item in found.volumes} - {"", project_record.NAMESPACE})
+
+
 def _has_gap(found: Backup, project: str) -> bool:
     return any(concerns(found, problem, project, ()) for problem in found.missing)
 
@@ -49,7 +55,12 @@ def fits(found: Backup, older: Backup, project: str) -> bool:
 
 
 def with_project(found: Backup, older: Backup, project: str) -> Backup:
-    """Return the backup with the project's objects, data and images of an older one."""
+    """Return the backup with the project's objects, data and images of an older one.
+
+    Raises Failure unless that `fits`."""
+    if not fits(found, older, project):
+        message = f"nothing was changed: a volume of {project} has since gone to another project"
+        raise Failure(message, "take the newest backup, or take all of an older one with --point")
     own = [doc for doc in older.objects if _project_of(doc) == project]
     others = [doc for doc in found.objects if _project_of(doc) != project]
     volumes = [item for item in found.volumes if item["namespace"] != project]
@@ -109,17 +120,22 @@ def with_lacking_images(found: Backup, points: Sequence[RepositoryPoint]) -> Bac
     saved = {(item["name"], item["id"]) for item in found.images}
     specs = (doc["spec"] for doc in found.objects if doc["kind"] == "Image")
     added = [
-        {field: spec[field] for field in ("name", "id", "architecture")}
-        | {"snapshot": snapshots[spec["id"]]}
+        SavedImage(
+            path="",
+            name=spec["name"],
+            id=spec["id"],
+            architecture=spec["architecture"],
+            snapshot=snapshots[spec["id"]],
+        )
         for spec in specs
         if spec["id"] in snapshots and (spec["name"], spec["id"]) not in saved
     ]
     return _having(found, [*found.images, *added], {item["name"] for item in added})
 
 
-def _having(found: Backup, images: Sequence[Doc], gained: set[str]) -> Backup:
+def _having(found: Backup, images: Sequence[SavedImage], gained: set[str]) -> Backup:
     """Return the backup with these images. The `gained` names are no longer missing."""
     facts = found.missing_facts
     missing = [text for text in found.missing if facts.get(text, {}).get("image") not in gained]
-    numbered = [{**item, "path": f"images/{number}"} for number, item in enumerate(images)]
+    numbered = [item | {"path": f"images/{number}"} for number, item in enumerate(images)]
     return replace(found, images=numbered, missing=missing)

@@ -1,0 +1,85 @@
+"""Gives a repository's points their standings where no agent knows the project any more."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from edgek.api.answers.backups import RepositoryPoint
+from edgek.api.answers.projects import Standing
+from edgek.api.codec import structure_lenient
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.controllers.storage import emptied, losses
+from edgek.procedures import chooser
+from edgek.procedures.backups.archive import Backup
+from edgek.procedures.backups.survivors import is_much_smaller
+from edgek.storage.offsite import sizes
+
+
+def earlier_point(
+    project: str,
+    points: Sequence[RepositoryPoint],
+    newest: Backup,
+    asker: chooser.Asker,
+    claim: str | None = None,
+) -> RepositoryPoint | None:
+    """Return the point that a person takes for a project, or for its `claim`, instead of the last
+    of the `points`. That one has the contents `newest`."""
+    prefix = f"{project}/"
+    every = {part["claim"] for part in points[-1]["claims"] if part["claim"].startswith(prefix)}
+    claims = {claim} if claim else every
+    having = [point for point in points if claims & _sizes(point).keys()]
+    whole = [p for p in having[:-1] if claim or p["complete"] or project in p.get("projects", ())]
+    if not whole:
+        return None
+    since = min(_emptyings(claims, whole[-1], points[-1], newest), default=math.inf)
+    by_name = {f"backup-{point['id']}": point for point in (points[-1], *whole)}
+    copies = [_copy(name, point, claims, since) for name, point in by_name.items()]
+    chosen = chooser.choose(project, copies, asker)
+    return None if chosen is chooser.newest(copies) else by_name[chosen["name"]]
+
+
+def _emptyings(
+    claims: set[str], before: RepositoryPoint, last: RepositoryPoint, contents: Backup
+) -> Iterator[float]:
+    """Yield the time of each first copy that lacks a claim's files. The backup that reveals an
+    emptying has no note of it yet, so its size has to tell."""
+    for doc in contents.objects:
+        name = f"{doc['metadata'].get('namespace')}/{doc['metadata']['name']}"
+        if doc["kind"] != PersistentVolumeClaim.KIND or name not in claims:
+            continue
+        claim = structure_lenient({"apiVersion": "v1", **doc})
+        assert isinstance(claim, PersistentVolumeClaim)
+        yield from (loss.noticed for loss in losses.pending(claim) if loss.noticed)
+        size, former = _sizes(last).get(name), _sizes(before).get(name)
+        if size is None or not former or emptied.is_inbox(claim):
+            continue
+        if not size or is_much_smaller(size, former):
+            yield _time(last)
+
+
+def _copy(name: str, point: RepositoryPoint, claims: set[str], since: float) -> chooser.Copy:
+    standing: Standing = "Future" if _time(point) > time.time() else "Good"
+    known = [size for claim, size in _sizes(point).items() if claim in claims and size is not None]
+    return {
+        "name": name,
+        "store": "backup",
+        "takenAt": point["time"],
+        "claims": sorted(claims),
+        "sizeBytes": sum(known) if known else None,
+        "standing": "Doubtful" if _time(point) >= since else standing,
+    }
+
+
+def _sizes(point: RepositoryPoint) -> dict[str, int | None]:
+    tags = point.get("sizes", {})
+    parsed = {
+        part["claim"]: sizes.parse(tags.get(part["snapshot"], "")) for part in point["claims"]
+    }
+    return {claim: size.used_bytes if size else None for claim, size in parsed.items()}
+
+
+def _time(point: RepositoryPoint) -> float:
+    return datetime.fromisoformat(point["time"]).timestamp()

@@ -1,0 +1,87 @@
+"""Finds what a removed project has left that is newer than its backup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from edgek.api.answers.projects import BringBackPlan
+from edgek.client import volumes
+from edgek.client.failure import Failure
+from edgek.client.http import Client
+from edgek.procedures import chooser, local_time
+from edgek.procedures.homes import home
+
+
+class Trashed(NamedTuple):
+    claim: str
+    id: str  # as `edgek volume recover` lists it
+    node: str
+    time: str
+
+
+def in_trash(client: Client, plan: BringBackPlan) -> Iterator[Trashed]:
+    """Yield each claim's best entry in the trash, if that is newer. Raises Failure."""
+    for claim in plan["claims"]:
+        best = _best_entry(client, plan["project"], claim["name"])
+        if best and best.time > plan["point"]["takenAt"]:
+            yield best
+
+
+def _best_entry(client: Client, project: str, claim: str) -> Trashed | None:
+    place = volumes.Place("claim", project, claim, "")
+    for item in client.get(volumes.url("recover", place, backups="false"))["items"]:
+        if item["kind"] == "trash" and item["reachable"] and not item["problem"]:
+            return Trashed(claim, item["id"], item["node"], item["time"] or "")
+    return None
+
+
+def offer(plan: BringBackPlan, found: Sequence[Trashed], asker: chooser.Asker) -> bool:
+    """Return whether a person wants these entries in place of the backup's data."""
+    project, claims = plan["project"], [each.claim for each in found]
+    steps = [f"edgek volume recover {project}/{each.claim} --from {each.id}" for each in found]
+    if any(each.node != plan["node"] for each in found):
+        steps.append(f"edgek project move {project} {plan['node']} --yes")
+    time = max(each.time for each in found)
+    trash = chooser.Copy(name="the trash", store="", takenAt=time, claims=claims, sizeBytes=None)
+    why = (
+        f"The trash has newer data of {', '.join(claims)}, for a day after the removal. "
+        "With either copy, the project gets the backup's versions."
+    )
+    asker = asker._replace(command=f"run afterwards: {' && '.join(steps)}")
+    return asker.offer(project, plan["point"], trash, why) is trash
+
+
+def recover(client: Client, project: str, found: Sequence[Trashed]) -> None:
+    """Give the restored claims the data of these entries. Raises Failure."""
+    for each in found:
+        place = volumes.Place("claim", project, each.claim, "")
+        path = volumes.url("recover", place, **{"from": each.id}, node=each.node)
+        try:
+            list(volumes.records("POST", path, lambda *_: None))
+        except Failure as failure:
+            hint = f"`edgek volume recover {project}/{each.claim}` lists its copies"
+            message = f"the claim {each.claim} may still have the backup's data: {failure.message}"
+            raise Failure(message, hint) from None
+
+
+def folder_in_the_way(client: Client, plan: BringBackPlan, root: home.Plan) -> Failure:
+    """Return the refusal to restore over a folder, with the command that goes on from its files."""
+    project, point, changed = plan["project"], plan["point"], root.changed_at()
+    path = max(changed, key=lambda each: changed[each])
+    message = f"nothing was changed: {path} still holds files"
+    away = "move it away, or name another folder with --to"
+    if changed[path] <= chooser.time_of(point):
+        keep = f"run `{root.command}` and repeat this, which then saves those files as a point"
+        return Failure(message, f"{away}; or {keep}")
+    before, after = [], []
+    for name in (claim["name"] for claim in plan["claims"] if not claim["folder"]):
+        if _best_entry(client, project, name):
+            before.append(f"edgek volume undelete {name} -n {project}")
+        else:
+            after.append(f"edgek volume recover {project}/{name} --from {point['name']}")
+    written = local_time.show(datetime.fromtimestamp(changed[path], UTC))
+    command = " && ".join([*before, root.command, *after])
+    hint = f"to lose what was written since the backup, {away}; to go on from them, run: {command}"
+    return Failure(f"{message}, which are of {written} and newer than the backup", hint)
