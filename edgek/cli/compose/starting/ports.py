@@ -46,7 +46,11 @@ def _holders(
             name = service_of(pod) or pod["metadata"]["name"]
             yield f"{name} of the project {pod['metadata']['namespace']}"
     waits = AS_DOCKER in (workload["spec"]["template"]["metadata"].get("annotations") or {})
-    for it in listeners.sockets() if waits and node == origin.local_node(client) else ():
+    # A pod in the host's network declares no ports, so its own listener would pass for another's.
+    own = (pod for pod in pods if pod["metadata"]["namespace"] == workload["metadata"]["namespace"])
+    shares_network = any(pod["spec"].get("hostNetwork") for pod in own)
+    is_known = node == origin.local_node(client) and not shares_network
+    for it in listeners.sockets() if waits and is_known else ():
         if port.clashes(
             HostPort(it.port, it.protocol, ANY if it.address == "::" else it.address, 0)
         ):
