@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from edgek.api.document import annotations_of
-from edgek.api.kinds.persistentvolume import NODE
+from edgek.api.kinds.persistentvolume import EPOCH, NODE
 from edgek.client import failovers, kinds, projects
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, one_line
@@ -79,10 +79,12 @@ def plan(
 
 
 def _note_unready(client: Client, node: str, problems: dict[str, str]) -> None:
-    """Note the projects with data on the node that do not run, as after an interrupted move."""
+    """Note the projects whose data has come to the node and that do not run, as after an
+    interrupted move."""
     volumes = client.get(kinds.find("PersistentVolume").path(""))["items"]
     there = (it for it in volumes if annotations_of(it).get(NODE) == node)
-    owners = {it["spec"].get("claimRef", {}).get("namespace") for it in there}
+    moved = (it for it in there if annotations_of(it).get(EPOCH, "1") != "1")
+    owners = {it["spec"].get("claimRef", {}).get("namespace") for it in moved}
     for name in (it["name"] for it in projects.listed(client) if it["name"] in owners):
         with _noting_failure(name, problems):
             unready = projects.readiness(client, name)["unready"]

@@ -40,8 +40,10 @@ def test_a_repeated_command_names_a_service_that_is_still_down(monkeypatch):
     monkeypatch.setattr(back.failovers, "progress", lambda *_: state)
     monkeypatch.setattr(back.projects, "listed", lambda _: [{"name": "blog"}, {"name": "far"}])
     monkeypatch.setattr(back.projects, "readiness", lambda *_: {"unready": [down]})
-    meta = {"annotations": {back.NODE: "cellar"}}
+    meta = {"annotations": {back.NODE: "cellar", back.EPOCH: "3"}}
     volume = {"metadata": meta, "spec": {"claimRef": {"namespace": "blog"}}}
     client = SimpleNamespace(get=lambda _: {"items": [volume]})
     (line,) = back.plan(None, client, "cellar", "", "", None).lines()
     assert line.startswith("blog stays where it is: it is on cellar, but it is not ready")
+    meta["annotations"][back.EPOCH] = "1"  # This project has never left.
+    assert not back.plan(None, client, "cellar", "", "", None).problems
