@@ -21,7 +21,8 @@ from edgek.projects.compose.project import Project
 def offer(context: Context, project: Project) -> None:
     """Ask a terminal about each such folder that the project mounts. Raises Failure."""
     from edgek.api.kinds.persistentvolume import ONLY
-    from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+    from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, LINKED
+    from edgek.projects.compose.host import SOURCE
 
     terminal, client = Terminal(), context.client
     here = os.path.realpath(context.directory)
@@ -31,9 +32,11 @@ def offer(context: Context, project: Project) -> None:
     claims = origin.get_if_allowed(client, kinds.find("pvc").path(context.namespace))
     for claim in claims.get("items", ()):
         marks = annotations_of(claim)
-        path = marks.get(FOLDER, "")
+        path = folder = marks.get(FOLDER, "")
+        if LINKED in marks:  # That link may lead elsewhere by now, or be a folder again.
+            path = os.path.normpath(os.path.join(here, marks.get(SOURCE, "")))
         target = os.path.realpath(path)
-        is_linked = Path(path).is_relative_to(here) and target != path and os.path.isdir(target)
+        is_linked = Path(path).is_relative_to(here) and target != folder and os.path.isdir(target)
         is_used = ONLY not in marks and any(it.is_relative_to(target) for it in mounted)
         if is_linked and is_used and marks[FOLDER_NODE] == origin.local_node(client):
             _follow(context, claim["metadata"]["name"], path, target, marks[FOLDER_NODE])
@@ -47,7 +50,7 @@ def _follow(context: Context, claim: str, path: str, target: str, node: str) -> 
     host = survey.host(context.client, node, context.namespace, pulls=None)
     guard = context.reader.trust.of_project(context.directory).guard
     writable = {*guard.writable, *(held.path for held in host.folders.values())}
-    fact = f"{path} has become a link to {target}"
+    fact = f"{path} has become " + ("a folder again" if path == target else f"a link to {target}")
     if resolve_trusted(path, writable) != target:
         hint = "put the folder back; to take it to another disk, use `edgek project move`"
         raise Failure(f"nothing was changed: {fact}, which a service may have made", hint)

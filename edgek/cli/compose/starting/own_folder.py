@@ -49,14 +49,14 @@ def _with_same_files(context: Context) -> Iterator[str]:
 def _other_homes(context: Context, name: str, here: str, sources: list[str]) -> Iterator[str]:
     """Yield the folder of a project on this host, for each of the mounts that would lead there."""
     from edgek.api.kinds.persistentvolume import ONLY
-    from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+    from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, LINKED
     from edgek.projects.compose.host import SOURCE
 
     client = context.client
     for claim in origin.get_if_allowed(client, kinds.find("pvc").path(name)).get("items", ()):
         marks = claim["metadata"].get("annotations") or {}
-        if not {FOLDER, SOURCE} <= marks.keys():
-            continue
+        if not {FOLDER, SOURCE} <= marks.keys() or LINKED in marks:
+            continue  # The target of a link is in no project's folder.
         data = Path(marks[FOLDER], marks.get(ONLY, ""))
         home = str(data).removesuffix(f"/{marks[SOURCE]}")
         at_hand = Path(os.path.realpath(Path(here, marks[SOURCE])))

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.api.kinds.hostports import AS_DOCKER
-from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
-from edgek.cli.compose.starting import grants, own_folder, ports
+from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, LINKED
+from edgek.cli.compose.starting import grants, links, own_folder, ports
 from edgek.client.failure import Failure
 from edgek.network import listeners
 from edgek.procedures.manifests import compose, lacking_grants
@@ -46,6 +46,8 @@ def test_a_running_service_is_not_replaced_by_one_whose_port_is_taken(monkeypatc
     change_port(82, web, *others)
     change_port(83, web, *others)
     change_port(81, *others)  # Nothing runs that the apply could take down.
+    web["spec"]["hostNetwork"] = True
+    change_port(22, web)  # That program may be the service itself.
 
 
 def test_a_new_folder_with_the_same_file_is_not_taken_for_a_renamed_one(tmp_path, monkeypatch):
@@ -61,6 +63,26 @@ def test_a_new_folder_with_the_same_file_is_not_taken_for_a_renamed_one(tmp_path
     (here / "data").mkdir()
     with pytest.raises(Failure, match="the folder of gone is"):
         own_folder.require(context, project)
+
+
+@pytest.mark.parametrize("now", ["first", "second", "plain"])
+def test_a_followed_link_is_offered_again_once_it_leads_elsewhere(tmp_path, monkeypatch, now):
+    for name in ("blog", "first/data", "second/data"):
+        (tmp_path / name).mkdir(parents=True)
+    data = tmp_path / "blog" / "data"
+    data.mkdir() if now == "plain" else data.symlink_to(tmp_path / now / "data")
+    marks = {FOLDER: f"{tmp_path}/first/data", FOLDER_NODE: "pi", SOURCE: "data", LINKED: "true"}
+    claims = client_with([{"metadata": {"name": "folder-data", "annotations": marks}}])
+    context = SimpleNamespace(client=claims, directory=data.parent, namespace="blog", dry_run=False)
+    mounts = [{"type": "bind", "source": "./data"}]
+    project = SimpleNamespace(doc={"services": {"web": {"volumes": mounts}}})
+    offered = []
+    monkeypatch.setattr(own_folder, "_with_same_files", lambda _: [])
+    monkeypatch.setattr(links, "Terminal", lambda: SimpleNamespace(can_ask=True, is_live=True))
+    monkeypatch.setattr(links, "_follow", lambda *given: offered.append(given[3]))
+    own_folder.require(context, project)
+    links.offer(context, project)
+    assert offered == ([] if now == "first" else [str(data.resolve())])
 
 
 def test_the_folders_are_checked_after_a_grant_has_discarded_the_survey(monkeypatch):
