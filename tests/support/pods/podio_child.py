@@ -98,6 +98,7 @@ async def exec_is_a_process_of_the_container():
         _, out = await inside(z, "ls /proc/self/fd")
         assert out.split() == ["0", "1", "2", "3"]  # 3 is ls reading its own directory
         async with await z.start(PID, ["sleep", "1000"]) as session:
+            await until_executed(session, "sleep")
             for name in ("cgroup", "limits", "oom_score_adj"):
                 ours, its = (Path(f"/proc/{p}/{name}") for p in (session.child.pid, PID))
                 assert comparable(ours) == comparable(its), name
@@ -181,6 +182,15 @@ async def exec_refusals():
             assert await session.wait() == 127
 
 
+async def until_executed(session, program):
+    """The runtime can exit before its child has executed the program. Until then, that child has
+    the runtime's command line."""
+    line = trio.Path(f"/proc/{session.child.pid}/cmdline")
+    with trio.fail_after(60):
+        while not (await line.read_bytes()).startswith(program.encode()):  # noqa: ASYNC110
+            await trio.sleep(0.02)
+
+
 def command_lines():
     for path in Path("/proc").glob("[0-9]*/cmdline"):
         with suppress(OSError):
@@ -255,7 +265,8 @@ async def exec_leaves_nothing_and_shows_no_secret():
         requests, start = [], z._link.start
         z._link.start = lambda request, stdio: requests.append(request) or start(request, stdio)
         assert await inside(z, "echo $PASSWORD") == (0, "hunter2\n")
-        async with await z.start(PID, ["sleep", "1000"], tty=True):
+        async with await z.start(PID, ["sleep", "1000"], tty=True) as session:
+            await until_executed(session, "sleep")
             assert [line for line in command_lines() if container in line] == before
         assert not any("hunter2" in str((r["argv"], r["env"])) for r in requests)
     assert not any(name.startswith("exec-") for name in os.listdir(WORLD["runtime"]))
