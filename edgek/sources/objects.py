@@ -28,6 +28,7 @@ class Options(NamedTuple):
     profiles: Sequence[str] = ()
     without: Sequence[str] = ()  # services to leave out
     services: Sequence[str] = ()  # Their profiles are enabled too.
+    no_deps: bool = False  # The dependencies of `services` are not applied.
     env_files: Sequence[str] = ()
     project_directory: str = ""  # instead of the folder of its first file
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
@@ -91,6 +92,7 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
         env_files=options.env_files,
         without=options.without,
         services=options.services,
+        no_deps=options.no_deps,
         folder=folder,
         project_directory=options.project_directory,
         selects=options.selects,

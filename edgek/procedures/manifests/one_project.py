@@ -32,6 +32,7 @@ class Choice(NamedTuple):
     env_files: Sequence[str] = ()
     project_directory: str = ""
     services: Sequence[str] = ()  # Their profiles are enabled too.
+    no_deps: bool = False  # Their dependencies are not applied.
 
 
 def load(choice: Choice) -> Project:
@@ -100,6 +101,7 @@ def _reading(choice: Choice, verb: str, purpose: Purpose = Purpose.RUN) -> compo
         name=choice.name,
         profiles=choice.profiles,
         services=choice.services,
+        no_deps=choice.no_deps,
         env_files=choice.env_files,
         project_directory=choice.project_directory,
     )

@@ -91,7 +91,7 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     from edgek.projects.compose import one_off
 
     context.is_quiet |= given["quiet"]
-    choice = context.choice([service])
+    choice = context.choice([service])._replace(no_deps=given["no_deps"])
     project = one_project.load(choice)
     program = program_of(given | {"env": context.with_values(given["env"])})
     request = _request(context, project, service, program, given)
@@ -115,6 +115,7 @@ def _prepare_project(context: Context, project: Project, service: str, given: Do
     depends_on = {} if given["no_deps"] else active[service].get("depends_on", {})
     needed = [name for name in depends_on if name in active]
     plan = ApplyFlags(
+        no_deps=given["no_deps"],
         remove_orphans=given["remove_orphans"],
         pull=None if given["pull"] == "policy" else given["pull"],
         build=given["build"] or None,

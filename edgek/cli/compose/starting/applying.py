@@ -81,7 +81,7 @@ class ServiceApply:
         self._context = context
         self._flags = flags
         self._data_for = data_for
-        self._choice = context.choice([*names, *data_for])
+        self._choice = context.choice([*names, *data_for])._replace(no_deps=flags.no_deps)
         self.project: Project = one_project.load(self._choice)
         if dns_name(self.project.name) != context.namespace:
             message = f"the project's name may be {context.name} or {self.project.name}"

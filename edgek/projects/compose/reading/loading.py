@@ -60,6 +60,7 @@ def load(
     env_files: Sequence[str] = (),
     without: Collection[str] = (),
     services: Collection[str] = (),
+    no_deps: bool = False,
     folder: str = "",
     project_directory: str = "",
     selects: bool = True,
@@ -88,7 +89,7 @@ def load(
     completed_builds = {}
     if purpose is not Purpose.SHOW_WRITTEN:
         completed_builds = loader.complete_builds(defined)
-        loader.complete(root, {*profiles}, {*without}, services)
+        loader.complete(root, {*profiles}, {*without}, services, no_deps=no_deps)
     dockerfiles = filter(None, map(builds.dockerfile, completed_builds.values()))
     if purpose is not Purpose.RUN:
         paths.make_absolute(root, loader.folder)
@@ -216,7 +217,13 @@ class _Loader:
         }
 
     def complete(
-        self, root: Value, profiles: set[str], without: set[str], named: Collection[str]
+        self,
+        root: Value,
+        profiles: set[str],
+        without: set[str],
+        named: Collection[str],
+        *,
+        no_deps: bool,
     ) -> None:
         """Keeps the active services and what they use, and fills in what they leave out.
 
@@ -241,7 +248,7 @@ class _Loader:
             if self.purpose is Purpose.RUN:
                 volumes_from.name_services(service, services, self.report)
             self._complete_dependencies(service, services, defined, without)
-        needed = _needed_resources(services, named or services) if self.inputs.needs_values else ()
+        needed = _needed_resources(services, named or services, no_deps=no_deps)
         for service in services.values():
             for section, key, at in _references(service):
                 found = sections[section].get(key)
@@ -249,7 +256,8 @@ class _Loader:
                     hint = did_you_mean(key, sections[section]) or f"add it to the top `{section}`"
                     self.report.refuse(at, f"the {section[:-1]} {key[:80]!r} is not defined", hint)
                 elif key not in root.entries(section):
-                    self._complete_resource(section, key, found, required=(section, key) in needed)
+                    required = self.inputs.needs_values and (section, key) in needed
+                    self._complete_resource(section, key, found, required=required)
                     root.data[section].data[key] = found
         order = self._in_order(services)
         if self.purpose is Purpose.RUN:
@@ -435,11 +443,13 @@ def _identity(value: Value) -> Any:
     return value.get("host_ip") or "0.0.0.0", *map(value.get, ("published", "target", "protocol"))
 
 
-def _needed_resources(services: dict[str, Value], named: Collection[str]) -> set[tuple[str, str]]:
-    """Return what the named services use, with their dependencies and all that may share a pod."""
+def _needed_resources(
+    services: dict[str, Value], named: Collection[str], *, no_deps: bool
+) -> set[tuple[str, str]]:
+    """Return what the named services use, with all that may share a pod, and their dependencies."""
     graph = {name: {"depends_on": at.entries("depends_on")} for name, at in services.items()}
     sharing = [name for name, at in services.items() if ":" in str(at.get("network_mode"))]
-    users = with_dependencies(graph, [*named, *sharing])
+    users = [*named, *with_dependencies(graph, sharing if no_deps else [*named, *sharing])]
     return {(it.section, it.name) for name in users for it in _references(services[name])}
 
 

@@ -25,3 +25,10 @@ def test_other_services_and_a_removal_go_on(source, options):
 )
 def test_whatever_would_start_its_user_is_refused(source, named, more):
     assert "MAIL_KEY" in errors(TEXT % (more, source), services=named)
+
+
+def test_without_its_dependencies_a_service_needs_only_its_own(source):
+    text = TEXT % ("", source)
+    assert "front" in project(text, services=["front"], no_deps=True).doc["services"]
+    assert "MAIL_KEY" in errors(text, services=["mailer"], no_deps=True)
+    assert "MAIL_KEY" in errors(text, no_deps=True)
