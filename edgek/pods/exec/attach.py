@@ -86,10 +86,14 @@ class Attached:
 
 
 class FirstClient:
-    """A client that waits to be attached to a container before its program runs."""
+    """A client that waits to be attached to a container before its program runs.
 
-    def __init__(self, stdin: bool) -> None:
+    conmon ends the program's input when any client leaves. So one that `only_starts` the program
+    is not connected, and gets a session without output."""
+
+    def __init__(self, stdin: bool, *, only_starts: bool = False) -> None:
         self._stdin = stdin
+        self._only_starts = only_starts
         self.session: Attached | None = None
 
     async def connect(self, pid: int) -> None:
@@ -97,7 +101,11 @@ class FirstClient:
         conmon = conmon_of(pid)
         if conmon is None:
             raise Unavailable("attach to container: its conmon has exited")
-        if self.session is None:  # A start may be tried again.
+        if self.session is None and self._only_starts:
+            ended, peer = trio.socket.socketpair()
+            peer.close()
+            self.session = Attached(ended, conmon.bundle, stdin=False)
+        elif self.session is None:  # A start may be tried again.
             self.session = await attach(conmon.bundle, stdin=self._stdin)
 
     def disconnect(self) -> None:

@@ -21,7 +21,9 @@ START_TIMEOUT_S = 1000.0  # A new volume is first filled with the image's files.
 async def start_attached(worker: PodWorker, container: str, *, stdin: bool) -> Attached:
     """Let the container start, and return its session. Raises RuntimeFailed if it does not."""
     state = worker.state
-    client = state.first_client = FirstClient(stdin)
+    spec = state.spec(container)
+    keeps_input = bool(spec and spec.stdin and not spec.tty and not stdin)  # as for `run -d`
+    client = state.first_client = FirstClient(stdin, only_starts=keeps_input)
 
     def has_started() -> bool:
         newest = state.observed.newest(container)

@@ -56,3 +56,26 @@ def test_a_detached_run_beside_a_service_whose_secret_is_unset(node: Node, tmp_p
         edgek("compose down")
     finally:
         node.edgek("delete", "namespace", "lab", "--ignore-not-found")
+
+
+def test_no_deps_needs_no_secret_of_a_dependency_and_a_detached_shell_waits(
+    node: Node, tmp_path: Path
+) -> None:
+    def edgek(line: str, code: int = 0) -> str:
+        done = node.run("env", "-C", str(tmp_path), "edgek", *line.split(), check=False)
+        assert done.returncode == code, done.stderr
+        return done.stdout + done.stderr
+
+    service = "image: 'localhost/edgek-hello:1', entrypoint: [env], stop_grace_period: 0s"
+    (tmp_path / "compose.yaml").write_text(
+        f"name: desk\nservices:\n  tools: {{{service}, depends_on: [mail]}}\n"
+        f"  mail: {{{service}, secrets: [key]}}\nsecrets: {{key: {{environment: UNSET_KEY}}}}"
+    )
+    try:
+        assert "UNSET_KEY is not set" in edgek("compose create tools", 1)
+        edgek("compose run -d --no-deps --name shell2 tools sh")
+        edgek("compose up --no-start --no-deps tools")
+        assert "not found" in edgek("get secret key -n desk", 1)
+        assert "uid=" in edgek("exec shell2 id")
+    finally:
+        node.edgek("delete", "namespace", "desk", "--ignore-not-found")
