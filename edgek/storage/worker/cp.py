@@ -25,5 +25,8 @@ def archive(copies: Mapping[str, str], *arguments: str) -> None:
         for source, _ in listing.tree(top):
             copy = os.fsencode(copied_top) + source.removeprefix(os.fsencode(top))
             wanted = attributes.extended(source)
-            if wanted and (status := listing.lstat(copy)) and wanted != attributes.extended(copy):
+            if not wanted:
+                continue
+            status = listing.lstat(copy)
+            if status and wanted != attributes.extended(copy):
                 attributes.apply(copy, listing.entry(copy, status), wanted)

@@ -187,7 +187,8 @@ def tree(top: bytes | str) -> Iterator[tuple[bytes, os.stat_result]]:
     """Yield the path and status of a file, and of all that is below it, in no particular order."""
     waiting = [os.fsencode(top)]
     while waiting:
-        if status := lstat(path := waiting.pop()):
+        path = waiting.pop()
+        if status := lstat(path):
             yield path, status
             if stat.S_ISDIR(status.st_mode):
                 waiting += (path + b"/" + name for name in os.listdir(path))
