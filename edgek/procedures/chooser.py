@@ -35,17 +35,19 @@ class Asker(NamedTuple):
     may_ask: bool
     command: str = "run afterwards: edgek project restore {project} {name}"
 
+    def asks(self) -> bool:
+        return self.may_ask and self.console.can_ask
+
     def offer(self, project: str, usual: C, other: C, why: str) -> C:
         """Return the copy that a person chooses, or else the usual one."""
         lines = [why, f"  1  {_described(usual)}", f"  2  {_described(other)}"]
-        asks = self.may_ask and self.console.can_ask
-        if not asks:
+        if not self.asks():
             name = other["name"]
             command = self.command.format(project=project, name=name, id=name.partition("-")[2])
             lines = [f"Warning: {why}", *lines[1:], f"The first is taken. For the other, {command}"]
         for line in lines:
             self.console.note(one_line(line))
-        is_other = asks and self.console.prompt("Which one?", choices=("1", "2")) == "2"
+        is_other = self.asks() and self.console.prompt("Which one?", choices=("1", "2")) == "2"
         return other if is_other else usual
 
 

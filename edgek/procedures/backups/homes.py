@@ -33,6 +33,16 @@ def with_moved_records(found: Backup, moves: Mapping[str, str]) -> Backup:
     )
 
 
+def on_surviving_folders(found: Backup, kept: Sequence[Data], node: str) -> Backup:
+    """Leave these volumes out, so that their claims go on from the files that are on `node`."""
+    docs = found.objects
+    for data in kept:
+        docs = list(map(dict, new_host.on_surviving_folder(docs, data, node)))
+    names = {data.volume for data in kept}
+    volumes = [item for item in found.volumes if item["name"] not in names]
+    return replace(found, objects=docs, volumes=volumes)
+
+
 def move_warnings(found: Backup, moves: Mapping[str, str], project: str | None = None) -> list[str]:
     """Warn of files that would mean other data after the `moves`. A restore is not refused for
     that, since the saved files cannot be edited, and the old disk may be gone."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from edgek.api.answers.backups import Restoration
@@ -31,6 +32,8 @@ class Options:
     claim: str | None = None  # of that namespace
     moves: dict[str, str] = field(default_factory=dict)  # the new path for each former folder
     partial: bool = False  # It goes on without what the repository cannot give.
+    kept: Sequence[str] = ()  # the namespace's claims that go on from their folders on `node`
+    node: str = ""
 
 
 @dataclass(frozen=True)
@@ -47,7 +50,8 @@ class Plan:
 
 def plan(client: Client, options: Options, console: Console, *, may_ask: bool = False) -> Plan:
     """Read the backup, and ask the agent what it would restore. Raises Failure."""
-    from edgek.procedures.backups import homes  # It is slow to import.
+    from edgek.procedures.backups import homes  # These are slow to import.
+    from edgek.storage.backup import new_host
 
     claim = options.claim and f"{options.namespace}/{options.claim}"
     source: Repository | BackupFile
@@ -63,6 +67,10 @@ def plan(client: Client, options: Options, console: Console, *, may_ask: bool = 
     if not claim:
         say_lines(Noting(console), homes.move_warnings(found, options.moves, options.namespace))
     found = _only_claim(found, claim) if claim else homes.with_moved_records(found, options.moves)
+    if options.kept:
+        data = new_host.data_of(found.objects, found.volumes, {})
+        kept = [it for it in data if it.project == options.namespace and it.claim in options.kept]
+        found = homes.on_surviving_folders(found, kept, options.node)
     expected = sending.send_objects(client, found, options.namespace, options.moves, None)
     if options.moves and "moves" not in expected:
         raise Failure("restore: the agent does not know --folder", "upgrade edgek on its host")

@@ -236,14 +236,20 @@ def set_aside(target: Target, paths: Sequence[str]) -> list[str]:
     return [f"The former {path} on {target.node} is kept as {to}." for path, to in renamed.items()]
 
 
-def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
-    """Return the data folders of the claims, and the other host paths that containers mount."""
+def data_path(doc: Doc) -> str:
+    """Return the folder or the file that has a claim's data, or "" for any other object."""
     from edgek.api.kinds.persistentvolume import ONLY
     from edgek.api.kinds.persistentvolumeclaim import FOLDER
+
+    marks = doc["metadata"].get("annotations") or {}
+    return _joined(marks[FOLDER], marks.get(ONLY, "")) if FOLDER in marks else ""
+
+
+def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
+    """Return the data folders of the claims, and the other host paths that containers mount."""
     from edgek.projects.compose import needs
 
-    marks = (doc["metadata"].get("annotations") or {} for doc in docs)
-    data = {_joined(each[FOLDER], each.get(ONLY, "")) for each in marks if FOLDER in each}
+    data = set(map(data_path, docs)) - {""}
     used = {mount.path for mount in needs.mounts(docs, {})}
     return sorted(_relative(p, home) for p in data), sorted(_relative(p, home) for p in used)
 

@@ -160,11 +160,8 @@ def _for_this_host(
         namespace = doc["metadata"].get("namespace", "")
         changed = new_host.pinned_here(doc, former.get(namespace, every), node)
         docs.append(new_host.stopped(changed) if namespace in stopped else changed)
-    for survivor in kept:
-        docs = new_host.on_surviving_folder(docs, survivor.data, node)
-    names = {survivor.data.volume for survivor in kept}
-    volumes = [item for item in found.volumes if item["name"] not in names]
-    return replace(found, objects=list(map(dict, docs)), volumes=volumes)
+    pinned = replace(found, objects=list(map(dict, docs)))
+    return homes.on_surviving_folders(pinned, [survivor.data for survivor in kept], node)
 
 
 def _used(moves: Mapping[str, str], found: Backup, sent: Backup) -> dict[str, str]:

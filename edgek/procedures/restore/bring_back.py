@@ -57,23 +57,20 @@ def plan(
     console: Console,
 ) -> Plan:
     """Add the project's folder, and any newer data, to the agent's plan. Raises Failure."""
-    planned = _with_home(stack, client, answer, options, console)
-    found = list(newer_data.in_trash(client, answer)) if answer["isDeleted"] else []
     asker = Asker(console, not (options.yes or options.dry_run))
-    is_wanted = found and newer_data.offer(answer, found, asker)
+    planned = _with_home(stack, client, answer, options, asker)
+    found = list(newer_data.in_trash(client, planned.answer)) if answer["isDeleted"] else []
+    # The trash is of the same moment as the folders that a person has chosen.
+    is_wanted = found and (planned.answer["intactClaims"] or newer_data.offer(answer, found, asker))
     return planned._replace(trashed=found) if is_wanted else planned
 
 
 def _with_home(
-    stack: ExitStack,
-    client: Client,
-    answer: BringBackPlan,
-    options: RestoreOptions,
-    console: Console,
+    stack: ExitStack, client: Client, answer: BringBackPlan, options: RestoreOptions, asker: Asker
 ) -> Plan:
     from edgek.procedures.homes import portability
 
-    project = answer["project"]
+    project, console = answer["project"], asker.console
     if answer["isDeleted"]:
         record, docs = _saved(client, answer, console)
     else:
@@ -92,7 +89,11 @@ def _with_home(
         writes=lambda _name, _state: False,  # The files follow the data, which may have them.
     )
     if root.changed_at() and answer["isDeleted"]:
-        raise newer_data.folder_in_the_way(client, answer, root)
+        if options.to or not newer_data.offer_folders(answer, record, target, root, asker):
+            raise newer_data.folder_in_the_way(client, answer, root)
+        intact = [it["metadata"]["name"] for it in docs if home.data_path(it) in root.changed_at()]
+        lost = [claim for claim in answer["claims"] if claim["name"] not in intact]
+        answer = {**answer, "claims": lost, "intactClaims": intact}
     obstacles = portability.obstacles(record, {record.folder: root.path})
     root.lines.extend(obstacle.warning(project) for obstacle in obstacles)
     return Plan(answer, options, record.folder, target, root)
@@ -131,7 +132,10 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> repor
         _replace_lost_data(client, plan, console)
     try:
         readiness.await_data(client, plan.answer["project"], deadline)
-        result = _make_home(client, plan, console, deadline)
+        newer_data.await_folders(client, plan.answer)
+        # With intact folders, the services should not run on the backup's data in between.
+        if not (plan.trashed and plan.answer["intactClaims"]):
+            result = _make_home(client, plan, console, deadline)
     finally:
         say_lines(console, _result_lines(plan.answer))
     if not plan.trashed:
@@ -156,11 +160,11 @@ def _confirm(plan: Plan, console: Console) -> None:
 
 
 def _restore_namespace(client: Client, plan: Plan, console: Console) -> None:
-    """Do what `edgek restore -n` does."""
-    point = plan.answer["point"]
+    """Do what `edgek restore -n` does, but leave the folders of the intact claims as they are."""
+    project, point = plan.answer["project"], plan.answer["point"]
     moves = {plan.former_folder: plan.path} if plan.root and plan.options.to else {}
-    source = Access(point["schedule"])
-    wanted = restore.Options(source, _id_of(point), plan.answer["project"], moves=moves)
+    source, kept, node = Access(point["schedule"]), plan.answer["intactClaims"], plan.answer["node"]
+    wanted = restore.Options(source, _id_of(point), project, moves=moves, kept=kept, node=node)
     restore.run(client, restore.plan(client, wanted, console), console)
 
 
@@ -219,7 +223,7 @@ def _result_lines(plan: BringBackPlan) -> Iterator[str]:
     point = plan["point"]
     what = f"The lost data of {project}" if plan["intactClaims"] else project
     yield f"{what} is back at {local_time.show(point['takenAt'])}, on {plan['node']}."
-    if plan["intactClaims"]:
+    if plan["intactClaims"] and not plan["isDeleted"]:
         command = f"edgek project restore {project} {point['name']}"
         yield f"To put {', '.join(plan['intactClaims'])} back to that time too, run: {command}"
     if not plan["isDeleted"]:

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
+from functools import partial
 from typing import NamedTuple
 
 from edgek.api.answers.projects import BringBackPlan
-from edgek.client import volumes
+from edgek.api.stored.project_record import ProjectRecord
+from edgek.client import following, kinds, volumes
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.watching import Deadline
 from edgek.procedures import chooser, local_time
 from edgek.procedures.homes import home
+
+BINDING_S = 30.0
 
 
 class Trashed(NamedTuple):
@@ -64,6 +69,41 @@ def recover(client: Client, project: str, found: Sequence[Trashed]) -> None:
             hint = f"`edgek volume recover {project}/{each.claim}` lists its copies"
             message = f"the claim {each.claim} may still have the backup's data: {failure.message}"
             raise Failure(message, hint) from None
+
+
+def offer_folders(
+    plan: BringBackPlan,
+    record: ProjectRecord,
+    target: home.Target,
+    root: home.Plan,
+    asker: chooser.Asker,
+) -> bool:
+    """Return whether a person wants to go on from the folders, if those are newer. With edited
+    Compose files they may be of newer versions too, which only `compose up` would run."""
+    changed, point = root.changed_at(), plan["point"]
+    if not asker.asks() or max(changed.values()) <= chooser.time_of(point):
+        return False
+    states = home.ask(target, "survey", root.request._replace(files=record.files))["files"]
+    if "differs" in states.values():
+        return False
+    sizes = [found["foundBytes"] for found in home.examine(target, list(changed)).values()]
+    size = None if None in sizes else sum(filter(None, sizes))
+    time = datetime.fromtimestamp(max(changed.values()), UTC).isoformat()
+    folder = chooser.Copy(name="the folder", store="", takenAt=time, claims=[], sizeBytes=size)
+    why = (
+        f"{root.path} still has newer data, which you must move away to take the backup. "
+        "With either copy, the project gets the backup's versions."
+    )
+    return asker.offer(plan["project"], point, folder, why) is folder
+
+
+def await_folders(client: Client, plan: BringBackPlan) -> None:
+    """Wait a while for each intact claim, since it gets its folder only with its first pod."""
+    for name in plan["intactClaims"]:
+        path = kinds.find("PersistentVolumeClaim").path(plan["project"], name)
+        for claim in following.poll(partial(client.get, path), Deadline(BINDING_S)):
+            if claim["spec"].get("volumeName"):
+                break
 
 
 def folder_in_the_way(client: Client, plan: BringBackPlan, root: home.Plan) -> Failure:

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from tests.simulation.commands.site import FILES
+from tests.simulation.commands.site import COMPOSE_FILE, FILES
 
 
 @pytest.fixture
@@ -67,4 +67,25 @@ def test_a_removed_project_can_get_the_writes_that_its_backup_lacks(site, way):
 
     site.wait(lambda: shop.running() == ["sound:1 on n1"])
     assert later <= shop.data()
+    assert shop.directory(FILES) == shop.folder("n1") / "files"
+
+
+def test_a_person_goes_on_from_the_newer_folder_of_a_removed_project(site):
+    shop, command = site.shop, "edgek project restore shop --at now"
+    later = replicated_write(site)
+    unreplicated = shop.write() & shop.data(FILES)
+    assert unreplicated - shop.kept_in("/replica-")
+    site.run("edgek project remove shop --yes")
+    compose_file = shop.folder("n1") / "compose.yaml"
+    site.refuses(command, "still holds files", answer=lambda: "1")
+    site.refuses(command, "nothing was changed", answer=iter(["2", "n"]).__next__)
+    compose_file.write_text(COMPOSE_FILE.replace("sound:1", "sound:2"))
+    site.refuses(command, "to go on from them, run", answer=lambda: "2")
+    compose_file.write_text(COMPOSE_FILE)
+
+    output = site.run(command, answer=iter(["2", "y"]).__next__)
+
+    assert f"volume {FILES}: it is intact" in output
+    site.wait(lambda: shop.running() == ["sound:1 on n1"])
+    assert later | unreplicated <= shop.data()
     assert shop.directory(FILES) == shop.folder("n1") / "files"
