@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple, NotRequired, TypedDict, TypeVar
 
 from edgek.api.answers.projects import Standing
-from edgek.client.console import Console
-from edgek.client.failure import one_line
+from edgek.client.console import Console, Noting, say_lines
 from edgek.procedures import local_time
 from edgek.procedures.points import STANDINGS
 from edgek.util.humanize import ago, binary_size
+
+SMALL_BYTES = 64 << 10  # A smaller difference in size says nothing.
 
 
 class Copy(TypedDict):
@@ -26,6 +27,7 @@ class Copy(TypedDict):
 
 
 C = TypeVar("C", bound=Copy)
+F = TypeVar("F")
 
 
 class Asker(NamedTuple):
@@ -40,15 +42,15 @@ class Asker(NamedTuple):
 
     def offer(self, project: str, usual: C, other: C, why: str) -> C:
         """Return the copy that a person chooses, or else the usual one."""
-        lines = [why, f"  1  {_described(usual)}", f"  2  {_described(other)}"]
-        if not self.asks():
-            name = other["name"]
-            command = self.command.format(project=project, name=name, id=name.partition("-")[2])
-            lines = [f"Warning: {why}", *lines[1:], f"The first is taken. For the other, {command}"]
-        for line in lines:
-            self.console.note(one_line(line))
-        is_other = self.asks() and self.console.prompt("Which one?", choices=("1", "2")) == "2"
-        return other if is_other else usual
+        lines = [f"  1  {_described(usual)}", f"  2  {_described(other)}"]
+        if self.asks():
+            say_lines(Noting(self.console), [why, *lines])
+            return other if self.console.prompt("Which one?", choices=("1", "2")) == "2" else usual
+        name = other["name"]
+        command = self.command.format(project=project, name=name, id=name.partition("-")[2])
+        advice = f"The first is taken. For the other, {command}"
+        say_lines(Noting(self.console), [f"Warning: {why}", *lines, advice])
+        return usual
 
 
 def is_good(copy: Copy) -> bool:
@@ -62,7 +64,7 @@ def best(copies: Iterable[C], *, is_lost: bool = False) -> C:
     A backup that another project's restore has started may have saved this one's mistake. That
     counts against it only while the data is there, since its later writes are otherwise lost."""
 
-    def rank(copy: Copy) -> tuple[bool, bool, bool, bool, float]:
+    def rank(copy: Copy) -> tuple[float, ...]:
         is_incidental = bool(copy.get("startedByRestoreOf")) and not is_lost
         flaws = bool(copy.get("problem")), is_incidental, bool(copy.get("partial"))
         return not is_good(copy), *flaws, -time_of(copy)
@@ -84,6 +86,17 @@ def choose(project: str, copies: Sequence[C], asker: Asker, *, prefers_good: boo
     usual, other = (good, latest) if prefers_good else (latest, good)
     why = f"The newest copy of {project} is in doubt: {STANDINGS[latest['standing']].meaning}."
     return asker.offer(project, usual, other, why)
+
+
+def surviving(whole: list[F], newer: list[F], is_read_only: Callable[[F], bool]) -> list[F]:
+    """Return which of a project's whole folders to go on from. If the services have written to one
+    after its last copy, its disk has survived, and the others belong to the same moment."""
+    return newer if all(map(is_read_only, newer)) else whole
+
+
+def is_much_smaller(size_bytes: int, former_bytes: int) -> bool:
+    """A fresh clone of the project, or a first start without data, leaves such a folder."""
+    return size_bytes < min(former_bytes / 2, former_bytes - SMALL_BYTES)
 
 
 def time_of(copy: Copy) -> float:

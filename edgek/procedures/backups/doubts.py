@@ -14,7 +14,6 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.storage import emptied, losses
 from edgek.procedures import chooser
 from edgek.procedures.backups.archive import Backup
-from edgek.procedures.backups.survivors import is_much_smaller
 from edgek.storage.offsite import sizes
 
 
@@ -56,7 +55,7 @@ def _emptyings(
         size, former = _sizes(last).get(name), _sizes(before).get(name)
         if size is None or not former or emptied.is_inbox(claim):
             continue
-        if not size or is_much_smaller(size, former):
+        if not size or chooser.is_much_smaller(size, former):
             yield _time(last)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,9 +13,8 @@ from edgek.client.failure import Failure
 from edgek.host.install import project_home
 from edgek.procedures.hosts import local_files
 from edgek.storage.backup.new_host import Data
+from edgek.storage.worker import listing
 from edgek.util.atomic import sync_directory
-
-SMALL_BYTES = 64 << 10  # A smaller difference in size says nothing.
 
 
 class Survivor(NamedTuple):
@@ -24,44 +23,15 @@ class Survivor(NamedTuple):
     written_at: float
 
 
-def is_much_smaller(size_bytes: int, former_bytes: int) -> bool:
-    """A fresh clone of the project, or a first start without data, leaves such a folder."""
-    return size_bytes < min(former_bytes / 2, former_bytes - SMALL_BYTES)
-
-
 def find(data: Sequence[Data]) -> list[Survivor]:
     """Return the folders that have files. Raises OSError."""
     found = []
     for each in (each for each in data if each.folder and each.claim):
-        entries = list(_walk(each.path()))
+        entries = [status for _, status in listing.tree(os.path.realpath(each.path()))]
         times = [entry.st_mtime for entry in entries if not stat.S_ISDIR(entry.st_mode)]
         if times:
             found.append(Survivor(each, sum(e.st_blocks * 512 for e in entries), max(times)))
     return found
-
-
-def _walk(top: str) -> Iterator[os.stat_result]:
-    def fail(error: OSError) -> None:
-        raise error
-
-    if os.path.exists(top):
-        yield os.stat(top)
-    if os.path.isdir(top):
-        for directory, folders, files in os.walk(top, onerror=fail):
-            yield from (os.lstat(f"{directory}/{name}") for name in (*folders, *files))
-
-
-def to_keep(
-    found: Sequence[Survivor], taken_at: Mapping[str, float], wish: str | None
-) -> list[Survivor]:
-    """Return the folders to go on with. If one of a project's was written after that project's
-    backup, its disk has survived, and the folders beside it belong to the same moment."""
-    if wish:
-        return list(found) if wish == "keep" else []
-    whole = [s for s in found if not is_much_smaller(s.size_bytes, s.data.size_bytes or 0)]
-    newer = [each for each in whole if each.written_at > taken_at[each.data.project]]
-    alive = {each.data.project for each in newer if not each.data.is_read_only}
-    return [each for each in whole if each in newer or each.data.project in alive]
 
 
 def has_point_since(survivor: Survivor, claim_uid: str, moment: float) -> bool:

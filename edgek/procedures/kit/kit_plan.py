@@ -16,7 +16,7 @@ from edgek.api.document import Doc
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.losses import lost_spans
-from edgek.procedures import local_time
+from edgek.procedures import chooser, local_time
 from edgek.procedures.backups import homes, omissions, sending, survivors
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.survivors import Survivor
@@ -54,7 +54,7 @@ def make(
     times = defaultdict[str, float](lambda: taken_at)  # by project
     times |= {name: oldest_time(each.backup.header) for name, each in choice.older.items()}
     present = survivors.find(data)
-    kept = survivors.to_keep(present, times, surviving)
+    kept = kept_folders(present, times, surviving)
     aside = [each for each in present if each not in kept]
     alive = {each.data.project for each in kept if not each.data.is_read_only}
     reasons = {name: _why_stopped(found, name, kept, times[name]) for name in sorted(alive)}
@@ -78,6 +78,20 @@ def make(
     lines += (f"Warning: {warning}" for warning in warnings)
     lines += homes.move_warnings(choice.backup, moves)
     return Steps(sent, used_moves, plans, aside, lines)
+
+
+def kept_folders(
+    found: list[Survivor], taken_at: Mapping[str, float], wish: str | None
+) -> list[Survivor]:
+    if wish:
+        return found if wish == "keep" else []
+    whole = [s for s in found if not chooser.is_much_smaller(s.size_bytes, s.data.size_bytes or 0)]
+    kept = []
+    for project in dict.fromkeys(each.data.project for each in whole):
+        own = [each for each in whole if each.data.project == project]
+        newer = [each for each in own if each.written_at > taken_at[project]]
+        kept += chooser.surviving(own, newer, lambda each: each.data.is_read_only)
+    return kept
 
 
 def with_saved_sizes(data: Sequence[Data], choice: Choice) -> list[Data]:

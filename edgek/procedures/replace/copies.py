@@ -10,8 +10,7 @@ from typing import NamedTuple
 from edgek.api.answers.failovers import Examined, LeftVolume
 from edgek.api.answers.projects import Point
 from edgek.procedures import chooser, local_time
-from edgek.procedures.backups.survivors import is_much_smaller
-from edgek.procedures.chooser import C, Copy, time_of
+from edgek.procedures.chooser import C, Copy, is_much_smaller, time_of
 from edgek.util.humanize import binary_size
 
 REPLICA, BACKUP = "replica", "backup"
@@ -40,17 +39,13 @@ def newest(points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
 def choose(
     volumes: Sequence[Volume], points: Sequence[Copy], preferred: Mapping[str, Copy] = {}
 ) -> Choice:
-    """Choose between a project's files on the new host and its replicas and backups.
-
-    If the services have last written to one of these folders, its disk has survived, and the
-    folders beside it belong to the same moment. Files that have no other copy are always taken."""
+    """Choose between a project's files on the new host and its replicas and backups. Files that
+    have no other copy are always taken."""
     best = newest(points, (volume["claim"] for volume in volumes)) | dict(preferred)
     whole = [volume for volume in volumes if _is_whole(volume)]
     current = [v for v in whole if _is_current(v, best.get(v["claim"]))]
     only_copies = [v for v in volumes if v["changedAt"] and v["claim"] not in best]
-    taken = [*current, *only_copies]
-    if any(not volume["isReadOnly"] for volume in current):
-        taken += whole
+    taken = [*chooser.surviving(whole, current, lambda v: v["isReadOnly"]), *only_copies]
     if taken:
         taken += (volume for volume in whole if volume["claim"] not in best)
     others = [volume for volume in volumes if volume not in taken]

@@ -9,11 +9,13 @@ from edgek.procedures import chooser
 from edgek.procedures.backups import restore
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
-from edgek.procedures.kit import kit_point
+from edgek.procedures.backups.survivors import Survivor
+from edgek.procedures.kit import kit_plan, kit_point
 from edgek.procedures.kit.kits import Kit
 from edgek.procedures.replace import backups, copies
 from edgek.procedures.restore import planning
 from edgek.procedures.restore.options import RestoreOptions
+from edgek.storage.backup.new_host import Data
 
 MIB = 1 << 20
 # The standings of the backups, oldest first; the index of the last good one, if there is a choice.
@@ -183,3 +185,40 @@ def test_the_backup_of_another_projects_restore_is_taken_only_if_it_has_to_be(mo
     assert "the restore of another project started it" in script.text
     assert project_restore(points[1:], script, monkeypatch, plan=["doneRequest"]) == "backup-1"
     assert project_restore(points, script, monkeypatch) == "backup-1"  # The data is lost.
+
+
+def kit_keeps(folders):
+    found = [
+        Survivor(Data(name, "blog", name, "n", MIB, read_only, name, "", "", ""), size, 10 + later)
+        for name, (later, size, read_only) in folders.items()
+    ]
+    return [each.data.claim for each in kit_plan.kept_folders(found, {"blog": 10}, None)]
+
+
+def node_replace_keeps(folders):
+    backup = point(0, claims=list(folders))
+    volumes = [
+        {"claim": name, "changedAt": chooser.time_of(backup) + later, "isReadOnly": read_only}
+        | {"foundBytes": size, "sizeBytes": MIB, "isKnownDisk": False, "epoch": 1}
+        for name, (later, size, read_only) in folders.items()
+    ]
+    return [volume["claim"] for volume in copies.choose(volumes, [backup]).kept]
+
+
+# A folder has the seconds by which it is newer than the backup, its size, and if it is read-only.
+NEWER, OLDER, CLONED, CONFIG = (5, MIB, False), (-5, MIB, False), (5, 4096, False), (5, MIB, True)
+
+
+@pytest.mark.parametrize(
+    ("folders", "kept"),
+    [
+        ({"db": OLDER, "files": OLDER}, []),
+        ({"db": NEWER, "files": OLDER}, ["db", "files"]),
+        ({"db": NEWER, "files": CLONED}, ["db"]),
+        ({"db": CLONED, "files": OLDER}, []),
+        ({"config": CONFIG, "files": OLDER}, ["config"]),
+    ],
+)
+@pytest.mark.parametrize("command", [kit_keeps, node_replace_keeps])
+def test_the_same_surviving_folders_are_kept_by_every_command(command, folders, kept):
+    assert command(folders) == kept

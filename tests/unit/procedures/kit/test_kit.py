@@ -105,7 +105,7 @@ def folder(top, name, *, age_s, size=1 << 20, read_only=False):
 
 
 def kept(*data, wish=None):
-    found = survivors.to_keep(survivors.find(data), {"blog": TAKEN_AT}, wish)
+    found = kit_plan.kept_folders(survivors.find(data), {"blog": TAKEN_AT}, wish)
     return [each.data.claim for each in found]
 
 
