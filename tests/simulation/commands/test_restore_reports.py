@@ -123,3 +123,23 @@ def test_a_client_that_may_not_read_the_files_gets_only_their_count(site):
     ):
         files = site.read(f"edgek project restore shop {site.point} --yes")["files"]
     assert files == {"back": 0, "changed": 2, "gone": 0, "first": {}}
+
+
+def test_an_equal_file_at_a_time_changes_nothing_and_names_the_next_older_version(site):
+    def point():
+        site.world.net.run(2.0)
+        return site.read("edgek project snapshot shop")["point"]["name"]
+
+    site.shop.write()
+    oldest = point()
+    site.shop.write()
+    differing = point()
+    site.shop.write()
+    site.run(f"{site.shop.compose} stop")
+    equal = point(), point()
+
+    output = site.changes_nothing("edgek project restore shop --at now --file db:writes --yes")
+
+    assert "equals the present one" in output
+    assert f"edgek project restore shop {differing} --file db:writes" in output
+    assert not any(name in output for name in (oldest, *equal))

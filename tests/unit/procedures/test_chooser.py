@@ -3,6 +3,7 @@
 import pytest
 
 from edgek.client.backups import Access
+from edgek.client.failure import Failure
 from edgek.controllers.claims import known_copies
 from edgek.controllers.storage import losses
 from edgek.procedures import chooser
@@ -13,7 +14,7 @@ from edgek.procedures.backups.survivors import Survivor
 from edgek.procedures.kit import kit_plan, kit_point
 from edgek.procedures.kit.kits import Kit
 from edgek.procedures.replace import backups, copies
-from edgek.procedures.restore import planning
+from edgek.procedures.restore import one_file, planning
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.storage.backup.new_host import Data
 
@@ -222,3 +223,26 @@ NEWER, OLDER, CLONED, CONFIG = (5, MIB, False), (-5, MIB, False), (5, 4096, Fals
 @pytest.mark.parametrize("command", [kit_keeps, node_replace_keeps])
 def test_the_same_surviving_folders_are_kept_by_every_command(command, folders, kept):
     assert command(folders) == kept
+
+
+@pytest.mark.parametrize(
+    ("having", "taken"), [([0, 1, 2, 3], 1), ([0, 2, 3], 0), ([2, 3], 2), ([3], None)]
+)
+def test_a_file_comes_from_the_backup_of_another_projects_restore_last(having, taken, monkeypatch):
+    points = [point(3, "TakenBack"), point(2, startedByRestoreOf=["shop"]), point(1), point(0)]
+
+    def plan_from(_client, name, path, options, _console):
+        if name not in [f"backup-{index}" for index in having]:
+            raise one_file.NotInPoint("it lacks the file")
+        return one_file.Plan(options, name, path, one_file.CopyOut(path, b""))
+
+    def chosen():
+        return one_file.plan(None, "page", RestoreOptions("blog", at="now"), Person()).point
+
+    monkeypatch.setattr(planning, "points_up_to", lambda *_: points)
+    monkeypatch.setattr(one_file, "plan_from", plan_from)
+    if taken is None:
+        with pytest.raises(Failure, match="no good restore point"):
+            chosen()
+    else:
+        assert chosen() == f"backup-{taken}"
