@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 
 from edgek.client import durations
 from edgek.client.failure import Failure
@@ -19,10 +19,12 @@ _DAY_FORMATS = ("%Y-%m-%d", "%d %b %Y", "%d %B %Y", "%b %d %Y", "%B %d %Y")
 _END_OF_DAY = time(23, 59, 59)
 
 
-def show(moment: str | datetime) -> str:
+def show(moment: str | float | datetime) -> str:
     """Return a time with its zone, in a form that `parse` reads."""
     if isinstance(moment, str):
         moment = datetime.fromisoformat(moment)
+    elif not isinstance(moment, datetime):
+        moment = datetime.fromtimestamp(moment, UTC)
     return f"{moment.astimezone():%Y-%m-%d %H:%M:%S %Z}"
 
 

@@ -8,7 +8,7 @@ import time
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
+from datetime import datetime
 from pathlib import Path
 
 from edgek.api.answers.backups import Restoration
@@ -65,7 +65,8 @@ def make(
     plans, unwritten = homes.plan_all(target, sent, data, alive)
     _check_room([each for each in data if each.volume in answer["volumes"]], answer)
     lines = [
-        f"This restores the backup {choice.point['id']} of {_time(taken_at)} on {target.node}.",
+        f"This restores the backup {choice.point['id']} of {local_time.show(taken_at)} "
+        f"on {target.node}.",
         *_project_lines(sent, data, plans, kept, aside, stopped),
         *_older_lines(choice),
         *_closing_lines(taken_at, has_survivors=bool(alive)),
@@ -255,7 +256,7 @@ def _data_line(data: Data) -> str:
 
 
 def _facts(survivor: Survivor) -> str:
-    return f"{binary_size(survivor.size_bytes)}, written {_time(survivor.written_at)}"
+    return f"{binary_size(survivor.size_bytes)}, written {local_time.show(survivor.written_at)}"
 
 
 def _kept_line(survivor: Survivor) -> str:
@@ -273,7 +274,7 @@ def _older_lines(choice: Choice) -> Iterator[str]:
         taken_at = oldest_time(older.backup.header)
         yield (
             f"That backup lacks data of {name}. So {name} comes from the backup "
-            f"{older.point['id']} of {_time(taken_at)} ({_age(taken_at)} ago), with its versions "
+            f"{older.point['id']} of {_time_and_age(taken_at)}, with its versions "
             "and settings of that time, and without what was written since."
         )
     if choice.older:
@@ -281,15 +282,10 @@ def _older_lines(choice: Choice) -> Iterator[str]:
 
 
 def _closing_lines(taken_at: float, *, has_survivors: bool) -> Iterator[str]:
-    age = _age(taken_at)
     except_for = ", except in the folders that are kept" if has_survivors else ""
-    yield f"All that was written since {_time(taken_at)} ({age} ago) is lost{except_for}."
+    yield f"All that was written since {_time_and_age(taken_at)} is lost{except_for}."
     yield "If the old hosts still run, switch them off first: both sites would serve and back up."
 
 
-def _age(moment: float) -> str:
-    return ago(max(0, time.time() - moment))
-
-
-def _time(moment: float) -> str:
-    return local_time.show(datetime.fromtimestamp(moment, UTC))
+def _time_and_age(moment: float) -> str:
+    return f"{local_time.show(moment)} ({ago(max(0, time.time() - moment))} ago)"

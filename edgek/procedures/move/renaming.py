@@ -9,7 +9,6 @@ from __future__ import annotations
 import posixpath
 from base64 import b64decode
 from collections.abc import Iterator, Mapping
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.answers.moves import MovePlan
@@ -136,9 +135,11 @@ def _lines(answer: MovePlan, root: home.Plan, request: Request, look: Look) -> I
         yield f"{project} is no longer in {old} on {node}. This takes {root.path} as it is:"
         for name in request.data:
             at = root.found["changedAt"][name]
-            yield f"  {name} {'has no files' if at is None else f'was last written {_time(at)}'}"
+            state = "has no files" if at is None else f"was last written {local_time.show(at)}"
+            yield f"  {name} {state}"
         if saved_at := answer["inPlace"]["savedAt"]:
-            yield f"The last restore point or replica of the old folder is of {_time(saved_at)}."
+            saved = local_time.show(saved_at)
+            yield f"The last restore point or replica of the old folder is of {saved}."
         if answer["hasReplicas"]:
             yield "In case this is an older copy, the trash keeps the present replica."
             yield "`edgek volume trash` names the command that lets it go."
@@ -151,10 +152,6 @@ def _lines(answer: MovePlan, root: home.Plan, request: Request, look: Look) -> I
         disarms = ", which removes the setuid bits of its files" if look["way"] == "rename" else ""
         yield f"The grant of {folder} is revoked{disarms}."
     yield from home.grant_lines(root.found, root.root_commands)
-
-
-def _time(seconds: float) -> str:
-    return local_time.show(datetime.fromtimestamp(seconds, UTC))
 
 
 def run(client: Client, rename: Rename) -> list[str]:

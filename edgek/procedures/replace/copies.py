@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
@@ -156,5 +155,4 @@ def _title(volume: Volume) -> str:
 
 
 def last_written(volumes: Iterable[Volume]) -> str:
-    at = max(volume["changedAt"] or 0 for volume in volumes)
-    return local_time.show(datetime.fromtimestamp(at, UTC))
+    return local_time.show(max(volume["changedAt"] or 0 for volume in volumes))

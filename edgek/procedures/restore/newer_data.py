@@ -17,6 +17,7 @@ from edgek.procedures import chooser, local_time
 from edgek.procedures.homes import home
 
 BINDING_S = 30.0
+VERSIONS = "With either copy, the project gets the backup's versions."
 
 
 class Trashed(NamedTuple):
@@ -50,12 +51,9 @@ def offer(plan: BringBackPlan, found: Sequence[Trashed], asker: chooser.Asker) -
         steps.append(f"edgek project move {project} {plan['node']} --yes")
     time = max(each.time for each in found)
     trash = chooser.Copy(name="the trash", store="", takenAt=time, claims=claims, sizeBytes=None)
-    why = (
-        f"The trash has newer data of {', '.join(claims)}, for a day after the removal. "
-        "With either copy, the project gets the backup's versions."
-    )
+    why = f"The trash has newer data of {', '.join(claims)}, for a day after the removal."
     asker = asker._replace(command=f"run afterwards: {' && '.join(steps)}")
-    return asker.offer(project, plan["point"], trash, why) is trash
+    return asker.offer(project, plan["point"], trash, f"{why} {VERSIONS}") is trash
 
 
 def recover(client: Client, project: str, found: Sequence[Trashed]) -> None:
@@ -90,11 +88,8 @@ def offer_folders(
     size = None if None in sizes else sum(filter(None, sizes))
     time = datetime.fromtimestamp(max(changed.values()), UTC).isoformat()
     folder = chooser.Copy(name="the folder", store="", takenAt=time, claims=[], sizeBytes=size)
-    why = (
-        f"{root.path} still has newer data, which you must move away to take the backup. "
-        "With either copy, the project gets the backup's versions."
-    )
-    return asker.offer(plan["project"], point, folder, why) is folder
+    why = f"{root.path} still has newer data, which you must move away to take the backup."
+    return asker.offer(plan["project"], point, folder, f"{why} {VERSIONS}") is folder
 
 
 def await_folders(client: Client, plan: BringBackPlan) -> None:
@@ -121,7 +116,7 @@ def folder_in_the_way(client: Client, plan: BringBackPlan, root: home.Plan) -> F
             before.append(f"edgek volume undelete {name} -n {project}")
         else:
             after.append(f"edgek volume recover {project}/{name} --from {point['name']}")
-    written = local_time.show(datetime.fromtimestamp(changed[path], UTC))
+    written = local_time.show(changed[path])
     command = " && ".join([*before, root.command, *after])
     hint = f"to lose what was written since the backup, {away}; to go on from them, run: {command}"
     return Failure(f"{message}, which are of {written} and newer than the backup", hint)
