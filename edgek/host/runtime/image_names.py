@@ -57,6 +57,13 @@ def with_digest(name: str, digests: Sequence[str]) -> str:
     return own[0] + best if best.startswith("@") else best
 
 
+def digests_in(names: Sequence[str]) -> list[str]:
+    """The digests in these names. One without a repository counts only if there is no other."""
+    parts = [name.partition("@") for name in names if "@" in name]
+    known = [digest for repository, _, digest in parts if repository]
+    return list(dict.fromkeys(known or (digest for _, _, digest in parts)))
+
+
 def storable(name: str) -> str:
     """The name for a copy from a peer. Podman gives a name with a digest only to what it pulls
     from that registry, so such a copy is named after the digest, in a domain that cannot exist."""

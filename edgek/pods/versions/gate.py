@@ -17,7 +17,7 @@ from edgek.api.stored import digests
 from edgek.cluster.store.api import Write
 from edgek.controllers.findings import top_workload
 from edgek.host.runtime.credentials import Credentials
-from edgek.host.runtime.image_names import LOCAL, repository
+from edgek.host.runtime.image_names import LOCAL, digests_in, repository
 from edgek.host.runtime.model import Image, Phase
 from edgek.images.architectures import OWN
 from edgek.images.manager import EmitEvent, ImageHeld, ImageUnavailable
@@ -80,13 +80,14 @@ def version_of(reference: str, image_id: str, deps: Dependencies) -> ImageVersio
     names += (
         name for held in Holdings(deps.snapshot).by_id[image_id].values() for name in held.names
     )
-    found = [name.partition("@")[2] for name in names if "@" in name]
+    found = digests_in(names)
     if image_id in imports.newest(reference, deps.snapshot).values():
         found = [digests.of_import(image_id)]
     elif reference.startswith(LOCAL):
         found = []
-    unique = tuple(dict.fromkeys(found))
-    return ImageVersion(image=reference, digests=unique, ids=(image_id,), architectures=(OWN,))
+    return ImageVersion(
+        image=reference, digests=tuple(found), ids=(image_id,), architectures=(OWN,)
+    )
 
 
 async def _fetch(

@@ -27,7 +27,7 @@ from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.writes import edit
 from edgek.errors import Conflict, EdgekError
 from edgek.host.runtime.credentials import Credentials
-from edgek.host.runtime.image_names import BY_DIGEST, LOCAL, meanings, repository
+from edgek.host.runtime.image_names import BY_DIGEST, LOCAL, digests_in, meanings, repository
 from edgek.host.runtime.model import Image, StoredImage
 from edgek.images.architectures import OWN
 from edgek.images.gc_task import ImageCollector
@@ -192,16 +192,16 @@ def _digests(
 ) -> list[str]:
     """Return the digests by which any host knows the image, or none if it was built or imported."""
     own = [name for image in stored if image.id == id for name in image.names]
-    found = [name.removeprefix(BY_DIGEST) for name in own if name.startswith(BY_DIGEST)]
+    at = f"{repository(reference)}@"
+    found = [at + name.removeprefix(BY_DIGEST) for name in own if name.startswith(BY_DIGEST)]
     built = {name for name in meanings(reference) if name.startswith(LOCAL)}
     if _is_imported(reference, deps) or any(built.intersection(each.names) for each in stored):
         return []
     holders = [held.names for held in Holdings(deps.snapshot).by_id[id].values()]
     # A host that pulled the image has more digests than one that copied it.
     for names in sorted((deps.runtime.digests(id), *holders), key=lambda n: -str(n).count("@")):
-        parts = (name.partition("@") for name in names)
-        found += (d for at, _, d in parts if d and at in ("", repository(reference)))
-    return [] if reference.startswith(LOCAL) else list(dict.fromkeys(found))
+        found += (name for name in names if name.startswith(("@", at)))
+    return [] if reference.startswith(LOCAL) else digests_in(found)
 
 
 def _is_imported(reference: str, deps: Dependencies) -> bool:

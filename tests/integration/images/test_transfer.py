@@ -18,6 +18,7 @@ import trio
 from edgek.cluster.security import joining
 from edgek.config import Config
 from edgek.errors import EdgekError, PeerUnavailable, Unavailable
+from edgek.host.runtime.image_names import digests_in
 from edgek.host.runtime.podman.client import Client
 from edgek.images import archive
 from edgek.images.peers import spool, wire
@@ -89,6 +90,7 @@ class Link:
         self.files = config.images_incoming
         self.receiver = self._transfers(config)
         self.fetch = self.receiver.fetch
+        self.runtime = self.receiver._runtime
 
     def _transfers(self, config):
         async def run():
@@ -292,3 +294,14 @@ async def test_a_malformed_request_is_refused(link, request_):
         await stream.send_all(joining.frame(request_))
         with pytest.raises(PeerUnavailable, match="malformed"):
             await wire.Channel(stream).message()
+
+
+async def test_the_digest_of_a_copy_is_no_registrys(link, source):
+    id = load(source, layer(10))
+    await link.fetch(id, ["a"], ["registry.test/copied:1"], lambda done, total: None)
+    await link.runtime.image(id)
+    (own,) = link.runtime.digests(id)
+    assert own.startswith("@sha256:")
+    assert [it.digests for it in await link.runtime.images() if it.id == id] == [(own,)]
+    assert digests_in([own, "registry.test/copied@sha256:real"]) == ["sha256:real"]
+    assert digests_in([own]) == [own[1:]]

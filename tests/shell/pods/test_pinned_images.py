@@ -164,3 +164,12 @@ async def test_without_a_history_the_newest_import_runs(tmp_path, autojump_clock
         record = digests.Digests(first={NAME: [digest(1)]}, ids={f"{OWN} {digest(1)}": "1" * 64})
         rig.store.commit_now(edit(web(rig), digests.with_record(web(rig), record, "other")))
         assert await image_of(rig, "first", owner) == "f" * 64
+
+
+async def test_the_digest_of_a_copy_is_not_recorded_beside_the_registrys(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        id, owner = push(rig, 1), deployed(rig)
+        rig.runtime.repo_digests[id] = (f"@{digest(9)}", *rig.runtime.repo_digests[id])
+        await image_of(rig, "first", owner)
+        await rig.until(lambda: digests.of(web(rig)))
+        assert digests.every(web(rig)) == {NAME: [digest(1)]}

@@ -743,7 +743,7 @@ def _tag_query(name: str) -> str:
 def _digests(image: Any) -> tuple[str, ...]:
     """Return an inspected image's digests, starting with the one it was stored under."""
     own = f"@{image.get('Digest') or ''}"
-    named = sorted(image.get("RepoDigests") or (), key=lambda name: not name.endswith(own))
+    named = sorted(responses.repo_digests(image), key=lambda name: not name.endswith(own))
     return tuple(named) or ((own,) if own != "@" else ())
 
 

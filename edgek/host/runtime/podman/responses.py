@@ -17,7 +17,7 @@ from typing import Any
 
 from edgek.errors import RuntimeUnavailable
 from edgek.host.runtime import image_names
-from edgek.host.runtime.interface import Contents, Info, Listed
+from edgek.host.runtime.interface import TEMPORARY, Contents, Info, Listed
 from edgek.host.runtime.model import Image, Phase, StoredImage
 from edgek.util.classes import frozen
 from edgek.util.humanize import abridged
@@ -138,6 +138,19 @@ def contents(found: Any) -> Contents | None:
     return Contents(str(found["Id"]), tuple(names), size, manifest_type, tuple(layers))
 
 
+def repo_digests(found: Any) -> tuple[str, ...]:
+    """Return the digests of a listed or inspected image, as "repository@sha256:...".
+
+    A copy from a peer is stored under a manifest that edgek has made. Podman lists its digest under
+    every repository, although none has it, so it is returned as "@sha256:..."."""
+    names = [str(name) for name in found.get("RepoDigests") or ()]
+    history = found.get("NamesHistory") or found.get("History") or ("",)  # the newest first
+    if str(history[-1]).endswith(TEMPORARY):
+        own = f"@{found['Digest']}"
+        return (*(name for name in names if not name.endswith(own)), own)
+    return tuple(names)
+
+
 def stored(found: Any) -> StoredImage:
     names = found.get("Names") or found.get("RepoTags") or ()
     return StoredImage(
@@ -145,7 +158,7 @@ def stored(found: Any) -> StoredImage:
         names=tuple(str(name) for name in names),
         size=int(found.get("Size") or 0),
         read_only=bool(found.get("ReadOnly")),
-        digests=tuple(str(digest) for digest in found.get("RepoDigests") or ()),
+        digests=repo_digests(found),
         created=max(0, int(found.get("Created") or 0)),
         version=image_names.version([found.get("Labels")]),
     )
