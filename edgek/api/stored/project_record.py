@@ -54,6 +54,7 @@ class ProjectRecord:
     variables: Mapping[str, str] = field(repr=False)  # of the environment, if the files use them
     author: str = ""
     by_administrator: bool = False
+    owner: str = ""  # the login, other than root, that owned the folder and all these files
 
     def trusted_folder(self) -> str:
         """Return the folder if an administrator has stated it, or else "". An editor can state any
@@ -112,6 +113,8 @@ def encode(record: ProjectRecord) -> dict[str, str]:
         "options": dict(record.options),
         "variables": dict(record.variables),
     }
+    if record.owner:
+        index["owner"] = record.owner
     data = {f"file-{number}": record.files[path] for number, path in enumerate(paths)}
     data["record"] = json.dumps(index, indent=1, sort_keys=True).encode() + b"\n"
     return {key: b64encode(value).decode() for key, value in data.items()}
@@ -169,6 +172,7 @@ def _from_index(index: Doc, data: Mapping[str, str]) -> ProjectRecord:
         variables={name: _require_string(value) for name, value in index["variables"].items()},
         author=_require_string(index["author"]),
         by_administrator=index["byAdministrator"] is True,
+        owner=_require_string(index.get("owner", "")),
     )
 
 

@@ -59,7 +59,8 @@ class Recorder:
     def _write(self, stated: ProjectRecord) -> Write | None:
         """Return the write that stores a record under its true author, if one is due."""
         is_administrator = self.rights is None or self.rights.is_administrator
-        record = evolve(stated, author=self.author, by_administrator=is_administrator)
+        owner = stated.owner if self.rights is None else ""  # Other machines have other logins.
+        record = evolve(stated, author=self.author, by_administrator=is_administrator, owner=owner)
         not_recorded = f"the files of the project {record.project} are not recorded"
         if self.rights and not is_administrator and not _controls(self.rights, record.project):
             self.warn(f"{not_recorded}, because you may not change all of that project")

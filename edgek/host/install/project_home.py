@@ -48,6 +48,7 @@ class Request(NamedTuple):
     former_disk: str = ""  # the mount point that held `path` on the project's former host
     is_trusted: bool = True  # An administrator has made the files.
     former_path: str = ""  # the folder that `project_rename.py` renames
+    owner: str = ""  # the login that owned the folder and the files at the last apply
 
 
 class FolderGrant(TypedDict):
@@ -93,7 +94,7 @@ def survey(request: Request) -> Survey:
     return {
         "path": str(path),
         "firstMissing": "" if nearest == path else str(Path(*path.parts[: len(nearest.parts) + 1])),
-        "owner": _name_of(_owner(nearest).uid),
+        "owner": _name_of(_owner_of_files(nearest, request).uid),
         "files": states,
         "freeBytes": space.f_bavail * space.f_frsize,
         "changedAt": {name: _contents(path / name)[0] for name in request.data},
@@ -112,10 +113,13 @@ def write(request: Request) -> dict[str, str]:
     path = _checked_path(request)
     if str(path) != request.path:
         raise InstallError(f"{request.path} now leads to {path}. Run the command again.")
-    owner = _owner(_nearest(path))
+    owner = _owner_of_files(_nearest(path), request)
     usual_mode = 0o755 if gives_grants() else 0o775
     kept = {}
-    with parent_of(path) as above, _entered(above, [path.name], owner, usual_mode) as top:
+    with (
+        parent_of(path, owner.gid) as above,
+        _entered(above, [path.name], owner, usual_mode) as top,
+    ):
         for name, content in sorted(request.files.items()):
             file = PurePosixPath(name)
             if _state(path, name, content) != "same":
@@ -145,10 +149,11 @@ def _above_data(path: Path, data: Sequence[str]) -> Iterator[Path]:
 
 
 @contextmanager
-def parent_of(path: Path) -> Iterator[int]:
+def parent_of(path: Path, gid: int | None = None) -> Iterator[int]:
     """Yield the directory above a folder. A missing one is made and closed, which keeps edgek from
-    the folder's setuid files."""
+    the folder's setuid files. The group `gid` can pass through it."""
     owner, mode = _owner(_nearest(path)), 0o750 if gives_grants() else 0o775
+    owner = owner if gid is None else owner._replace(gid=gid)
     with opened("/", _DIRECTORY) as root, _entered(root, path.parts[1:-1], owner, mode) as above:
         yield above
 
@@ -273,6 +278,18 @@ def _owner(nearest: Path) -> _Owner:
     elif folder_grant.is_persons(nearest):
         return _Owner(nearest.stat().st_uid, nearest.stat().st_gid)
     return _Owner(int(os.environ.get("SUDO_UID") or 0), int(os.environ.get("SUDO_GID") or 0))
+
+
+def _owner_of_files(nearest: Path, request: Request) -> _Owner:
+    """Return who gets the folder and its files. In root's place, that is their former owner, if an
+    administrator has recorded one and this host has a person's login of that name."""
+    usual = _owner(nearest)
+    if usual.uid == 0 and request.is_trusted:
+        with suppress(KeyError):
+            login = pwd.getpwnam(request.owner)
+            if folder_grant.is_person(login.pw_uid):
+                return _Owner(login.pw_uid, login.pw_gid)
+    return usual
 
 
 def _name_of(uid: int) -> str:

@@ -167,6 +167,7 @@ def plan(
     given = home_files.at(record, path)
     data, used = _host_paths(docs, record.folder)
     request = Request(path, given.files, data, used, former_disk, record.by_administrator)
+    request = request._replace(owner=record.owner)
     found: Survey = ask(target, "survey", request)
     if found["path"] != path:  # The name of the folder that a link leads to may be another.
         again = partial(plan, needs_bytes=needs_bytes, former_disk=former_disk, writes=writes)

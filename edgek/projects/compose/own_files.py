@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from pathlib import Path
 
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
@@ -28,14 +29,16 @@ def collect(project: Project, tree: Tree) -> ProjectRecord:
     options = {flag: values for flag, values in project.options.items() if values}
     for flag in options.keys() & {"filename", "env-file"}:
         options[flag] = tuple(map(collector.relative, options[flag]))
+    folder = collector.real_folder if os.path.isfile(project.file) else ""
     return ProjectRecord(
         project=dns_name(project.name),
-        folder=collector.real_folder if os.path.isfile(project.file) else "",
+        folder=folder,
         files=collector.files,
         left_out=collector.left_out,
         root_names=tuple(sorted(collector.root_names)),
         options=options,
         variables=project.environment,
+        owner=collector.sole_owner() if folder else "",
     )
 
 
@@ -58,6 +61,14 @@ class _Collector:
     def _target(self, path: str) -> str:
         """Return where a path's links lead, relative to the project's folder."""
         return os.path.relpath(os.path.realpath(path), self.real_folder)
+
+    def sole_owner(self) -> str:
+        """Return the login that owns the folder and all its recorded files, or "" for root."""
+        with suppress(KeyError, OSError):
+            owners = {Path(self.real_folder, name).owner() for name in (".", *self.files)}
+            if len(owners) == 1 and owners != {"root"}:
+                return owners.pop()
+        return ""
 
     def read_unlinked(self, path: str, tree: Tree) -> bytes | None:
         """Read a regular file in the folder. Return None for any other, or one behind a link."""

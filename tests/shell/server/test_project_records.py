@@ -190,3 +190,17 @@ async def test_the_dashboard_gives_only_the_compose_files_and_only_to_administra
         await it.put(binding("eve", "edit", namespace=""))
         for user in ("vera", "ed", "ada", "eve"):
             assert await it.code(user, "GET", target) == 403
+
+
+async def test_only_a_command_on_the_host_records_an_owner():
+    async with cluster() as it:
+        await apply(it, "ed", owner="ed")
+        assert stored(it).owner == ""
+        await apply(it, "", owner="pi")
+        assert stored(it).owner == "pi"
+
+
+def test_a_record_with_an_owner_is_read_and_written():
+    sample = json.loads((FIXTURES / "project-files/v1-owner.json").read_text())
+    assert project_record.read(structure_lenient(sample)) == evolve(RECORD, owner="pi")
+    assert project_record.document(evolve(RECORD, owner="pi")) == sample

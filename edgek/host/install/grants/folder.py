@@ -344,7 +344,11 @@ def _refuse_setuid(folder: Folder, point: Path) -> None:
 
 def is_persons(directory: Path) -> bool:
     """Return whether a directory exists and belongs to a login."""
-    return directory.exists() and (uid := directory.stat().st_uid) >= USUAL_UID and _is_login(uid)
+    return directory.exists() and is_person(directory.stat().st_uid)
+
+
+def is_person(uid: int) -> bool:
+    return uid >= USUAL_UID and _is_login(uid)
 
 
 def close(folder: Folder, above: Path) -> None:
