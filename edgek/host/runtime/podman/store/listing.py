@@ -6,7 +6,7 @@ from pathlib import Path
 
 from edgek.host.runtime import image_names
 from edgek.host.runtime.model import StoredImage
-from edgek.host.runtime.podman.responses import epoch
+from edgek.host.runtime.podman.responses import epoch, repo_digests
 from edgek.host.runtime.podman.store.records import Records, chain
 
 
@@ -19,12 +19,14 @@ def images(root: Path, driver: str) -> tuple[StoredImage, ...]:
         blobs = image.get("big-data-digests", {})
         manifests = {digest for key, digest in blobs.items() if key.startswith("manifest")}
         digests = {f"{image_names.repository(name)}@{each}" for name in names for each in manifests}
+        history = image.get("names-history")
+        listed = {"RepoDigests": sorted(digests), "History": history, "Digest": image.get("digest")}
         found.append(
             StoredImage(
                 id=id,
                 names=names,
                 size=sum(layer.get("diff-size", 0) for layer in own),
-                digests=tuple(sorted(digests)),
+                digests=repo_digests(listed),
                 created=int(epoch(image.get("created"))),
             )
         )
