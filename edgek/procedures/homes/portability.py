@@ -6,15 +6,19 @@ If they differ, `edgek compose up` would start on an empty folder, or on data th
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.errors import FieldError, Invalid
 from edgek.projects.compose import home_files
-from edgek.projects.compose.reading.variables import UNSET
+from edgek.projects.compose.project import Project
 from edgek.storage.backup.folders import moved
+
+_PLACEHOLDER = re.compile(r"/<(unset|unrecorded) (\w+)>")  # as in `reading/variables.py`
 
 
 class Obstacle(NamedTuple):
@@ -57,10 +61,28 @@ def obstacles(
 
 def _mounts(record: ProjectRecord, folder: str) -> dict[str, FieldError]:
     """Return the place of each mounted host path, with that path as its message. Raises Invalid."""
-    project = home_files.load(record, folder, home_files.name_of(record))
-    for warning in project.warnings:
-        if warning.code == UNSET and "volumes" in warning.path:
-            raise Invalid("read mounts", (warning,))
+    every, paths = _of_profiles(record, folder, ())
+    inactive = paths
+    with suppress(Invalid):  # An inactive profile that cannot start has no data.
+        every, inactive = _of_profiles(record, folder, ["*"])
+    mounts = {}
+    for key, path in (inactive | paths).items():
+        if not (unknown := _PLACEHOLDER.search(path)):
+            mounts[key] = every.error(key, path)
+        elif unknown[1] == "unrecorded":
+            message = f"the variable {unknown[2]} may come from an env file that is not recorded"
+            hint = "write the path without it, or keep that as an ordinary file in the folder"
+            raise Invalid("read mounts", (every.error(key, message, hint),))
+        elif key in paths:
+            message = f"the variable {unknown[2]} is not set"
+            raise Invalid("read mounts", (every.error(key, message, "set it in .env"),))
+    return mounts
+
+
+def _of_profiles(
+    record: ProjectRecord, folder: str, profiles: Sequence[str]
+) -> tuple[Project, dict[str, str]]:
+    project = home_files.load(record, folder, home_files.name_of(record), profiles)
     paths = {}
     for name, service in project.doc["services"].items():
         for index, mount in enumerate(service.get("volumes", ())):
@@ -72,7 +94,7 @@ def _mounts(record: ProjectRecord, folder: str) -> dict[str, FieldError]:
     for section in ("secrets", "configs"):
         named = project.doc[section].items()
         paths |= {f"{section}.{name}.file": it["file"] for name, it in named if "file" in it}
-    return {key: project.error(key, project.path(path)) for key, path in paths.items()}
+    return project, {key: project.path(path) for key, path in paths.items()}
 
 
 def _is_in(path: str, folder: str) -> bool:

@@ -8,9 +8,10 @@ another name. Those go into the env file as Compose's own settings, so that a pl
 from __future__ import annotations
 
 import posixpath
+import re
 import shlex
 from collections import ChainMap
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -21,7 +22,7 @@ from edgek.projects.compose.names import VARIABLE_PREFIX, Purpose, dns_name, fil
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.reading import loading
 from edgek.projects.compose.reading.values import Report
-from edgek.projects.compose.reading.variables import read_env
+from edgek.projects.compose.reading.variables import PLACEHOLDER, read_env
 from edgek.util.classes import evolve
 from edgek.util.safe_text import decoded
 
@@ -56,31 +57,42 @@ class _Tree(NamedTuple):
         return False
 
 
-def load(record: ProjectRecord, folder: str, name: str = "") -> Project:
-    """Load the recorded files, with all profiles, as if they were in `folder`. Raises Invalid."""
+def load(
+    record: ProjectRecord, folder: str, name: str = "", profiles: Sequence[str] = ()
+) -> Project:
+    """Load the name and the mounts of the recorded files, as if they were in `folder`.
+
+    An env file that is not recorded may set any variable, so each gets a placeholder from it.
+    Raises Invalid."""
 
     def whole(file: str) -> str:
         return posixpath.normpath(posixpath.join(folder, file))
 
     def require_recorded(file: str) -> None:
-        if reason := record.left_out.get(posixpath.relpath(file, folder)):
+        reason = record.left_out.get(posixpath.relpath(file, folder))
+        if reason and file not in env_files and not file.endswith(DOTENV):
             message = f"it is not recorded, since {_WHY_LEFT_OUT.get(reason, reason)}"
             hint = "keep it as an ordinary, small file in the project's folder"
             raise Invalid(f"read {file}", (FieldError("", message, hint, file),))
 
+    env_files = [whole(file) for file in record.options.get("env-file", ())]
+    texts = "\n".join(decoded(content, "replace") for content in record.files.values())
+    names = {*re.findall(r"\$\{?([A-Za-z_]\w*)", texts, re.ASCII)}
+    unknown = "".join(f"{name}={PLACEHOLDER.format('unrecorded', name)}\n" for name in names)
+    files = {**dict.fromkeys(record.left_out, unknown.encode()), **record.files}
     was_in = record.variables.get("PWD", "")  # It may be the folder, by way of a link.
     stays = folder == record.folder and posixpath.basename(was_in) != posixpath.basename(folder)
     return loading.load(
         [whole(file) for file in record.options.get("filename") or files_in(record.files)],
-        _Tree({whole(file): content for file, content in record.files.items()}),
+        _Tree({whole(file): content for file, content in files.items()}),
         {**record.variables, "PWD": was_in if was_in and stays else folder},
         name=name,
-        profiles=["*"],
-        env_files=[whole(file) for file in record.options.get("env-file", ())],
+        profiles=profiles or record.options.get("profile", ()),
+        env_files=env_files,
         without=record.options.get("without", ()),
         project_directory=folder,
         purpose=Purpose.SHOW,
-        needs_values=False,
+        only_mounts=True,
         on_definition=require_recorded,
     )
 
@@ -166,15 +178,15 @@ def _with_settings(content: bytes, settings: Mapping[str, str]) -> bytes:
     and also last if it has other values for them."""
     content = decoded(content, "replace").encode()  # The file may be UTF-16.
     own = read_env(content.decode(), "", ChainMap(), Report())
-    first = _lines(settings)
-    last = _lines({name: value for name, value in settings.items() if name in own})
+    first = env_lines(settings, _REMARK)
+    last = env_lines({name: value for name, value in settings.items() if name in own}, _REMARK)
     return b"\n".join(filter(None, (first, content, last)))
 
 
-def _lines(settings: Mapping[str, str]) -> bytes:
+def env_lines(settings: Mapping[str, str], remark: str = "") -> bytes:
     escapes = str.maketrans({"\\": r"\\", '"': r"\"", "$": r"\$", "\n": r"\n", "\r": r"\r"})
     lines = "".join(f'{name}="{value.translate(escapes)}"\n' for name, value in settings.items())
-    return (_REMARK + lines).encode(errors="surrogateescape") if lines else b""
+    return (remark + lines).encode(errors="surrogateescape") if lines else b""
 
 
 def _command(record: ProjectRecord, path: str, env_files: list[str]) -> tuple[str, bool]:

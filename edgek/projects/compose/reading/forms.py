@@ -201,7 +201,8 @@ def short_volume(spec: str) -> dict[str, Any]:
             bind["propagation" if option in _PROPAGATIONS else "selinux"] = option
         elif option == "nocopy":
             long["volume"] = {"nocopy": True}
-        elif option not in ("cached", "delegated", "consistent"):  # Only Docker for Mac had these.
+        # Only Docker for Mac had these three. A placeholder for a variable may be any option.
+        elif option not in ("cached", "delegated", "consistent") and "/<unrecorded " not in option:
             raise ValueError(f"unknown option {option[:60]!r} of a mount", "write ro or rw")
     return {**long, "bind": bind or None}
 

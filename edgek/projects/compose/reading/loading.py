@@ -66,14 +66,15 @@ def load(
     selects: bool = True,
     purpose: Purpose = Purpose.RUN,
     needs_values: bool = True,
+    only_mounts: bool = False,
     on_definition: Callable[[str], None] | None = None,
 ) -> Project:
     """Load a project. `variables` win over `env_files`, which replace `.env`. Raises Invalid.
 
     If a `folder` was named, COMPOSE_FILE replaces `files`. Without `selects`, no variable chooses
-    files. `needs_values` and `on_definition` are as in `Inputs`."""
+    files. `needs_values` and `on_definition` are as in `Inputs`, and `only_mounts` in `Report`."""
     given = _Variables(variables)
-    inputs = Inputs(tree, Report(), on_definition, needs_values)
+    inputs = Inputs(tree, Report(only_mounts=only_mounts), on_definition, needs_values)
     choose = select if selects else select_as_before
     chosen = choose(Request(files, env_files, folder, project_directory), inputs, given)
     loader, root, name = _merged(chosen, inputs, name, default_name, project_directory, purpose)
@@ -306,7 +307,7 @@ class _Loader:
         """Check one service, fill in its defaults, and drop repeated entries of its lists."""
         if not re.fullmatch(r"[\w.-]+", name, re.ASCII):
             self.report.refuse(service, "expected a name of letters, digits, '.', '_' and '-'")
-        if not service.get("image") and not service.get("build"):
+        if not (service.get("image") or service.get("build") or self.report.only_mounts):
             self.report.refuse(service, "the service has no image", "name one in `image`")
         if service.get("network_mode") and service.get("networks"):
             self.report.refuse(service.data["networks"], "excludes network_mode", "remove one")

@@ -30,6 +30,14 @@ from edgek.util.classes import Factory, evolve, frozen
 DEPTH_MAX = 20  # of includes within includes, and of services that extend each other
 INCLUDES_MAX = 500  # A file counts each time that it is included.
 SECTIONS = ("volumes", "networks", "secrets", "configs")
+_USE = dict.fromkeys(("type", "source", "target", "volume"))
+_SERVICE = {"extends": None, "profiles": None, "volumes": _USE, "secrets": _USE, "configs": _USE}
+_OF_MOUNTS = {  # the keys that decide what is mounted, where None keeps a whole value
+    **dict.fromkeys(("name", "include")),
+    "services": {"*": _SERVICE},
+    "volumes": {"*": dict.fromkeys(("name", "driver_opts"))},
+    **{section: {"*": {"file": None}} for section in ("secrets", "configs")},
+}
 
 
 class Document(NamedTuple):
@@ -55,6 +63,16 @@ class _Origin(NamedTuple):
     file: str
     scope: Scope
     find: Callable[[Value], Value | None]  # It returns the file's service of that name.
+
+
+def _only(data: Any, kept: dict[str, Any] | None) -> Any:
+    """Return parsed YAML with only the kept keys, so that the others' variables may be unknown."""
+    if kept and isinstance(data, list):
+        return [_only(each, kept) for each in data]
+    if not (kept and isinstance(data, dict)):
+        return data
+    chosen = (key for key in data if key in kept or "*" in kept)
+    return {key: _only(data[key], kept.get("*") or kept[key]) for key in chosen}
 
 
 @frozen
@@ -84,6 +102,8 @@ class Merger:
                 parsed = []
                 errors.append(error.error)
             self.report.errors.extend(evolve(error, file=file) for error in errors)
+            if self.report.only_mounts:
+                parsed = [(_only(data, _OF_MOUNTS), place) for data, place in parsed]
             self._documents[file] = [Document(file, data, place, tags) for data, place in parsed]
         return self._documents[file]
 

@@ -48,6 +48,7 @@ class Parser:
             result.data = {
                 key: self.value(data[key], at, key_spot, item(path, key[:80]))
                 for key, (key_spot, at) in place.keys.items()
+                if key in data
             }
         return result
 

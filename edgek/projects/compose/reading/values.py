@@ -99,6 +99,7 @@ class Report:
     errors: list[FieldError] = Factory(list)
     warnings: list[FieldError] = Factory(list)
     spent: int = 0
+    only_mounts: bool = False  # Nothing else is read, and an unset variable gives a placeholder.
     # By file, line and column: the values of the variables there whose names suggest a password.
     passwords: dict[tuple[str, int, int], list[str]] = Factory(dict)
 
@@ -113,11 +114,10 @@ class Report:
         self.refuse(at, message, hint)
         raise invalid(self.errors, self.errors[0].file)
 
-    def warn(self, at: Value, message: str, hint: str = "", code: str = "") -> None:
+    def warn(self, at: Value, message: str, hint: str = "") -> None:
         """Record a warning at a value's place, unless there are ERRORS_MAX already."""
         if len(self.warnings) < ERRORS_MAX:
-            place = at.spot.file, *at.spot
-            self.warnings.append(FieldError(at.path, message, hint, *place, code=code))
+            self.warnings.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
 
     def passwords_in(self, at: Value) -> list[str]:
         """Return the list of likely passwords substituted into a value. Callers may add to it."""

@@ -17,7 +17,7 @@ _USE = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|\{(?:([A-Za-z_]\w*)(?:\}|(:?[-+?]))
 SECRET_NAME = re.compile(
     r"(?i)PASS|PWD|(^|_)PW$|SECRET|TOKEN|KEY|CREDENTIAL|PRIVATE|SALT|AUTH|HASH"
 )
-UNSET = "UnsetVariable"  # the code of that warning
+PLACEHOLDER = "/<{0} {1}>" * 8  # why a value is unknown, and its variable; deep, to outlast a `..`
 _BRACE = re.compile("[{}]")
 _ENTRY = re.compile(  # The possessive repeats keep no state for each character in quotes.
     r"""\#[^\n]* | (?:export[^\S\n]+)? (?P<name>[\w.\[\]-]+) [^\S\n]* (?:$ | [=:] [^\S\n]*
@@ -54,7 +54,8 @@ def substitute(
                 report.refuse(at, f"the variable {name} needs a value", hint)
         elif not operator and not is_set:
             message = f"the variable {name} is not set, so it is empty"
-            report.warn(at, message, "set it in .env", UNSET)
+            report.warn(at, message, "set it in .env")
+            value = PLACEHOLDER.format("unset", name) if report.only_mounts else ""
         report.spend(at, len(value or ""))
         if name and value and name != "PWD" and SECRET_NAME.search(name):
             report.passwords_in(at).append(value)

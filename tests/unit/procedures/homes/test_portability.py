@@ -205,7 +205,51 @@ def test_an_env_file_that_links_out_of_the_folder_is_not_taken_for_an_empty_one(
     folder = project_with(tmp_path / "wiki", "${DATA:-./data}")
     (tmp_path / "all.env").write_text(f"DATA={folder}/data")
     (folder / ".env").symlink_to("../all.env")
-    with pytest.raises(Failure, match=r"cannot be known: \.env: it is not recorded"):
+    with pytest.raises(Failure, match=r"line 4 of compose\.yaml: the variable DATA may come from"):
+        renaming.require_portable(record_of(folder), "/ssd/wiki")
+
+
+@pytest.mark.parametrize("is_link", [True, False])
+@pytest.mark.parametrize(
+    ("source", "why"),
+    [
+        ("./data", ""),
+        ("${PWD}/data", ""),
+        ("../data", "would then mean /ssd/data"),
+        ("${DIR}/../data", "the variable DIR may come from an env file that is not recorded"),
+    ],
+)
+def test_an_env_file_outside_the_folder_matters_only_to_mounts_that_use_it(
+    tmp_path, is_link, source, why
+):
+    more = """\
+  db:
+    image: ${IMAGE}
+    ports: ['${PORT}:80']
+    environment: {PASSWORD: '${PASSWORD:?}'}
+    volumes:
+      - ./db:${DIR}:${MODE:-rw}
+      - {type: volume, source: nas, target: /nas, read_only: '${RO:-no}'}
+volumes: {nas: {driver_opts: {type: cifs, o: 'password=${PASSWORD}', device: //nas/a}}}
+"""
+    folder, env = project_with(tmp_path / "wiki", source, more), tmp_path / "all.env"
+    env.write_text("IMAGE=db\nPORT=80\nPASSWORD=x\nDIR=/var/db")
+    if is_link:
+        (folder / ".env").symlink_to(env)
+    record = own_files.collect(load(folder, env_files=[] if is_link else [str(env)]), Tree())
+    problems = [it.problem for it in portability.obstacles(record, {record.folder: "/ssd/wiki"})]
+    assert [why in problem for problem in problems] == ([True] if why else []), problems
+
+
+@pytest.mark.parametrize("mount", ["'${NO}/a:/a'", "{type: bind, source: $NO, target: /a}", "v:/a"])
+def test_an_unset_variable_of_an_inactive_profile_hides_no_other_mount(tmp_path, mount):
+    more = f"  rare: {{image: a, profiles: [rare], volumes: [{mount}, './b:/b']}}\n"
+    more += "volumes: {v: {driver_opts: {o: bind, type: none, device: $NO/v}}}"
+    folder = project_with(tmp_path / "wiki", "./data", more)
+    assert renaming.require_portable(record_of(folder), "/ssd/wiki") == []
+
+    project_with(folder, "./data", more.replace("./b", "../b"))
+    with pytest.raises(Failure, match="would then mean /ssd/b"):
         renaming.require_portable(record_of(folder), "/ssd/wiki")
 
 
