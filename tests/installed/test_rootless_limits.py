@@ -104,10 +104,14 @@ def test_a_private_folder_that_is_mounted_read_only_gets_its_grant(host):
 
 def test_a_single_file_is_read_without_a_grant_and_written_with_it(host):
     host.run("mkdir -p /srv/notes; echo note > /srv/notes/a")
-    said = up(host, "notes", "--yes", volumes=["/srv/notes/a:/a"])
+    write(host, "notes", volumes=["/srv/notes/a:/a"])
+    code, said = as_pi(host, "notes", "edgek compose up -d --yes")
+    assert code == 1
     assert "hub cannot write to /srv/notes/a" in said
     assert "to accept that, add --trust-edgek" in said
-    assert re.findall(r"host folder (\S+)", said) == ["/srv/notes"]
+    assert set(re.findall(r"host folder (\S+)", said)) == {"/srv/notes"}
+    assert "mount it with `:ro`" in said
+    up(host, "notes", "--yes", volumes=["/srv/notes/a:/a:ro"])
     assert inside(host, "notes", "cat /a") == (0, "note\n")
     said = up(host, "notes", typed="\ny\n", volumes=["/srv/notes/a:/a"])
     as_pi(host, "notes", re.search("`(edgek compose restart)`", said)[1])

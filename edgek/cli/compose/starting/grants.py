@@ -68,40 +68,44 @@ def offer(context: Context, docs: Sequence[Doc], *, agreed: bool, required: bool
         raise Failure("nothing was changed, because the grants were not given", hint)
     elif grants:
         _say("Going on without them. To give them, add --yes.")
-    for command in optional:
-        gives |= _offer_optional(context, command, node, agreed=agreed)
+    for command, mount in optional.items():
+        gives |= _offer_optional(context, command, node, mount, agreed=agreed)
     if gives and has_run:
         _say("A service that keeps running gets the grants with `edgek compose restart`.")
     leaving.make_removed_folders(context, docs, held, node, agreed=agreed)
     return gives
 
 
-def _warn_of(mounts: Sequence[Closed], grants: Sequence[str]) -> list[str]:
+def _warn_of(mounts: Sequence[Closed], grants: Sequence[str]) -> dict[str, Closed]:
     """Warn of the closed mounts that `grants` will not open, and return the grants that would."""
     from edgek.host.mounts.folders import command
 
-    optional = []
-    for mount in mounts:
+    optional = {}
+    for mount in sorted(mounts, key=lambda mount: mount.path != mount.folder):
         places = (mount.path, *mount.path.parents)
         if any(command(place, keep_owners=True) in grants for place in places):
             continue
         if mount.folder:
-            optional.append(command(mount.folder, keep_owners=True))
-            _say(f"Warning: {mount.problem}. If it needs to, run `{optional[-1]}`.")
+            optional[grant := command(mount.folder, keep_owners=True)] = mount
+            _say(f"Warning: {mount.problem}. If it needs to, run `{grant}`.")
         else:
             _say(f"Warning: {mount.without_grant()}")
-    return list(dict.fromkeys(optional))
+    return optional
 
 
-def _offer_optional(context: Context, command: str, node: str, *, agreed: bool) -> bool:
+def _offer_optional(context: Context, command: str, node: str, of: Closed, *, agreed: bool) -> bool:
     """Offer a grant that the project may do without, and return whether it was given.
 
-    If the grant has a risk, its own command asks about that, or refuses without a terminal."""
+    If the grant has a risk, its own command asks about that, or refuses without a terminal.
+    Raises Failure if --yes gets no grant for a single file."""
     if not (agreed or _confirm(f"Run `{command}` now?")):
         return False
     try:
         give(context, [command], node)
-    except Failure:
+    except Failure as failure:
+        if agreed and of.path != of.folder:
+            hint = f"if it only reads that file, mount it with `:ro`; otherwise {failure.hint}"
+            raise Failure(f"{of.problem}: {failure.message}", hint) from None
         _say("Going on without that grant.")
         return False
     return True
