@@ -15,7 +15,7 @@ import pwd
 import re
 import time
 from collections import ChainMap
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from attrs import define, field
@@ -24,6 +24,8 @@ from edgek.client.failure import Failure
 from edgek.procedures.adopt.project import variables
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import LABEL, Container
+from edgek.procedures.hosts.local_files import real_path
+from edgek.projects.compose.home_files import env_lines
 from edgek.projects.compose.names import Purpose, files_in
 from edgek.projects.compose.reading import loading
 from edgek.projects.compose.reading.values import Report
@@ -105,6 +107,9 @@ class Stack:
 
     def write(self) -> None:
         """Create the project folder. It can be repeated. Raises Failure or OSError."""
+        for path in (self.home.parent, self.top):  # A person may have taken long to agree.
+            if real_path(path) != path:
+                raise Failure(f"{path} now leads to {real_path(path)}", "run the command again")
         if self.closes(self.top):
             os.chown(self.top.parent, 0, self.owner.pw_gid)
             os.chmod(self.top.parent, 0o750)
@@ -192,7 +197,7 @@ def find(found: Sequence[Container], every: Sequence[Container], name: str) -> S
     paths = (path for each in found for path in (*each.folders, *docker.volume_paths(each)))
     sources = [Path(path).resolve() for path in paths]
     is_in_place = any(source.is_relative_to(directory.parent.resolve()) for source in sources)
-    top = directory.resolve() if is_in_place else home.resolve()
+    top = real_path(directory if is_in_place else home)
     root = top / version if is_in_place else top  # It corresponds to the root of a git repository.
     folder = root / inner.relative_to(version)
     files = [root / file.relative_to(version) for file in _compose_files(directory, stored, newest)]
@@ -264,7 +269,7 @@ def _regular_files(top: Path) -> Iterator[Path]:
 def _home(owner: pwd.struct_passwd, name: str, stack: str) -> Path:
     """Return the stack's place in its owner's home, which holds no other project."""
     for last in (name, f"{name}-portainer"):
-        path = Path(owner.pw_dir, HOME_FOLDER).resolve() / last
+        path = real_path(Path(owner.pw_dir, HOME_FOLDER)) / last
         if not os.path.lexists(path) or _is_folder_of(path, stack):
             return path
     raise Failure(f"{path} is in the way of its files", "rename that")
@@ -309,14 +314,8 @@ def _gather_variables(stack: Stack, root: Path, files: Sequence[str], name: str)
     relative = [os.path.relpath(file, stack.folder) for file in files]
     if relative != files_in(tree.names(str(stack.folder)) or ()):
         more["COMPOSE_FILE"] = ":".join(relative)
-    stack.env += _lines(more).encode()
+    stack.env += env_lines(more)
     stack.known |= more
     services = written.doc["services"].values()
     if not any(ENV in str(service.get("env_file", "")) for service in services):
         stack.copies.pop(root / ENV, None)
-
-
-def _lines(values: Mapping[str, str]) -> str:
-    """Return the lines of an env file that gives these values."""
-    escapes = str.maketrans({"\\": r"\\", '"': r"\"", "$": r"\$", "\n": r"\n", "\r": r"\r"})
-    return "".join(f'{name}="{value.translate(escapes)}"\n' for name, value in values.items())

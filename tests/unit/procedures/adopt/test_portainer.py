@@ -9,6 +9,7 @@ import pytest
 from edgek.client.failure import Failure
 from edgek.procedures.adopt.project import images, portainer, source
 from edgek.procedures.docker import docker
+from edgek.procedures.hosts import local_files
 from edgek.projects.compose.reading import loading
 from edgek.sources.tree import Tree
 from tests.unit.procedures.adopt.containers import container
@@ -149,6 +150,29 @@ def test_no_link_is_followed_in_the_repository_or_the_folder(host, tmp_path):
     with pytest.raises(Failure, match="symbolic link"):
         stack.write()
     assert (tmp_path / "other").read_text() == "SECRET=1"
+
+
+@pytest.mark.parametrize("place", ["home/stacks", "home/stacks/wiki", "data/compose/7"])
+def test_no_folder_is_made_behind_a_containers_link(host, tmp_path, monkeypatch, place):
+    link, outside = tmp_path / place, tmp_path / "outside"
+    outside.mkdir()
+    link.parent.mkdir(parents=True)
+    link.symlink_to(outside)
+    actual = {"binds": {"/a": host.data.parent / "8/a"}} if link == host.data else {}
+    assert host.stack({"docker-compose.yml": PLAIN}, **actual).top.is_relative_to(outside)
+    monkeypatch.setattr(local_files, "granted_folders", lambda: [str(link.parent)])
+    with pytest.raises(Failure, match="a container may have made"):
+        host.stack({}, **actual).write()
+    assert not os.listdir(outside)
+
+
+def test_a_link_that_appears_after_the_plan_changes_nothing(host, tmp_path):
+    stack = host.stack({"docker-compose.yml": PLAIN})
+    (tmp_path / "outside").mkdir()
+    host.stacks.parent.symlink_to(tmp_path / "outside")
+    with pytest.raises(Failure, match="now leads to"):
+        stack.write()
+    assert not os.listdir(tmp_path / "outside")
 
 
 def test_the_stack_of_a_portainer_on_another_host_is_adopted_from_its_text(host):
