@@ -1,6 +1,7 @@
 """`compose up` after the project's data has left its place."""
 
 import os
+import re
 import shutil
 
 import pytest
@@ -66,6 +67,50 @@ def test_a_terminal_is_asked_before_a_mount_leaves_its_claim(site):
 def test_a_script_is_warned_when_a_mount_leaves_its_claim(site):
     site.up(RENAMED)
     assert "taken its place" in status(site)
+
+
+def advised(site, command):
+    """Return the advice of a command that must be refused."""
+    result = site.attempt(command)
+    assert result.failure, result
+    return " ".join(f"{result.failure} {result.notes}".split())
+
+
+@pytest.mark.parametrize("verb", ["up -d", "stop"])
+def test_the_advice_for_a_copied_folder_works(site, verb):
+    shop, copy = site.shop, f"{site.shop.path}-copies/shop"
+    (shop.folder("n1", copy) / "files").mkdir(parents=True)
+    shutil.copy(shop.folder("n1") / "compose.yaml", shop.folder("n1", copy))
+    in_copy = f"edgek compose -f {copy}/compose.yaml {verb}"
+    advice = advised(site, in_copy)
+    assert "compose -p" not in advice
+    (home,) = re.findall(r"run the command in (\S+);", advice)
+    site.run(f"edgek compose -f {home}/compose.yaml {verb}")
+    (setting,) = re.findall(r"put another (\w+) in \.env", advice)
+    (shop.folder("n1", copy) / ".env").write_text(f"{setting}=copy\n")
+    before = shop.state()
+    site.run(in_copy)
+    shop.expect_as(before, "after the command in the copy")
+
+
+@pytest.mark.parametrize("way", [shutil.copytree, shutil.move], ids=["copied", "moved"])
+def test_the_advised_move_makes_a_folder_below_another_parent_the_projects(site, way):
+    shop, new = site.shop, f"{site.shop.path}-renamed/shop"
+    site.run(f"{shop.compose} stop")
+    before = shop.data(FILES)
+    shop.folder("n1", new).parent.mkdir()
+    way(shop.folder("n1"), shop.folder("n1", new))
+    up = f"edgek compose -f {new}/compose.yaml up -d"
+    (move,) = re.findall("`(edgek project move [^`]+)`", advised(site, up))
+    if way is shutil.copytree:  # The copy's data may be older, so the move does not take it.
+        (files,) = re.findall(
+            r"(\S+) on n1 holds other files .* move them away", advised(site, move)
+        )
+        shutil.rmtree(shop.folder("n1", files))
+    site.run(move, answer=yes)
+    site.run(up)
+    assert shop.directory(FILES) == shop.folder("n1", new) / "files"
+    assert before <= shop.data(FILES)
 
 
 def move_and_link(site):
