@@ -40,6 +40,7 @@ LINKED = "edgek.dev/linked"  # "true": the project reaches the folder through a 
 FORMER_FOLDERS = "edgek.dev/former-folders"  # the last that moves have left, as lines of NODE:PATH
 # Times at which `up` went on without the claim's files: after a person's yes, or without asking.
 LEFT_AT, STARTED_EMPTY_AT = "edgek.dev/left-at", "edgek.dev/started-empty-at"
+LEFT_MOUNT = "edgek.dev/left-mount"  # "TIME SERVICE:PATH": where `up` replaced it without asking
 
 
 @frozen(kw_only=True)

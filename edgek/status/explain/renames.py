@@ -8,7 +8,8 @@ new namespace learns nothing of the old one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 
 from edgek.api.advice import command
@@ -17,6 +18,7 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolumeclaim import (
     IMAGE_VOLUME,
     LEFT_AT,
+    LEFT_MOUNT,
     STARTED_EMPTY_AT,
     PersistentVolumeClaim,
 )
@@ -44,6 +46,7 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
         return
     corrected = list(_at_its_image_volume(old, snapshot))
     at_its_mounts = [*corrected, *_at_its_mounts(old, snapshot)]
+    has_told = False
     found = (*at_its_mounts, *_namesakes(old, snapshot))
     for new in {each.key: each for each in found}.values():
         if _is_same_place(old, new):
@@ -59,12 +62,30 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
             else:
                 finding = "has the same name, so this project may have been renamed"
                 condition = f"{new.key.namespace} is the same project and should have this data"
+            has_told = True
             yield Caution(
                 f"nothing uses its data, and the new claim {target} {finding}",
                 f"if {condition}, replace what it holds: `{copy} && {done}`; "
                 f"or leave both as they are: `{done}`",
                 successor=new.key,
             )
+    if not has_told and (service := replaced_in(old, snapshot.list(Deployment, old.key.namespace))):
+        yield Caution(
+            f"nothing uses its data, since `up` has given {service} other files in its place",
+            "if it should have this data, put the mount back and run `edgek compose up -d`; "
+            f"or, to go on without it: `{command('dismiss', old.key)}`",
+        )
+
+
+def replaced_in(claim: PersistentVolumeClaim, objects: Iterable[object]) -> str:
+    """Return the service that `up` has taken off the claim without asking, while that lasts."""
+    mark = re.fullmatch(r"(\d{1,12}) (.+?):(.*)", claim.metadata.annotations.get(LEFT_MOUNT, ""))
+    if not mark or int(mark[1]) <= _dismissed_at(claim):
+        return ""
+    specs = [each.template().spec for each in objects if isinstance(each, Deployment)]
+    owners = (spec for spec in specs if any(it.name == mark[2] for it in spec.containers))
+    is_off = any(_mounts(spec).get((mark[2], mark[3])) != claim.key.name for spec in owners)
+    return mark[2] if is_off else ""
 
 
 def has_started_empty(claim: PersistentVolumeClaim) -> bool:

@@ -10,6 +10,7 @@ from edgek.cli.console import Terminal
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 
 STARTED_EMPTY = "was missing, so `up` started it empty"
+REPLACED = "`up` has given app other files in its place"
 RENAMED = COMPOSE_FILE.replace(" db:", " new:")
 
 
@@ -67,6 +68,27 @@ def test_a_terminal_is_asked_before_a_mount_leaves_its_claim(site):
 def test_a_script_is_warned_when_a_mount_leaves_its_claim(site):
     site.up(RENAMED)
     assert "taken its place" in status(site)
+
+
+@pytest.mark.parametrize("edited", [RENAMED, COMPOSE_FILE.replace("./files", "./other")])
+def test_a_mount_that_is_edited_after_down_is_asked_about(site, edited):
+    site.run(f"{site.shop.compose} down")
+    (site.shop.folder("n1") / "compose.yaml").write_text(edited)
+    site.refuses(f"{site.shop.compose} up -d", "nothing was started", answer=no)
+    site.up(edited)
+    assert REPLACED in status(site)
+    site.run("edgek project dismiss shop")
+    assert REPLACED not in status(site)
+
+
+def test_status_tells_of_a_host_path_in_place_of_a_claim_until_it_is_put_back(site):
+    site.run(f"{site.shop.compose} stop")  # Simulated pods cannot mount a host path.
+    site.up(COMPOSE_FILE.replace("db:/db", f"{site.shop.path}-db:/db"), "--no-start")
+    assert REPLACED in status(site)
+    site.up(COMPOSE_FILE)
+    site.run(f"{site.shop.compose} down")
+    assert REPLACED not in status(site)
+    site.run(f"{site.shop.compose} up -d", answer=no)
 
 
 def advised(site, command):

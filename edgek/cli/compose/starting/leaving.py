@@ -11,18 +11,20 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from edgek.cli.console import Terminal
 from edgek.cli.output.formats import warn
-from edgek.client import kinds
+from edgek.client import kinds, projects
 from edgek.client.failure import Failure, printable, tolerating
+from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
     from edgek.api.document import Doc
     from edgek.cli.compose.context import Context
-    from edgek.projects.compose.host import Held, Host
+    from edgek.projects.compose.host import Held, Host, Mounted
 
 
 def make_removed_folders(
@@ -41,20 +43,39 @@ def make_removed_folders(
 def confirm_mounts(context: Context, docs: Sequence[Doc], *, agreed: bool) -> set[str]:
     """Tell of the mounts that leave a claim, and return the claims that a person has agreed to
     leave. Raises Failure if the answer is no."""
-    left = dict(left_claims(context.reader.hosts[context.namespace], docs))
+    from edgek.api.kinds.persistentvolumeclaim import LEFT_MOUNT
+
+    host = context.reader.hosts[context.namespace]
+    left = dict(left_claims(host, docs, [*_removed_mounts(context, host)]))
     hint = "put the mount back as it was"
     if _ask([*left], "Go on without that data?", hint, agreed=agreed or context.dry_run):
-        return set(left.values())
-    for fact in left:
+        return {old.claim for old in left.values()}
+    for fact, old in left.items():
         warn(one_line(fact))
+        if not context.dry_run:  # The mark counts only while the service has the other mount.
+            _mark(context, old.claim, LEFT_MOUNT, f"{int(time.time())} {old.service}:{old.target}")
     return set()
 
 
-def left_claims(host: Host, docs: Sequence[Doc]) -> Iterator[tuple[str, str]]:
-    """Yield a sentence and the claim for each writable mount that would get other data."""
+def _removed_mounts(context: Context, host: Host) -> Iterator[Mounted]:
+    """Yield the claims that the last apply's files mount in services that `down` has removed."""
+    from edgek.errors import Invalid
+    from edgek.projects.compose import home_files
+
+    with tolerating("Forbidden"), suppress(Invalid):
+        if host.claims and (it := projects.recorded_files(context.client, context.namespace)).files:
+            mounts = home_files.claimed_mounts(it, host)
+            yield from (mount for mount in mounts if mount.service not in (host.services or ()))
+
+
+def left_claims(
+    host: Host, docs: Sequence[Doc], removed: Sequence[Mounted]
+) -> Iterator[tuple[str, Mounted]]:
+    """Yield a sentence and the former mount for each writable one that would get other data."""
     from edgek.api.kinds.persistentvolumeclaim import FOLDER
     from edgek.projects.compose import needs
 
+    host = evolve(host, mounted=[*host.mounted, *removed])
     paths = {key.partition("/")[2]: path for key, path in needs.claim_paths(docs).items()}
     paths |= {held.name: held.marks[FOLDER] for held in host.folders.values()}
 
@@ -75,11 +96,8 @@ def left_claims(host: Host, docs: Sequence[Doc]) -> Iterator[tuple[str, str]]:
                 continue
             before = place(old.claim, "", old.sub_path)
             after = place(claim, path, mount.get("subPath", ""))
-            if before != after:
-                yield (
-                    f"{service} leaves its data in {before}: {old.target} becomes {after}",
-                    old.claim,
-                )
+            if os.path.realpath(before) != os.path.realpath(after):
+                yield f"{service} leaves its data in {before}: {old.target} becomes {after}", old
 
 
 def note(context: Context, claim: str, *, is_final: bool) -> None:
@@ -87,10 +105,14 @@ def note(context: Context, claim: str, *, is_final: bool) -> None:
     from edgek.api.kinds.persistentvolumeclaim import LEFT_AT, STARTED_EMPTY_AT
     from edgek.api.machinery import times
 
-    marks = {LEFT_AT if is_final else STARTED_EMPTY_AT: times.epoch_to_wire(time.time())}
+    now = times.epoch_to_wire(time.time())
+    _mark(context, claim, LEFT_AT if is_final else STARTED_EMPTY_AT, now)
+
+
+def _mark(context: Context, claim: str, key: str, text: str) -> None:
     path = kinds.find("pvc").path(context.namespace, claim)
     with tolerating("NotFound", "Forbidden"):
-        context.client.patch(path, {"metadata": {"annotations": marks}})
+        context.client.patch(path, {"metadata": {"annotations": {key: text}}})
 
 
 def _ask(facts: Sequence[str], question: str, hint: str, *, agreed: bool) -> bool:
