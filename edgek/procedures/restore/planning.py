@@ -19,6 +19,8 @@ from edgek.procedures.restore.options import RestoreOptions
 if TYPE_CHECKING:
     from edgek.procedures.restore import bring_back
 
+RETRY_S = 3600.0  # The backup that follows a restore from a replica begins within this time.
+
 
 def point_name(client: Client, options: RestoreOptions, console: Console) -> str:
     """Return the name of the point that the options mean, unless they name a time."""
@@ -36,6 +38,7 @@ def _plan_at(client: Client, options: RestoreOptions, at: str, console: Console)
     answer = _plan_to(client, options, usual["name"])
     asker = chooser.Asker(console, not (options.yes or options.dry_run))
     others = [point for point in fitting if chooser.is_good(point) and not _follows_data(point)]
+    others = [point for point in others if not _repeats_replica(point, fitting)] or others
     if "lostNodes" in answer:
         backups = [p for p in fitting if p["store"] == "backup" and not p["foreign"]]
         chosen = chooser.choose(project, backups, asker, prefers_good=True)
@@ -59,6 +62,13 @@ def _plan_to(client: Client, options: RestoreOptions, point: str) -> RestorePlan
 def _follows_data(point: Point) -> bool:
     """A replica with a time in its name was set aside before an emptying, and no longer changes."""
     return point["store"] == "replica" and "@" not in point["name"]
+
+
+def _repeats_replica(point: Point, every: list[Point]) -> bool:
+    """A restore from a replica leaves a local copy and starts a backup. Both have the mistake
+    that the replica had, so they are of no use for a second try."""
+    fetched = (each for each in every if each["reason"] == "FromReplica")
+    return any(0 <= chooser.time_of(point) - chooser.time_of(each) < RETRY_S for each in fetched)
 
 
 def points_up_to(client: Client, project: str, at: str, console: Console) -> list[Point]:
