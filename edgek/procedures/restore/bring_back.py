@@ -142,6 +142,7 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> repor
         return result
     newer_data.recover(client, plan.answer["project"], plan.trashed)
     say_lines(console, (f"{each.claim} now has the data of {each.id}." for each in plan.trashed))
+    say_lines(console, _replaced_lines(plan.answer["project"]))
     return _make_home(client, plan, console, Deadline(timeout_s))
 
 
@@ -200,17 +201,17 @@ def _plan_lines(plan: BringBackPlan, trashed: Sequence[newer_data.Trashed]) -> I
         what = "Some data" if plan["intactClaims"] else "The data"
         yield f"{what} of {project} on {' and '.join(plan['lostNodes'])} is out of reach."
     yield f"This brings it back on {plan['node']} from {points.title(point)}:"
+    times = {each.claim: local_time.show(each.time) for each in trashed}
     for claim in plan["claims"]:
-        place = claim["folder"] or f"volume {claim['name']}"
-        yield f"  {place}: everything written since then is lost"
+        place, time = claim["folder"] or f"volume {claim['name']}", times.get(claim["name"])
+        outcome = f"it then gets its data of {time} from the trash" if time else ""
+        yield f"  {place}: {outcome or 'everything written since then is lost'}"
     for name in plan["intactClaims"]:
         yield f"  volume {name}: it is intact, and keeps its present data, which is newer"
     yield from (f"  {points.change_line(change)}" for change in plan["changes"])
     yield from (f"  {note}" for note in plan["notes"])
-    if not plan["intactClaims"]:
+    if not (plan["intactClaims"] or trashed):
         yield from points.outcome_lines(project, point)
-    for each in trashed:
-        yield f"Then {each.claim} gets the data of {local_time.show(each.time)} from the trash."
     yield from points.cautions(point)
     if not plan["isDeleted"]:
         yield "Its Compose files are those of the last apply. The lost volumes are kept."
@@ -228,3 +229,9 @@ def _result_lines(plan: BringBackPlan) -> Iterator[str]:
         yield f"To put {', '.join(plan['intactClaims'])} back to that time too, run: {command}"
     if not plan["isDeleted"]:
         yield f"To accept the loss of later writes, run: edgek project dismiss {project}"
+
+
+def _replaced_lines(project: str) -> Iterator[str]:
+    """The replaced copies are dated now, so they look newer than the data that replaced them."""
+    yield "The replaced copies have only the backup and what was written during this restore."
+    yield f"`edgek status` reports them until you run: edgek project dismiss {project}"

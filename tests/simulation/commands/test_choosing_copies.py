@@ -54,7 +54,10 @@ def test_a_removed_project_can_get_the_writes_that_its_backup_lacks(site, way):
         shutil.move(shop.folder("n1"), shop.folder("n1").with_name("aside"))
 
     if way == "terminal":
-        site.run(command, answer=iter(["2", "y"]).__next__)
+        output = site.run(command, answer=iter(["2", "y"]).__next__)
+        assert "from the trash" in output
+        assert "is lost" not in output
+        site.run(re.search(r"until you run: (.*)", output)[1])
     else:
         result = site.attempt(f"{command} --yes")
         assert bool(result.failure) is (way == "folder")
