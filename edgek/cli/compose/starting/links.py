@@ -32,7 +32,9 @@ def offer(context: Context, project: Project) -> None:
     claims = origin.get_if_allowed(client, kinds.find("pvc").path(context.namespace))
     for claim in claims.get("items", ()):
         marks = annotations_of(claim)
-        path = folder = marks.get(FOLDER, "")
+        if FOLDER not in marks:  # An editor may have written any other claim's annotations.
+            continue
+        path = folder = marks[FOLDER]
         if LINKED in marks:  # That link may lead elsewhere by now, or be a folder again.
             path = os.path.normpath(os.path.join(here, marks.get(SOURCE, "")))
         target = os.path.realpath(path)
