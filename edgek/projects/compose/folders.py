@@ -17,13 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api.kinds.persistentvolume import ONLY
-from edgek.api.kinds.persistentvolumeclaim import (
-    ANY_SIZE,
-    FOLDER,
-    FOLDER_CLASS,
-    FOLDER_NODE,
-    LINKED,
-)
+from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, FOLDER, FOLDER_CLASS, FOLDER_NODE
 from edgek.api.podspec.options import COMPOSE_UNGRANTED, ON_EVERY_HOST
 from edgek.host.mounts.folders import is_personal
 from edgek.projects.compose import extension, storage
@@ -226,7 +220,7 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
         hint = "see Data in `edgek help compose`"
         if not draft.site.host_dir and claim.path == claim.folder:  # It may be that very folder.
             message = f"the data is {claim.where()}, and files anywhere else are not used"
-        elif claim.volume and claim.path == claim.folder and LINKED in claim.marks:
+        elif claim.volume and claim.path == claim.folder and claim.is_linked:
             hint = "put the link back, or to use these, run `edgek compose up -d` in a terminal"
         elif claim.volume and claim.path == claim.folder and bind.is_linked:  # No move follows it.
             delete = f"edgek delete -n {draft.namespace}"

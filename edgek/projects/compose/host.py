@@ -28,6 +28,7 @@ class Held(NamedTuple):
     path: str
     volume: str = ""  # the name of its PersistentVolume
     left: Collection[tuple[str, str]] = ()  # the node and path of each former home's folder
+    is_linked: bool = False  # The project reaches it through a symbolic link.
 
     def where(self) -> str:
         """Describe where the data is, for a message."""

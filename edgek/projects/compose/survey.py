@@ -9,7 +9,13 @@ from edgek.api import levels
 from edgek.api.document import Document, annotations_of
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE, ONLY, PROVISIONED_BY
-from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, FORMER_FOLDERS, IMAGE_VOLUME
+from edgek.api.kinds.persistentvolumeclaim import (
+    FOLDER,
+    FOLDER_NODE,
+    FORMER_FOLDERS,
+    IMAGE_VOLUME,
+    LINKED,
+)
 from edgek.api.kinds.pod import unkept_paths
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.host.mounts import folders
@@ -106,7 +112,8 @@ def _locate(claim: Document, volumes: Mapping[str, Document]) -> Held:
     path = posixpath.normpath(posixpath.join(source.get("path", ""), marks.get(ONLY, "")))
     node = annotations_of(volume).get(NODE, "")
     left = _folders_of(claim, volumes) - {(node, path), (marks.get(FOLDER_NODE, ""), folder)}
-    return Held(name, marks, folder, node, path, volume["metadata"]["name"], left)
+    is_linked = LINKED in annotations_of(claim)
+    return Held(name, marks, folder, node, path, volume["metadata"]["name"], left, is_linked)
 
 
 def _folders_of(claim: Document, volumes: Mapping[str, Document]) -> set[tuple[str, str]]:

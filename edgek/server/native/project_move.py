@@ -80,9 +80,13 @@ async def _follow_link(context: Context, project: str, request: Request) -> dict
     if "\0" in target or target == "/" or target != posixpath.normpath(f"/{target.lstrip('/')}"):
         raise BadRequest("expected the absolute path of a folder")
     key = ObjectKey("PersistentVolumeClaim", project, request.query.get("claim"))
-    writes = renaming.follow_link(key, target, context.cache.snapshot, context.now())
-    if not dry_run(request):
-        await commit(context, writes)
+
+    async def plan_and_commit() -> None:
+        writes = renaming.follow_link(key, target, context.cache.snapshot, context.now())
+        if not dry_run(request):
+            await commit(context, writes)
+
+    await with_retries(context, plan_and_commit)
     return {"path": target}
 
 

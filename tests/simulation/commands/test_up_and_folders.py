@@ -6,7 +6,11 @@ import shutil
 
 import pytest
 
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.cli.console import Terminal
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.errors import Conflict
+from edgek.server.native import project_move
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 
 STARTED_EMPTY = "was missing, so `up` started it empty"
@@ -162,6 +166,26 @@ def test_a_folder_that_has_become_a_link_is_followed_after_one_question(site):
     site.run(f"edgek project restore shop {site.point} --yes")
     assert shop.directory(FILES) == target
     assert not newest & shop.data()
+
+
+def test_a_link_is_followed_although_its_grant_changes_the_volume(site, monkeypatch):
+    real, stale = project_move.commit, [Conflict("it changed since it was read")]
+
+    async def commit(context, writes):
+        if stale:
+            claim = next(iter(context.cache.snapshot.list(PersistentVolumeClaim, "shop")))
+            await real(context, edit(claim, with_annotations(claim, {"changed": "meanwhile"})))
+            raise stale.pop()
+        await real(context, writes)
+
+    monkeypatch.setattr(project_move, "commit", commit)
+    target = move_and_link(site)
+    site.run(f"{site.shop.compose} up -d", answer=yes)
+    assert not stale
+    assert site.shop.directory(FILES) == target
+
+    (site.shop.folder("n1") / "files").unlink()
+    assert "put the link back" in site.attempt(f"{site.shop.compose} up -d").notes
 
 
 def test_a_link_that_a_service_may_have_made_is_not_offered(site):
