@@ -257,7 +257,8 @@ class ActionRunner:
 
     def _volume_facts(self) -> dict[str, str]:
         """Return the cause "Share" if a volume that cannot be mounted is on a granted share, and
-        "Disk" if it is another hostPath."""
+        "Disk" if it is another hostPath. It is "Folder" for a folder that is gone or closed."""
+        from edgek.controllers.claims import folders
         from edgek.storage.local import shares
 
         pod, grants = self._state.pod, self._deps.grants.of("share")
@@ -267,6 +268,8 @@ class ActionRunner:
                 return {"cause": "Share"}
             if has_problem and volume.host_path is not None:
                 return {"cause": "Disk"}
+            if has_problem and folders.is_out_of_reach(pod, volume, self._deps.snapshot):
+                return {"cause": "Folder"}
         return {}
 
     def _require_changes(self) -> None:

@@ -31,7 +31,9 @@ from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_NODE, PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.pod import Pod
 from edgek.api.podspec.spec import PodSpec
+from edgek.api.volume import Volume
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
@@ -81,10 +83,20 @@ def _other_users(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[str]:
 
 def is_removed(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
     """Return whether a person has removed the project's folder that a claim stands for."""
+    return _problem_reason(claim, snapshot) == "FolderMissing"
+
+
+def is_out_of_reach(pod: Pod, entry: Volume, snapshot: Snapshot) -> bool:
+    """Return whether a pod's volume is a project's folder that is removed, or closed to edgek."""
+    claim = snapshot.get(PersistentVolumeClaim, pod.key.namespace, pod.claim_name(entry) or "")
+    return claim is not None and _problem_reason(claim, snapshot) in ("FolderMissing", "PathDenied")
+
+
+def _problem_reason(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     volume = claims.volume_of(claim, snapshot) if claim.folder() else None
     node = snapshot.get(Node, "", volume.node()) if volume and volume.is_folder() else None
     report = report_on(node, volume) if node and volume else None
-    return report is not None and report.reason() == "FolderMissing"
+    return report.reason() if report else ""
 
 
 def is_abandoned(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:

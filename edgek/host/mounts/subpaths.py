@@ -17,6 +17,7 @@ counts as a value, unless it makes the path absolute.
 
 from __future__ import annotations
 
+import errno
 import itertools
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -127,7 +128,9 @@ async def _ask(asked: list[Request], root: RootWork | None) -> None:
     for request, answer in zip(asked, await root.ask(asked), strict=True):
         if "error" in answer:
             what = f"subPath {request['path']}" if request["path"] else "a host path"
-            raise PathRefused(f"failed to prepare {what}: {answer['error']}")
+            refusal = PathRefused(f"failed to prepare {what}: {answer['error']}")
+            is_link = answer["errno"] == errno.ELOOP and not request["path"]
+            raise refusal.with_facts(cause="Folder") if is_link else refusal
 
 
 def _path(mount: Mount, env: Mapping[str, str]) -> str:

@@ -48,6 +48,7 @@ _LASTING = (
     "HostPath",
     "Share",
     "Disk",
+    "Folder",
     "RuntimeHandler",
     "CdiSpec",
 )
@@ -256,6 +257,11 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
         return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot))
     if cause == "Disk":
         remedy = f"make its disk available on node {pod.spec.node_name}, and it starts by itself"
+        return Settled(UNSETTLED, remedy=remedy)
+    if cause == "Folder":
+        remedy = f"put the folder back as it was on node {pod.spec.node_name}"
+        if COMPOSE_SERVICE in pod.metadata.labels:
+            remedy += "; or run `edgek compose up -d` in a terminal, which offers another way"
         return Settled(UNSETTLED, remedy=remedy)
     host = f"prepare node {pod.spec.node_name} for it"
     if cause == "CdiSpec":

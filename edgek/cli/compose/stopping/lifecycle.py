@@ -75,7 +75,7 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
         subject = f'service "{min(missing)}"' if missing else f'project "{context.name}"'
         raise Failure(f"{subject} has no container to start", "run `edgek compose up -d`")
     _refuse_ended_jobs(chosen if names else ())
-    _require_start_reports(context)
+    _replace_waiting_pods(context, [service for service in chosen if not is_down(service)])
     _stop(context, [service for service in chosen if is_down(service) and service.pods], None)
     awaited = _start(context, chosen, with_dependencies=True)
     for service in chosen:
@@ -246,6 +246,16 @@ def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bo
     steps = stopping.start_workloads(context.client, workloads, lambda _: peers)
     started = [step.workload for step in steps if step.has_requests()]
     return [service.name for service in present if service.workload in started]
+
+
+def _replace_waiting_pods(context: Context, chosen: Sequence[Service]) -> None:
+    """Delete the pods that cannot start, whose cause a person may just have removed."""
+    from edgek.cli.compose import waiting
+
+    idle = {pod for it in waiting.current(context) if it.kind != "Job" for pod in it.idle_pods}
+    for name in idle & {pod["metadata"]["name"] for it in chosen for pod in it.pods}:
+        if not context.dry_run:
+            waiting.change_pod(context, name, "DELETE")
 
 
 def _require_start_reports(context: Context) -> None:

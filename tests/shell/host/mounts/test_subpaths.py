@@ -1,11 +1,14 @@
 """volumes.subpaths: what is asked of root, and what is refused before anything is asked."""
 
+import errno
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from edgek.config import Config
 from edgek.errors import ConfigError, Unavailable
+from edgek.host.mounts import subpaths
 from edgek.host.mounts.model import Mount, PathRefused, SubPath
 from edgek.host.mounts.rootwork import RootWork
 from edgek.host.mounts.subpaths import bind_sub_paths
@@ -59,6 +62,15 @@ async def test_what_root_says_is_told():
         await bind(helper, mount("a"), pid=None)
     with pytest.raises(ConfigError, match="without the helper"):
         await bind_sub_paths([mount("a")], {}, CONFIG, "u", "main", None)
+
+
+async def test_a_folder_that_has_become_a_link_is_named_as_the_cause():
+    async def ask(requests):
+        return [{"errno": errno.ELOOP, "error": "/volume has become a link"}]
+
+    with pytest.raises(PathRefused) as refusal:
+        await subpaths._ask([{"path": ""}], SimpleNamespace(ask=ask))
+    assert refusal.value.facts == {"cause": "Folder"}
 
 
 async def test_a_helper_that_fails_is_told_of_in_its_last_words():

@@ -6,7 +6,9 @@ import pytest
 
 from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, LINKED
+from edgek.cli.compose import waiting
 from edgek.cli.compose.starting import grants, links, own_folder, ports
+from edgek.cli.compose.stopping import lifecycle
 from edgek.client.failure import Failure
 from edgek.network import listeners
 from edgek.procedures.manifests import compose, lacking_grants
@@ -85,6 +87,20 @@ def test_a_followed_link_is_offered_again_once_it_leads_elsewhere(tmp_path, monk
     assert offered == ([] if now == "first" else [str(data.resolve())])
 
 
+@pytest.mark.parametrize("more", [{}, {FOLDER_NODE: "pi"}])
+def test_a_claim_that_an_editor_calls_linked_is_passed_over(tmp_path, monkeypatch, more):
+    (tmp_path / "data").mkdir()
+    marks = {SOURCE: "data", LINKED: "true", **more}
+    claims = client_with([{"metadata": {"name": "mine", "annotations": marks}}])
+    context = SimpleNamespace(client=claims, directory=tmp_path, namespace="blog", dry_run=False)
+    mounts = [{"type": "bind", "source": "./data"}]
+    offered = []
+    monkeypatch.setattr(links, "Terminal", lambda: SimpleNamespace(can_ask=True, is_live=True))
+    monkeypatch.setattr(links, "_follow", lambda *given: offered.append(given))
+    links.offer(context, SimpleNamespace(doc={"services": {"web": {"volumes": mounts}}}))
+    assert offered == []
+
+
 def test_the_folders_are_checked_after_a_grant_has_discarded_the_survey(monkeypatch):
     hosts = {"blog": Host()}
     context = SimpleNamespace(name="blog", namespace="blog", dry_run=False, shown_grants=set())
@@ -94,3 +110,15 @@ def test_the_folders_are_checked_after_a_grant_has_discarded_the_survey(monkeypa
     monkeypatch.setattr(lacking_grants, "find", lambda *_: ["sudo edgek host folder /a"])
     monkeypatch.setattr(grants, "give", lambda *_: hosts.clear())
     assert grants.offer(context, [], agreed=True)
+
+
+def test_start_replaces_only_the_chosen_pods_that_cannot_start(monkeypatch):
+    reports = [SimpleNamespace(kind="Deployment", idle_pods=["web", "other"])]
+    deleted = []
+    monkeypatch.setattr(waiting, "current", lambda _: reports)
+    monkeypatch.setattr(waiting, "change_pod", lambda _, name, method: deleted.append(name))
+    chosen = SimpleNamespace(pods=[pod("blog", "web", 80), pod("blog", "running", 81)])
+    lifecycle._replace_waiting_pods(SimpleNamespace(dry_run=True), [chosen])
+    assert deleted == []
+    lifecycle._replace_waiting_pods(SimpleNamespace(dry_run=False), [chosen])
+    assert deleted == ["web"]

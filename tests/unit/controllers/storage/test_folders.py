@@ -8,6 +8,7 @@ from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePointSpec
 from edgek.api.meta import ObjectMeta
+from edgek.api.pod import Pod
 from edgek.cluster.cache import claims
 from edgek.controllers.claims import folders
 from edgek.controllers.runtime.writes import create, edit, with_annotations
@@ -144,6 +145,18 @@ def test_another_claim_on_the_folder_counts_only_while_it_is_mounted(is_mounted)
     others = [workload_yaml("other", ["inner"], replicas=0)] * is_mounted
     bench = site(pod_yaml(), inner, claim_yaml("inner", volumeName="inner"), *others)
     assert bool(folders.why_fixed(volume(bench), bench.snapshot)) == is_mounted
+
+
+@pytest.mark.parametrize("reason", ["FolderMissing", "PathDenied", "Other"])
+def test_a_folder_that_is_gone_or_closed_is_out_of_reach(reason):
+    bench, marks = three_nodes(), {"edgek.dev/folder": "/srv/a", "edgek.dev/folder-node": "n1"}
+    own = claim_yaml(meta={"annotations": marks}, storageClassName="edgek-folder")
+    bench.apply(own, pod_yaml())
+    bench.run_all()
+    state = {"name": bound(bench).key.name, "path": "/srv/a", "problem": "x"}
+    report(bench, "n1", volumes=[state | {"problemReason": reason}])
+    (pod,) = bench.snapshot.list(Pod)
+    assert folders.is_out_of_reach(pod, pod.spec.volumes[0], bench.snapshot) == (reason != "Other")
 
 
 def test_a_loss_names_no_copy_if_the_folder_was_gone():
