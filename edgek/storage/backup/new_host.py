@@ -89,7 +89,9 @@ def with_moved_record(doc: Document, moves: Mapping[str, str]) -> Document:
 
 
 def pinned_here(doc: Document, former: Collection[str], node: str) -> Document:
-    """Return the object, pinned to `node` if its pods were pinned to one of the `former` nodes."""
+    """Return the object, pinned to `node` if its pods were pinned to one of the `former` nodes.
+
+    A preference for one of them follows too, or the next `compose up` would find a change."""
     if doc["kind"] not in _TEMPLATES:
         return doc
     changed = copy.deepcopy(dict(doc))
@@ -99,6 +101,11 @@ def pinned_here(doc: Document, former: Collection[str], node: str) -> Document:
     for holder, key in ((spec, "nodeName"), (spec.get("nodeSelector") or {}, folders.HOSTNAME)):
         if holder.get(key) in former:
             holder[key] = node
+    affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
+    for term in affinity.get("preferredDuringSchedulingIgnoredDuringExecution") or ():
+        for field in term["preference"].get("matchFields") or ():
+            if field["operator"] == "In" and set(field["values"]) <= set(former):
+                field["values"] = [node]
     return changed
 
 

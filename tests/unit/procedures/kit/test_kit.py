@@ -11,6 +11,7 @@ from edgek.controllers.storage import losses
 from edgek.procedures.backups import survivors
 from edgek.procedures.kit import kit_plan, kits, restore, site
 from edgek.procedures.kit.kit_point import Choice
+from edgek.projects.compose.placement import _near
 from edgek.storage.backup import new_host
 from edgek.storage.backup import plan as planning
 from edgek.storage.backup.new_host import Data
@@ -107,6 +108,14 @@ def folder(top, name, *, age_s, size=1 << 20, read_only=False):
 def kept(*data, wish=None):
     found = kit_plan.kept_folders(survivors.find(data), {"blog": TAKEN_AT}, wish)
     return [each.data.claim for each in found]
+
+
+@pytest.mark.parametrize(("preferred", "expected"), [("cellar", "new"), ("attic", "attic")])
+def test_a_service_prefers_the_new_host_as_up_would_write_it(preferred, expected):
+    def service(node):
+        return {"kind": "Deployment", "spec": {"template": {"spec": {"affinity": _near(node)}}}}
+
+    assert new_host.pinned_here(service(preferred), {"cellar"}, "new") == service(expected)
 
 
 def test_one_newer_folder_keeps_those_beside_it(tmp_path):
