@@ -48,7 +48,7 @@ class Result(NamedTuple):
     def require_done(self) -> None:
         if self.problems:
             lines = (f"{name}: {why}" for name, why in self.problems.items())
-            raise Failure("\n".join(lines), "see: edgek status")
+            raise Failure("; ".join(lines), "see: edgek status")
 
 
 def plan(

@@ -396,6 +396,10 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
             return Start(Stage.STARTING, reason)  # Another host may take it over.
         remedy = f"switch on {', '.join(verdict.awaited_hosts)}; it then starts by itself"
         return Start(Stage.FAILED, reason, remedy)
+    if verdict.since_s >= remedies.GRACE_S:  # A volume's report may be older than its cure.
+        for claim in filter(None, map(snapshot.find, remedies.unmountable(pod, snapshot))):
+            if (its := settled(claim, snapshot, now)).state == UNSETTLED:
+                return Start(Stage.FAILED, its.reason, its.remedy)
     waits = list(filter(None, (status.state.waiting for status in pod.status.container_statuses)))
     message = next((wait.message for wait in waits if wait.message), "")
     lacks_port = get_condition(pod.status.conditions, PORTS_FREE) is not None

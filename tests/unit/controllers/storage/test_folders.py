@@ -15,9 +15,10 @@ from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import folder_restore, losses, places, recovery, switch
 from edgek.errors import Conflict
 from edgek.projects.project import Project
+from edgek.projects.start_report import Stage
 from edgek.projects.updates.points import restore_plan
 from edgek.status.behaviours import registry
-from edgek.status.reports import project_reports
+from edgek.status.reports import project_reports, starts
 from tests.support.objects.storagekit import (
     claim,
     claim_yaml,
@@ -157,6 +158,9 @@ def test_a_folder_that_is_gone_or_closed_is_out_of_reach(reason):
     report(bench, "n1", volumes=[state | {"problemReason": reason}])
     (pod,) = bench.snapshot.list(Pod)
     assert folders.is_out_of_reach(pod, pod.spec.volumes[0], bench.snapshot) == (reason != "Other")
+    # Whatever the problem is, a command does not wait for the start without end.
+    assert starts._not_started(pod, bench.snapshot, bench.now).stage == Stage.STARTING
+    assert starts._not_started(pod, bench.snapshot, bench.now + 30).stage == Stage.FAILED
 
 
 def test_a_loss_names_no_copy_if_the_folder_was_gone():
