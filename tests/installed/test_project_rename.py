@@ -158,7 +158,8 @@ def test_a_copy_is_refused_and_edgek_copies_to_another_disk(host, tmp_path):
         assert_is_home(host, "/mnt/ssd/album")
 
         restore = re.search("edgek project restore.*", as_pi(host, "edgek project snapshot photos"))
-        as_pi(host, "edgek compose -p photos down; sudo edgek host revoke folder /mnt/ssd/album")
+        as_pi(host, "edgek compose -p photos down; edgek wait --settled")  # A backup may read it.
+        as_pi(host, "sudo edgek host revoke folder /mnt/ssd/album")
         host.run("mv /mnt/ssd/album /home/pi/back")
         follow_advice(host, "/home/pi/back")
         assert_is_home(host, "/home/pi/back")

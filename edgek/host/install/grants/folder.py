@@ -487,8 +487,9 @@ def _refuse_use(grant: Grant) -> None:
                 same = (view for view in parts if view.device == mount.device)
                 if mount.maps_ids and not is_edgeks and any(_is_above(v, mount) for v in same):
                     raise InstallError(
-                        f"A container (process {pid}) has {folder.path} at {mount.point!s:.200}. "
-                        f"Delete the pods that mount it or scale them to 0, and try again."
+                        f"A container, or a copy that edgek is making (process {pid}), has "
+                        f"{folder.path} at {mount.point!s:.200}. Stop what uses it, wait with "
+                        "`edgek wait --settled`, and try again."
                     )
 
 
