@@ -102,7 +102,7 @@ from edgek.util.systemd import (
 )
 
 if TYPE_CHECKING:
-    from edgek.agent.autoscaling.task import Loops
+    from edgek.autoscaling.task import Loops
     from edgek.controllers.certificates.task import Jobs
     from edgek.host.runtime.interface import Runtime
     from edgek.images.peers.transfers import Transfers
@@ -530,7 +530,7 @@ class _Agent:
         await loops.run()
 
     def _build_loops(self, store: LmdbStore) -> Loops:
-        from edgek.agent.autoscaling.task import Loops
+        from edgek.autoscaling.task import Loops
 
         return Loops(self, store, self.peers.open_api, time.time)
 
@@ -548,7 +548,7 @@ class _Agent:
         memory.settle()
 
     async def _wake(self, store: LmdbStore, workload: ObjectKey, service: ObjectKey) -> None:
-        from edgek.agent.autoscaling.wakeup import wake  # Most clusters never need it.
+        from edgek.autoscaling.wakeup import wake  # Most clusters never need it.
 
         await wake(store, self.cache, self.config.node_name, workload, service)
 

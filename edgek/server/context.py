@@ -63,7 +63,7 @@ class Cluster(Protocol):
 
 
 class Autoscaling(Protocol):
-    """This node's autoscaling loops, as `edgek.agent.autoscaling.task.Loops` runs them."""
+    """This node's autoscaling loops, as `edgek.autoscaling.task.Loops` runs them."""
 
     def reports(self) -> Sequence[Document]: ...
     async def measure(self, topic: str) -> object: ...

@@ -24,7 +24,7 @@ FOREIGN = {
     "api.schema.explain": 1,
     "api.schema.openapi": 1,
     "sources.applications.child": 1,
-    "agent.autoscaling.sensors.redis": 1,
+    "autoscaling.sensors.redis": 1,
     "controllers.certificates.acme.orders": 1,
     "controllers.certificates.acme.server": 3,
     "controllers.certificates.signing": 5,

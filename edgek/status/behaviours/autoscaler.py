@@ -1,4 +1,4 @@
-"""Autoscalers and HorizontalPodAutoscalers. `edgek.agent.autoscaling` runs their loops."""
+"""Autoscalers and HorizontalPodAutoscalers. `edgek.autoscaling` runs their loops."""
 
 from __future__ import annotations
 

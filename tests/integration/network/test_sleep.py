@@ -12,12 +12,12 @@ import pytest
 import trio
 import trio.testing
 
-from edgek.agent.autoscaling.sensors import connections
-from edgek.agent.autoscaling.wakeup import wake
 from edgek.api.apps import Deployment, Endpoint
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.core import LoadBalancerIngress, LoadBalancerStatus, ServiceStatus
 from edgek.api.machinery.dualstack import FAMILIES, ipv6_of
+from edgek.autoscaling.sensors import connections
+from edgek.autoscaling.wakeup import wake
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Allocate, Apply, PutStatus, Scale
 from edgek.host.facts.ipv6 import ipv6_missing

@@ -6,11 +6,6 @@ from collections import Counter
 import pytest
 from attrs import evolve
 
-from edgek.agent.autoscaling import status
-from edgek.agent.autoscaling.demand import Demand
-from edgek.agent.autoscaling.environment import ClusterEnvironment
-from edgek.agent.autoscaling.policy import policy_of
-from edgek.agent.autoscaling.sensors.interface import SensorError
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.autoscaler import Autoscaler
@@ -18,6 +13,11 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.autoscaling import status
+from edgek.autoscaling.demand import Demand
+from edgek.autoscaling.environment import ClusterEnvironment
+from edgek.autoscaling.policy import policy_of
+from edgek.autoscaling.sensors.interface import SensorError
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.node_liveness import Back, NodeLiveness
 from edgek.cluster.store.api import Create

@@ -6,10 +6,10 @@ from functools import partial
 import pytest
 import trio
 
-from edgek.agent.autoscaling.sensors.interface import SensorError
 from edgek.api.container import SecretKeySelector
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod, PodStatus
+from edgek.autoscaling.sensors.interface import SensorError
 
 KEY = SecretKeySelector(name="login", key="password")
 PASSWORD = "Open-Sesame"
@@ -95,4 +95,4 @@ async def failure(reader):
 
 def deadline(monkeypatch, seconds):
     for module in ("broker", "http_json", "scraping"):
-        monkeypatch.setattr(f"edgek.agent.autoscaling.sensors.{module}.TIMEOUT_S", seconds)
+        monkeypatch.setattr(f"edgek.autoscaling.sensors.{module}.TIMEOUT_S", seconds)

@@ -64,7 +64,7 @@ print(*sys.modules)
 """
 UNUSED = (
     "edgek.api.schema",
-    "edgek.agent.autoscaling",
+    "edgek.autoscaling",
     "edgek.storage.backup",
     "edgek.controllers.jobs",
     "edgek.controllers.storage.claim",

@@ -18,7 +18,7 @@ HOST = Host(config(), facts(), HealthRegistry(), lambda: "192.0.2.1")
 
 def gaps(kind, behaviour):
     needed = {"a Name column": any(c.format == "name" for c in behaviour.columns)}
-    # `edgek.agent.autoscaling` and `edgek.storage.replicas` write the statuses of their kinds.
+    # `edgek.autoscaling` and `edgek.storage.replicas` write the statuses of their kinds.
     if kind.status and kind.cls not in (*AUTOSCALERS, VolumeReplica):
         watched = (kind.cls in c.watches for c in behaviour.controllers(HOST))
         needed["a controller for its status"] = any(watched)

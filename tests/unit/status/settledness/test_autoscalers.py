@@ -5,10 +5,10 @@ import random
 
 import pytest
 
-from edgek.agent.autoscaling import decision
-from edgek.agent.autoscaling.demand import Demand, _tolerated
-from edgek.agent.autoscaling.policy import policy_of
 from edgek.api.kinds.autoscaler import Autoscaler
+from edgek.autoscaling import decision
+from edgek.autoscaling.demand import Demand, _tolerated
+from edgek.autoscaling.policy import policy_of
 from tests.support.benches.controllerkit import deployment_yaml
 from tests.support.benches.historykit import HistoryBench
 from tests.unit.status.settledness.loops import ALICE, AUTOSCALER, scale, types

@@ -5,14 +5,14 @@ from functools import partial
 
 from attrs import evolve
 
-from edgek.agent.autoscaling import status
-from edgek.agent.autoscaling.decision import Decision
-from edgek.agent.autoscaling.demand import Demand
-from edgek.agent.autoscaling.policy import policy_of
 from edgek.api import levels, released_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.cluster import Member
 from edgek.api.kinds.autoscaler import PAUSED
+from edgek.autoscaling import status
+from edgek.autoscaling.decision import Decision
+from edgek.autoscaling.demand import Demand
+from edgek.autoscaling.policy import policy_of
 from edgek.controllers.runtime.writes import put_status
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
 
