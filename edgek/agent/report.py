@@ -107,7 +107,7 @@ class Report:
         if behind is not None:
             health["objects"] = {"ok": False, "reason": "CatchingUp", "message": self._why(behind)}
         if not self.witness:
-            from edgek.agent.doctor import rootless  # Imported late to keep the idle agent small.
+            from edgek.agent.host_checks import rootless  # An idle agent does not need its memory.
 
             if errors := rootless.own_errors():
                 message = "\n".join(map(str, errors))

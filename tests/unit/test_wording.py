@@ -33,7 +33,7 @@ FOREIGN = {
     "procedures.backups.age": 1,
     "cli.root": 1,
     "agent.configload": 1,
-    "agent.doctor.fencer": 1,
+    "procedures.doctor.fencer": 1,
     "status.explain.start_errors": 1,
     "images.advice": 11,
     "images.manager": 1,

@@ -79,7 +79,7 @@ def agent(file: Path | None, log_level: str, **flags: Any) -> None:
     Each setting can be a flag, an environment variable (EDGEK_POD_CIDR=...), or a line in the file
     (pod_cidr = "...").
     """
-    from edgek.agent.doctor import start
+    from edgek.agent.host_checks import start
     from edgek.util import memory
 
     memory.prepare()

@@ -82,9 +82,9 @@ def doctor(file: Path | None, form: str) -> None:
 
 def _examine(file: Path | None) -> _Report:
     try:
-        from edgek.agent.doctor import checks, facts, fencer, platform
+        from edgek.procedures.doctor import checks, facts, fencer, platform
     except ImportError:
-        from edgek.agent.doctor import programs
+        from edgek.procedures.doctor import programs
 
         python, _, error = programs.read_python()
         if not error:

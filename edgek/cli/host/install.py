@@ -183,7 +183,7 @@ def _way_back() -> str:
 
 def _check_platform() -> None:
     """Print this host's limits. Raise InstallError if no pod can run on a new installation."""
-    from edgek.agent.doctor import platform, programs
+    from edgek.procedures.doctor import platform, programs
 
     with contextlib.suppress(PermissionError):  # The next step asks for root.
         if refusals.settings().get("witness"):

@@ -37,9 +37,9 @@ def find(plan: ProjectPlan) -> list[Doc]:
     """Add the grants that the project needs to the plan.
 
     Return the objects as they will be once the grants are given."""
-    from edgek.agent.doctor import platform
     from edgek.host.install.grants import ledger
     from edgek.procedures.adopt.needs import firewall  # These load only on Linux.
+    from edgek.procedures.doctor import platform
 
     host = cluster.host(plan.record.namespace)
     warnings = [it for it in plan.source.project.warnings if not _is_about_build(it)]

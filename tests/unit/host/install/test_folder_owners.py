@@ -14,7 +14,6 @@ import pytest
 from attrs import evolve
 from click.testing import CliRunner
 
-from edgek.agent.doctor import checks, facts
 from edgek.cli.grants import folder as cli
 from edgek.cli.grants import group
 from edgek.config import Config
@@ -22,6 +21,7 @@ from edgek.host.install.grants import folder, folder_files, idmap, ledger
 from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import Folder
 from edgek.host.mounts.table import Entry
+from edgek.procedures.doctor import checks, facts
 from edgek.procedures.hosts import grants_lock
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of several owners need root")

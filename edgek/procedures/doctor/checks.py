@@ -9,14 +9,15 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.agent.doctor import disks, fencer, image_store, platform, rootless, start
-from edgek.agent.doctor.programs import broken_python
+from edgek.agent.host_checks import rootless, start
 from edgek.api.grant import DOCKER, host_command
 from edgek.config import Config, Encryption
 from edgek.host.facts.disk import Lack
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
 from edgek.host.install.packages import Package
 from edgek.network import firewall, lan
+from edgek.procedures.doctor import disks, fencer, image_store, platform
+from edgek.procedures.doctor.programs import broken_python
 from edgek.util.classes import frozen
 from edgek.util.safe_text import shown
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.agent.doctor.start import user_name
+from edgek.agent.host_checks.start import user_name
 from edgek.host.facts.findings import ERROR, WARNING, Finding
 from edgek.host.install import packages
 from edgek.host.install.packages import Package

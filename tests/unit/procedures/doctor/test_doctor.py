@@ -17,9 +17,8 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.agent import daemon
-from edgek.agent.doctor import checks, facts, fencer, rootless, start
-from edgek.agent.doctor.checks import Directory, Facts, Listener, PeerPort
-from edgek.agent.doctor.rootless import Cgroups, Rootless
+from edgek.agent.host_checks import rootless, start
+from edgek.agent.host_checks.rootless import Cgroups, Rootless
 from edgek.agent.report import Report
 from edgek.cli.host.agent import agent
 from edgek.cli.host.doctor import doctor
@@ -29,6 +28,8 @@ from edgek.config import Config
 from edgek.host.facts.health import HealthRegistry
 from edgek.host.install import packages, supervised
 from edgek.network.lan import Lan
+from edgek.procedures.doctor import checks, facts, fencer
+from edgek.procedures.doctor.checks import Directory, Facts, Listener, PeerPort
 
 ALL = frozenset({"cpu", "memory", "pids"})
 CONFIG = Config(node_name="n1")

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 
-from edgek.agent.doctor import start
+from edgek.agent.host_checks import start
 from edgek.host.facts.findings import ERROR, Finding
 from edgek.host.install.system import VENV
 

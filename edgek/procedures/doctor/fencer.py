@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.agent.doctor.programs import run
 from edgek.host.facts.findings import WARNING, Finding
+from edgek.procedures.doctor.programs import run
 
 UNIT = "edgek-fencer.service"
 

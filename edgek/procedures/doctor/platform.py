@@ -18,10 +18,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.agent.doctor import rootless
-from edgek.agent.doctor.programs import run
-from edgek.agent.doctor.rootless import IDS_WANTED, text
+from edgek.agent.host_checks import rootless
+from edgek.agent.host_checks.rootless import IDS_WANTED, text
 from edgek.host.facts.findings import ERROR, WARNING, Finding
+from edgek.procedures.doctor.programs import run
 
 PODMAN_MIN = (4, 3)
 _OLDEST = {"debian": (12,), "raspbian": (12,), "ubuntu": (23, 4)}  # The first with that Podman.

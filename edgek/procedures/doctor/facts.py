@@ -20,10 +20,8 @@ from typing import Any
 from attrs import evolve
 
 from edgek.agent.configload import FILE_DEFAULT, load
-from edgek.agent.doctor import disks, fencer, image_store, platform, rootless, start
-from edgek.agent.doctor.checks import Directory, Facts, Listener, PeerPort
-from edgek.agent.doctor.programs import podman_version, read_python, run
-from edgek.agent.doctor.rootless import text
+from edgek.agent.host_checks import rootless, start
+from edgek.agent.host_checks.rootless import text
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.hostports import ANY, is_loopback
 from edgek.cluster.security.identity import is_new
@@ -42,6 +40,9 @@ from edgek.network.foreign import filter_chains
 from edgek.network.links.host import Links
 from edgek.network.listeners import sockets
 from edgek.network.nftables.nfnl import Netfilter
+from edgek.procedures.doctor import disks, fencer, image_store, platform
+from edgek.procedures.doctor.checks import Directory, Facts, Listener, PeerPort
+from edgek.procedures.doctor.programs import podman_version, read_python, run
 from edgek.util.safe_text import decoded
 
 CONNECT_TIMEOUT_S = 2.0
