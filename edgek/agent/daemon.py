@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any
 import trio
 from attrs import evolve
 
-from edgek.agent import controllers, old_containers, transfers
+from edgek.agent import old_containers, transfers
 from edgek.agent.clustering import PROTOCOL as SYNC
 from edgek.agent.clustering import Cluster, ClusterTasks, LiveMembership, catch_up
 from edgek.agent.disks import Disks
@@ -37,6 +37,9 @@ from edgek.agent.peers.admin import ClusterAdmin
 from edgek.agent.peers.listener import HTTP, Handler
 from edgek.agent.peers.task import Peers
 from edgek.agent.report import Report
+from edgek.agent.wiring import deferred
+from edgek.agent.wiring import registry as wiring
+from edgek.agent.wiring.host import Host
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.levels import LEVEL
 from edgek.api.meta import ObjectKey
@@ -89,7 +92,6 @@ from edgek.server.port import Port
 from edgek.sources.filedrop import task as filedrop
 from edgek.sources.filedrop import upgrade
 from edgek.status.behaviours import registry as behaviours
-from edgek.status.behaviours.base import Host
 from edgek.status.settledness.monitor import Monitor
 from edgek.util import memory
 from edgek.util.on_demand import OnDemand
@@ -398,13 +400,13 @@ class _Agent:
         )
         run = partial(
             runtime.run,
-            later=controllers.later(host, self.cache),
+            later=deferred.later(host, self.cache),
             host=self.config.node_name,
             membership=self.membership,
             settle_s=self.config.settle_s,
             current=self.cluster.current,
         )
-        made = behaviours.controllers(host, defer=True)
+        made = wiring.controllers(host, defer=True)
         self.report.controllers = await workers.start(run, made, self.cache, store, time.time)
 
     async def start_network(self, workers: trio.Nursery, store: LmdbStore) -> None:

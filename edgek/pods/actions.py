@@ -34,6 +34,7 @@ from edgek.api.stored import digests, restarts
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import GOOD_IMAGES, WORKLOADS, Workload
 from edgek.cluster import accounts
+from edgek.controllers import start_errors
 from edgek.controllers.findings import top_workload
 from edgek.errors import (
     ConfigError,
@@ -85,7 +86,6 @@ from edgek.pods.host.devices import DeviceWatch, closed_devices
 from edgek.pods.lifecycle import ContainerLifecycle
 from edgek.pods.state import Context, PodState
 from edgek.pods.status import MESSAGE_CHARS_MAX
-from edgek.status.explain import start_errors
 from edgek.util.backoff import backoff_s
 from edgek.util.classes import evolve, frozen
 

@@ -29,6 +29,7 @@ from edgek.api.pod import (
 from edgek.api.podspec.devices import ClosedDevices, closed_by_container, closed_facts
 from edgek.api.podspec.hooks import POST_START_ERROR
 from edgek.api.podspec.qos import qos_of
+from edgek.controllers import start_errors
 from edgek.host.runtime.image_names import with_digest
 from edgek.host.runtime.model import (
     ContainerKind,
@@ -40,7 +41,6 @@ from edgek.host.runtime.model import (
     WaitingReason,
 )
 from edgek.host.runtime.podman.payload import unenforced
-from edgek.status.explain import start_errors
 from edgek.util.classes import evolve, field, frozen
 
 MESSAGE_CHARS_MAX = 4096  # as Kubernetes bounds a termination message

@@ -1,6 +1,6 @@
 """What edgek says about objects: whether they have settled, why not, and what to do. And to whom.
 
-behaviours/     each kind's verdict, columns and description, and the list of its controllers
+behaviours/     each kind's verdict, columns and description
 explain/        the causes and remedies that verdicts share, `why`, and dry runs
 words/          causes as the owner of a Compose project reads them
 reports/        the answers about projects, failovers, starts and newer images

@@ -34,7 +34,7 @@ FOREIGN = {
     "cli.root": 1,
     "agent.configload": 1,
     "procedures.doctor.fencer": 1,
-    "status.explain.start_errors": 1,
+    "controllers.start_errors": 1,
     "images.advice": 11,
     "images.manager": 1,
     "images.rate_limits": 1,

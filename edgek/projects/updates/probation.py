@@ -2,7 +2,7 @@
 
     Probation     It begins with a new template or a retry, before any pod is replaced.
     Passed        Its pods have been ready for long enough. It is now the good template.
-    RolledBack    A pod's node has reported a fault (`behaviours/faults.py`). The controller runs
+    RolledBack    A pod's node has reported a fault (`faults.py`). The controller runs
                   the good template (`as_run`) until the spec has another one or a person retries.
 
 Only a template on probation is judged, so a rollback cannot cause another one.

@@ -165,7 +165,6 @@ BACKUP_SCHEDULE = Behaviour(
     settled=_settled,
     why=_why,
     loop=_loop,
-    controllers=lambda host: [home.controller(BackupSchedule, host.config.node_name)],
     columns=(
         NAME,
         Column("Schedule", at("spec", "schedule")),

@@ -146,7 +146,6 @@ def _of_template(column: Column) -> Column:
 
 CRON_JOB = Behaviour(
     kind=CronJob,
-    controllers=lambda host: [controller.make(host.config.node_name)],
     settled=_settled,
     why=_why,
     loop=_loop,

@@ -16,7 +16,6 @@ from edgek.cluster.store.api import Document
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, named
 from edgek.controllers.workloads import daemonset, history
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
-from edgek.projects.updates.controller import with_updates
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import all_ready_s, because_of, refused, waited_for, worst_pod
 from edgek.status.behaviours.replicaset import pods_status
@@ -149,9 +148,6 @@ def _dry_run(ds: DaemonSet, snapshot: Snapshot) -> PodSet:
 
 DAEMON_SET = Behaviour(
     kind=DaemonSet,
-    controllers=lambda host: [
-        with_updates(daemonset.make(host.config.node_name), DaemonSet, host.config.node_name)
-    ],
     settled=_settled,
     why=_why,
     describe=_describe,

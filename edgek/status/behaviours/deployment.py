@@ -17,14 +17,12 @@ from edgek.controllers.policies import is_lost
 from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, named, seconds_since
 from edgek.controllers.workloads import progress, rollout
 from edgek.controllers.workloads.deployment import (
-    CONTROLLER,
     REVISION,
     find_new,
     new_set,
     overlapping,
     revision_of,
 )
-from edgek.projects.updates.controller import with_updates
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import (
     all_ready_s,
@@ -230,7 +228,6 @@ def _dry_run(d: Deployment, snapshot: Snapshot) -> PodSet | None:
 
 DEPLOYMENT = Behaviour(
     kind=Deployment,
-    controllers=lambda host: [with_updates(CONTROLLER, Deployment, host.config.node_name)],
     settled=_settled,
     why=_why,
     describe=_describe,

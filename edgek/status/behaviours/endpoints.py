@@ -1,4 +1,4 @@
-"""Endpoints: their controller, and how they are shown."""
+"""How Endpoints are judged and shown."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from edgek.api.kinds.endpoints import Endpoints
 from edgek.api.kinds.service import Service
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.networking.mirroring import CONTROLLER
 from edgek.controllers.settled import SETTLED, UNSETTLED, Settled, seconds_since
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
@@ -50,7 +49,6 @@ def _describe(page: Page, doc: Document, _reader: Reader, _now: float) -> None:
 
 ENDPOINTS = Behaviour(
     kind=Endpoints,
-    controllers=lambda host: [CONTROLLER],
     settled=_settled,
     describe=_describe,
     columns=(NAME, Column("Endpoints", _column), AGE),

@@ -22,7 +22,6 @@ from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute, ParentReferen
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.networking import gateway as controllers
 from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Settled, at_rest, named
 from edgek.network.routes import gateway_backends, gateway_rules, gateways
 from edgek.network.routes.model import Problem
@@ -247,13 +246,11 @@ GATEWAY_CLASS = Behaviour(
     kind=GatewayClass,
     columns=(NAME, *_COLUMNS[GatewayClass.KIND], AGE),
     describe=_describe,
-    controllers=lambda host: [controllers.CLASSES],
 )
 GATEWAY = Behaviour(
     kind=Gateway,
     columns=(NAME, *_COLUMNS[Gateway.KIND], AGE),
     describe=_describe,
-    controllers=lambda host: [controllers.GATEWAYS],
     settled=_gateway_settled,
     why=_gateway_why,
 )
@@ -261,7 +258,6 @@ HTTP_ROUTE = Behaviour(
     kind=HTTPRoute,
     columns=(NAME, *_COLUMNS[HTTPRoute.KIND], AGE),
     describe=_describe,
-    controllers=lambda host: [controllers.ROUTES],
     settled=_route_settled,
     why=_route_why,
 )
@@ -269,7 +265,6 @@ BACKEND_TLS_POLICY = Behaviour(
     kind=BackendTLSPolicy,
     columns=(NAME, *_COLUMNS[BackendTLSPolicy.KIND], AGE),
     describe=_describe,
-    controllers=lambda host: [controllers.POLICIES],
     settled=_policy_settled,
 )
 _FROM = _listed("From", "spec", "from", "namespace", "kind")

@@ -111,7 +111,6 @@ GIT_SOURCE: Behaviour = Behaviour(
     settled=_settled,
     why=_why,
     describe=_describe,
-    controllers=lambda host: [home.controller(GitSource, host.config.node_name)],
     columns=(
         NAME,
         Column("URL", lambda doc, _: _spec(doc, "url")),

@@ -16,7 +16,6 @@ from edgek.api.kinds.ingress_annotations import ignored_message
 from edgek.api.meta import Object
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.networking.ingress import CONTROLLER
 from edgek.controllers.settled import (
     NAMED_MAX,
     SETTLED,
@@ -194,7 +193,6 @@ def _ingress_state(doc: Document, _: float) -> str:
 
 INGRESS = Behaviour(
     kind=Ingress,
-    controllers=lambda host: [CONTROLLER],
     settled=_settled,
     why=_why,
     columns=(

@@ -9,9 +9,9 @@ from edgek.api.kinds.issuer import DEFAULT, AnyIssuer, ClusterIssuer, Issuer
 from edgek.api.machinery.times import epoch_to_wire
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.certificates import attempts, controller, for_routes, issuers, renewal
+from edgek.controllers.certificates import attempts, issuers, renewal
 from edgek.controllers.partition.home import home_of
-from edgek.status.behaviours.base import Behaviour, Host
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
@@ -55,18 +55,10 @@ def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
             page.field(label, value)
 
 
-def _attempts(host: Host) -> attempts.Attempts:
-    return attempts.Attempts(host.config.node_name, host.perform)
-
-
 def _issuer(cls: type[AnyIssuer], *more: Column) -> Behaviour:
     kind = Column("Type", lambda doc, _: next(iter(doc.get("spec") or ()), NONE))
     return Behaviour(
         kind=cls,
-        controllers=lambda host: [
-            issuers.controller(cls, _attempts(host)),
-            for_routes.controller(cls, host.config.node_name),
-        ],
         settled=issuers.verdict,
         why=_why,
         describe=_describe,
@@ -78,7 +70,6 @@ ISSUER = _issuer(Issuer)
 CLUSTER_ISSUER = _issuer(ClusterIssuer, Column("Default", _default))
 CERTIFICATE = Behaviour(
     kind=Certificate,
-    controllers=lambda host: [controller.controller(_attempts(host))],
     settled=renewal.verdict,
     why=_why,
     describe=_describe,

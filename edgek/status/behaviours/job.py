@@ -18,8 +18,9 @@ from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
 from edgek.controllers.policies import is_lost
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.controllers.start_errors import last_exit
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.pod import last_exit, refused, waited_for, worst_pod
+from edgek.status.behaviours.pod import refused, waited_for, worst_pod
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of
 from edgek.status.explain.loops import ControlLoop
@@ -224,7 +225,6 @@ def _dry_run(job: Job, snapshot: Snapshot) -> PodSet:
 
 JOB: Behaviour = Behaviour(
     kind=Job,
-    controllers=lambda host: [controller.make(host.config.node_name)],
     settled=_settled,
     why=_why,
     loop=_loop,

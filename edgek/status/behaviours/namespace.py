@@ -9,7 +9,6 @@ from edgek.api.stored import project_record
 from edgek.api.stored.project_record import MOVING, RESTORING
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.lifecycle.namespace import CONTROLLER
 from edgek.controllers.settled import UNSETTLED, Settled, at_rest
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
@@ -46,7 +45,6 @@ def namespace_phase(doc: Document) -> str:
 
 NAMESPACE = Behaviour(
     kind=Namespace,
-    controllers=lambda host: [CONTROLLER],
     settled=_settled,
     describe=_describe,
     columns=(

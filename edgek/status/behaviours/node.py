@@ -37,12 +37,7 @@ from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies
 from edgek.controllers.claims.known_copies import recover_command
 from edgek.controllers.claims.space import room_bytes
-from edgek.controllers.ipam import member
 from edgek.controllers.nodes import disk_pressure
-from edgek.controllers.nodes.node import make
-from edgek.controllers.partition import switched_off
-from edgek.controllers.runtime.types import Controller
-from edgek.controllers.scheduler import older_members
 from edgek.controllers.scheduling.demand import NodeUsage, demand, room
 from edgek.controllers.settled import (
     NAMED_MAX,
@@ -55,7 +50,7 @@ from edgek.controllers.settled import (
     seconds_since,
 )
 from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
-from edgek.status.behaviours.base import Behaviour, Host
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import shortages
 from edgek.status.explain.why import ago
 from edgek.status.printers.describe import Reader, created
@@ -79,29 +74,6 @@ _PRESSURES = {
     "MemoryPressure": "memory",
     "PIDPressure": "process IDs",
 }
-
-
-def _controllers(host: Host) -> Iterator[Controller]:
-    yield make(
-        host.config,
-        host.facts,
-        host.health,
-        host.address,
-        host.me,
-        host.allocations,
-        devices=host.devices,
-        ipv6=host.ipv6,
-        attached=host.attached,
-        grants=host.grants,
-    )
-    yield disk_pressure.make(host.config.node_name)
-
-
-def _member_controllers(host: Host) -> Iterator[Controller]:
-    yield switched_off.make(host.config.node_name)
-    yield older_members.make(host.config.node_name)
-    if host.me is not None and host.allocations is not None:
-        yield member.make(host.config, host.me, host.allocations, host.advertised_key)
 
 
 def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
@@ -401,7 +373,6 @@ def _node_info(field: str) -> Cell:
 
 NODE = Behaviour(
     kind=Node,
-    controllers=_controllers,
     settled=_settled,
     why=_why,
     describe=_describe,
@@ -422,6 +393,5 @@ NODE = Behaviour(
 
 MEMBER = Behaviour(
     kind=Member,
-    controllers=_member_controllers,
     columns=(NAME, AGE),
 )

@@ -103,7 +103,6 @@ def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:
 
 NOTIFIER = Behaviour(
     kind=Notifier,
-    controllers=lambda host: [status.CONTROLLER],
     settled=_settled,
     why=_why,
     describe=_describe,

@@ -1,4 +1,4 @@
-"""Pods: scheduling and clean-up, and how the state of a pod is explained."""
+"""How the state of a pod is judged and explained."""
 
 from __future__ import annotations
 
@@ -49,15 +49,9 @@ from edgek.cluster.cache.history import CYCLES, Finding
 from edgek.cluster.cache.node_liveness import away_since, is_back
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers import findings
-from edgek.controllers.claims import ephemeral
 from edgek.controllers.claims.folders import is_removed
 from edgek.controllers.findings import CRASHES, NOT_A_CRASH, top_workload, unready_since
-from edgek.controllers.lifecycle import podgc
-from edgek.controllers.nodes import image_moves, taint_eviction, voter_warning
-from edgek.controllers.partition import failover
 from edgek.controllers.policies import away_message, cut_off_message, lan_policy, policies_of
-from edgek.controllers.runtime.types import DONE, Controller, Result
-from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.scheduler.needs import lacking, lowest_port
 from edgek.controllers.scheduler.placement import place
 from edgek.controllers.scheduler.priority import SCHEDULED, is_missing, is_of_job, is_queued
@@ -73,13 +67,19 @@ from edgek.controllers.settled import (
     oscillating,
     seconds_since,
 )
+from edgek.controllers.start_errors import (
+    MESSAGE_CHARS_MAX,
+    NO_IMAGE,
+    last_exit,
+    waits_for_a_person,
+)
 from edgek.controllers.workloads.replicaset import REPLACES, SLOT
 from edgek.projects import wording
-from edgek.status.behaviours.base import Behaviour, Host
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import remedies
 from edgek.status.explain.dry_run import PodSet, pod_set
-from edgek.status.explain.remedies import GRACE_S, LOCAL_IMAGE, NO_IMAGE
+from edgek.status.explain.remedies import GRACE_S, LOCAL_IMAGE
 from edgek.status.explain.why import PODS_SHOWN_MAX, ago
 from edgek.status.printers import describe_pods
 from edgek.status.printers.pod_summary import pod_ready, pod_restarts, pod_status
@@ -109,39 +109,8 @@ STUCK_WAITING = frozenset(
         podstate.IMAGE_UNDONE,
     )
 )
-MESSAGE_CHARS_MAX = 300  # of a termination message or a waiting message
 NODES_SHOWN_MAX = 5  # nodes listed with their scores or readiness
 POLICIES_SHOWN_MAX = 3  # policies listed for one pod
-
-
-def _controllers(host: Host) -> Iterator[Controller]:
-    name = host.config.node_name
-    yield ephemeral.make(name)
-    yield from (scheduler.make(name), podgc.make(name), taint_eviction.make())
-    yield from (_device_moves(name), image_moves.make(name))
-    if host.voters is not None:
-        yield from (failover.make(name, host.voters), voter_warning.make(host.voters))
-
-
-def _device_moves(node: str) -> Controller:
-    def lack(pod: Pod) -> Condition | None:
-        types = (DEVICES_ATTACHED, DEVICES_ACCESSIBLE) if pod.spec.node_name == node else ()
-        return next((c for c in pod.status.conditions if c.type in types), None)
-
-    def keys(changed: Pod | Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        """A pod that ends elsewhere may free a device."""
-        ended = not isinstance(changed, Pod) or not podstate.is_active(changed)
-        pods = (changed,) if isinstance(changed, Pod) and not ended else snapshot.on_node(node)
-        return (pod.key for pod in pods if lack(pod))
-
-    def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
-        from edgek.controllers.nodes import device_moves
-
-        pod = snapshot.get(Pod, key.namespace, key.name)
-        found = lack(pod) if pod is not None else None
-        return device_moves.reconcile(pod, found, snapshot, now) if pod and found else DONE
-
-    return Controller("devices", reconcile, {Pod: keys, Node: keys}, local=True)
 
 
 def _dry_run(pod: Pod, snapshot: Snapshot) -> PodSet:
@@ -292,7 +261,7 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     for container in podstate.container_statuses(pod):
         if (waiting := container.state.waiting) is None:
             continue
-        lacks = remedies.waits_for_a_person(waiting)
+        lacks = waits_for_a_person(waiting)
         if waiting.reason in STUCK_WAITING or (lacks and since_s >= GRACE_S):
             verdict = remedies.waiting(pod, container, snapshot)
             return evolve(verdict, reason=_stuck(container), since_s=since_s, findings=loops)
@@ -466,17 +435,6 @@ def _is_done(container: ContainerStatus, pod: Pod) -> bool:
     once = container.ready or pod.spec.restart_policy in ("OnFailure", "Never")
     once = once or podstate.has_ended(pod, container)
     return ended is not None and not ended.exit_code and once
-
-
-def last_exit(container: ContainerStatus) -> str:
-    """Describe the latest exit, with the runtime's error or the termination message."""
-    ended = container.state.terminated or container.last_state.terminated
-    if ended is None:
-        return "last exit unknown"
-    signal = f", signal {ended.signal}" if ended.signal else ""
-    detail = (ended.message or "").strip().partition("\n")[0][:MESSAGE_CHARS_MAX]
-    message = f": {detail}" if detail else ""
-    return f"last exit code {ended.exit_code}{signal} ({ended.reason or 'no reason'}){message}"
 
 
 def _last_exits(pod: Pod) -> str:
@@ -813,7 +771,6 @@ def waited_for(pods: tuple[Pod, ...], snapshot: Snapshot, now: float) -> Iterato
 
 POD = Behaviour(
     kind=Pod,
-    controllers=_controllers,
     settled=_settled,
     why=_why,
     describe=lambda page, doc, _, now: describe_pods.pod(page, doc, now),

@@ -76,7 +76,6 @@ def _describe_range(page: Page, doc: Document, _reader: Reader, _now: float) -> 
 
 RESOURCE_QUOTA = Behaviour(
     kind=ResourceQuota,
-    controllers=lambda host: [controller.CONTROLLER],
     settled=_settled,
     why=_why,
     describe=_describe_quota,

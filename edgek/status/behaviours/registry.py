@@ -5,7 +5,7 @@ A behaviour is imported when it is first needed, so that a kind without objects 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from functools import cache
 from pkgutil import resolve_name
 from typing import Any
@@ -24,110 +24,79 @@ from edgek.api.stored.update_record import as_run, stamped, update_of
 from edgek.api.workload import MOVED_FROM, Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import findings
-from edgek.controllers.lifecycle import gc
 from edgek.controllers.policies import is_rebalanced
-from edgek.controllers.runtime.disruptions import TRACKING
-from edgek.controllers.runtime.types import Controller
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, Summary, judge
-from edgek.status.behaviours.base import Behaviour, Host
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
 from edgek.status.explain.causes import summary_of
-from edgek.util.classes import evolve, frozen
+from edgek.util.classes import evolve
 
-
-@frozen
-class Entry:
-    """Where a kind's behaviour is defined, and when its controllers start.
-
-    They start with the first object of the kind or of `also_for`, or the first pod that has
-    `finalizer`.
-    """
-
-    path: str  # "module:NAME" in this package
-    at_start: bool = False  # They start with the agent, and its status always lists them.
-    finalizer: str = ""  # one that they must remove from pods
-    also_for: tuple[type[Object], ...] = ()  # other kinds whose objects they look after
-    for_part_time: bool = False  # They also start with the first part-time host.
-
-
-# `edgek status` lists unsettled objects in this order, so causes come before their effects.
+# Each is "module:NAME" in this package. `edgek status` lists unsettled objects in this order, so
+# causes come before their effects.
 BEHAVIOURS = {
-    "Node": Entry("node:NODE", at_start=True),
-    "Image": Entry("image:IMAGE"),
-    "PersistentVolume": Entry("storage:VOLUME"),
-    "PersistentVolumeClaim": Entry("storage:CLAIM"),
-    "VolumeReplica": Entry("volumereplica:VOLUME_REPLICA"),
-    "ReplicaPolicy": Entry("replicapolicy:REPLICA_POLICY"),
-    "ResourceQuota": Entry("quotas:RESOURCE_QUOTA"),
-    "LimitRange": Entry("quotas:LIMIT_RANGE"),
-    "IPAddressPool": Entry("addresspool:ADDRESS_POOL"),
-    "L2Advertisement": Entry("addresspool:L2_ADVERTISEMENT"),
-    "Pod": Entry("pod:POD", at_start=True),
-    "Service": Entry("service:SERVICE", at_start=True),
-    "ReplicaSet": Entry("replicaset:REPLICA_SET", at_start=True),
-    "ReplicationController": Entry("replicationcontroller:REPLICATION_CONTROLLER"),
-    "Deployment": Entry("deployment:DEPLOYMENT", at_start=True),
-    "StatefulSet": Entry("statefulset:STATEFUL_SET"),
-    "Job": Entry("job:JOB", finalizer=TRACKING),
-    "CronJob": Entry("cronjob:CRON_JOB"),
-    "DaemonSet": Entry("daemonset:DAEMON_SET"),
-    "Autoscaler": Entry("autoscaler:AUTOSCALER"),
-    "HorizontalPodAutoscaler": Entry("autoscaler:HORIZONTAL_POD_AUTOSCALER"),
-    "ClusterIssuer": Entry("issuance:CLUSTER_ISSUER"),
-    "Issuer": Entry("issuance:ISSUER"),
-    "Certificate": Entry("issuance:CERTIFICATE"),
-    "GatewayClass": Entry("gateway:GATEWAY_CLASS"),
-    "ReferenceGrant": Entry("gateway:REFERENCE_GRANT"),
-    "BackendTLSPolicy": Entry("gateway:BACKEND_TLS_POLICY"),
-    "Gateway": Entry("gateway:GATEWAY"),
-    "HTTPRoute": Entry("gateway:HTTP_ROUTE"),
-    "IngressRoute": Entry("ingressroute:INGRESS_ROUTE"),
-    "Middleware": Entry("middleware:MIDDLEWARE"),
-    "Ingress": Entry("ingress:INGRESS", at_start=True),
-    "BackupSchedule": Entry("backupschedule:BACKUP_SCHEDULE"),
-    "GitSource": Entry("gitsource:GIT_SOURCE"),
-    "RestorePoint": Entry("restorepoint:RESTORE_POINT"),
-    "ProjectHistory": Entry("restorepoint:PROJECT_HISTORY"),
-    "Notifier": Entry("notifier:NOTIFIER"),
-    "Namespace": Entry("namespace:NAMESPACE", at_start=True),
-    "Member": Entry("node:MEMBER", at_start=True),
-    "EndpointSlice": Entry("service:ENDPOINT_SLICE", at_start=True),
-    "User": Entry("user:USER"),
-    "Endpoints": Entry("endpoints:ENDPOINTS"),
-    "IngressClass": Entry("ingress:INGRESS_CLASS"),
-    "ConfigMap": Entry("config:CONFIG_MAP"),
-    "Secret": Entry("config:SECRET"),
-    "ServiceAccount": Entry("serviceaccount:SERVICE_ACCOUNT"),
-    "Role": Entry("rbac:ROLE"),
-    "ClusterRole": Entry("rbac:CLUSTER_ROLE"),
-    "RoleBinding": Entry("rbac:BINDING"),
-    "ClusterRoleBinding": Entry("rbac:CLUSTER_BINDING"),
-    "ControllerRevision": Entry("controllerrevision:CONTROLLER_REVISION"),
-    "Event": Entry("event:EVENT"),
-    "PodDisruptionBudget": Entry("policies:DISRUPTION_BUDGET", at_start=True),
-    "NetworkPolicy": Entry("policies:NETWORK_POLICY"),
-    "PriorityClass": Entry("policies:PRIORITY_CLASS"),
-    "RuntimeClass": Entry("runtimeclass:RUNTIME_CLASS"),
-    "WorkloadPolicy": Entry(
-        "policies:WORKLOAD_POLICY", also_for=(ProjectHistory,), for_part_time=True
-    ),
-    "StorageClass": Entry("storage:STORAGE_CLASS"),
+    "Node": "node:NODE",
+    "Image": "image:IMAGE",
+    "PersistentVolume": "storage:VOLUME",
+    "PersistentVolumeClaim": "storage:CLAIM",
+    "VolumeReplica": "volumereplica:VOLUME_REPLICA",
+    "ReplicaPolicy": "replicapolicy:REPLICA_POLICY",
+    "ResourceQuota": "quotas:RESOURCE_QUOTA",
+    "LimitRange": "quotas:LIMIT_RANGE",
+    "IPAddressPool": "addresspool:ADDRESS_POOL",
+    "L2Advertisement": "addresspool:L2_ADVERTISEMENT",
+    "Pod": "pod:POD",
+    "Service": "service:SERVICE",
+    "ReplicaSet": "replicaset:REPLICA_SET",
+    "ReplicationController": "replicationcontroller:REPLICATION_CONTROLLER",
+    "Deployment": "deployment:DEPLOYMENT",
+    "StatefulSet": "statefulset:STATEFUL_SET",
+    "Job": "job:JOB",
+    "CronJob": "cronjob:CRON_JOB",
+    "DaemonSet": "daemonset:DAEMON_SET",
+    "Autoscaler": "autoscaler:AUTOSCALER",
+    "HorizontalPodAutoscaler": "autoscaler:HORIZONTAL_POD_AUTOSCALER",
+    "ClusterIssuer": "issuance:CLUSTER_ISSUER",
+    "Issuer": "issuance:ISSUER",
+    "Certificate": "issuance:CERTIFICATE",
+    "GatewayClass": "gateway:GATEWAY_CLASS",
+    "ReferenceGrant": "gateway:REFERENCE_GRANT",
+    "BackendTLSPolicy": "gateway:BACKEND_TLS_POLICY",
+    "Gateway": "gateway:GATEWAY",
+    "HTTPRoute": "gateway:HTTP_ROUTE",
+    "IngressRoute": "ingressroute:INGRESS_ROUTE",
+    "Middleware": "middleware:MIDDLEWARE",
+    "Ingress": "ingress:INGRESS",
+    "BackupSchedule": "backupschedule:BACKUP_SCHEDULE",
+    "GitSource": "gitsource:GIT_SOURCE",
+    "RestorePoint": "restorepoint:RESTORE_POINT",
+    "ProjectHistory": "restorepoint:PROJECT_HISTORY",
+    "Notifier": "notifier:NOTIFIER",
+    "Namespace": "namespace:NAMESPACE",
+    "Member": "node:MEMBER",
+    "EndpointSlice": "service:ENDPOINT_SLICE",
+    "User": "user:USER",
+    "Endpoints": "endpoints:ENDPOINTS",
+    "IngressClass": "ingress:INGRESS_CLASS",
+    "ConfigMap": "config:CONFIG_MAP",
+    "Secret": "config:SECRET",
+    "ServiceAccount": "serviceaccount:SERVICE_ACCOUNT",
+    "Role": "rbac:ROLE",
+    "ClusterRole": "rbac:CLUSTER_ROLE",
+    "RoleBinding": "rbac:BINDING",
+    "ClusterRoleBinding": "rbac:CLUSTER_BINDING",
+    "ControllerRevision": "controllerrevision:CONTROLLER_REVISION",
+    "Event": "event:EVENT",
+    "PodDisruptionBudget": "policies:DISRUPTION_BUDGET",
+    "NetworkPolicy": "policies:NETWORK_POLICY",
+    "PriorityClass": "policies:PRIORITY_CLASS",
+    "RuntimeClass": "runtimeclass:RUNTIME_CLASS",
+    "WorkloadPolicy": "policies:WORKLOAD_POLICY",
+    "StorageClass": "storage:STORAGE_CLASS",
 }
 
 
 def behaviour_of(kind: Kind) -> Behaviour:
     return _load(kind.name)
-
-
-def controllers(host: Host, *, defer: bool = False) -> tuple[Controller, ...]:
-    """Build this host's controllers, or with `defer` only those that start with the agent.
-
-    A witness has no Node and only looks after its Member.
-    """
-    if host.config.witness:
-        return tuple(controllers_of("Member", host))
-    kinds = (name for name, entry in BEHAVIOURS.items() if entry.at_start or not defer)
-    return (*(made for kind in kinds for made in controllers_of(kind, host)), gc.CONTROLLER)
 
 
 class _Pass:
@@ -289,9 +258,5 @@ def simulate_scheduling(
 
 @cache
 def _load(kind: str) -> Behaviour:
-    behaviour: Behaviour = resolve_name(f"edgek.status.behaviours.{BEHAVIOURS[kind].path}")
+    behaviour: Behaviour = resolve_name(f"edgek.status.behaviours.{BEHAVIOURS[kind]}")
     return behaviour
-
-
-def controllers_of(kind: str, host: Host) -> Iterable[Controller]:
-    return _load(kind).controllers(host)

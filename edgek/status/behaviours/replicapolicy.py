@@ -53,6 +53,5 @@ REPLICA_POLICY = Behaviour(
     kind=ReplicaPolicy,
     settled=_settled,
     why=_why,
-    controllers=lambda host: [replica_policy.make(host.config.node_name)],
     columns=(NAME, Column("Interval", at("spec", "interval")), AGE),
 )

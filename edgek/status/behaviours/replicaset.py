@@ -15,7 +15,7 @@ from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.cluster.store.api import Document
 from edgek.controllers.policies import is_lost
 from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, seconds_since
-from edgek.controllers.workloads import progress, replicaset
+from edgek.controllers.workloads import progress
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import (
@@ -120,7 +120,6 @@ def _ready(doc: Document, _: float) -> str:
 READY = Column("Ready", _ready)  # of the workloads that roll out replicas
 REPLICA_SET = Behaviour(
     kind=ReplicaSet,
-    controllers=lambda host: [replicaset.make(host.config.node_name)],
     settled=_settled,
     why=_why,
     describe=_describe,

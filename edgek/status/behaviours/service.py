@@ -30,8 +30,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.networking.endpoints import CONTROLLER, owned_slices
-from edgek.controllers.networking.service import make
+from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.networking.shared_addresses import awaits_consent, obstacle, ungranted
 from edgek.controllers.settled import UNSETTLED, Settled, named, seconds_since
 from edgek.network.backends import selected_pods, sockets_of, target_port
@@ -344,7 +343,6 @@ def _slice_endpoints(doc: Document, _: float) -> str:
 
 SERVICE = Behaviour(
     kind=Service,
-    controllers=lambda host: [make(host.config, host.me, host.allocations)],
     settled=_settled,
     why=_why,
     describe=_describe,
@@ -363,7 +361,6 @@ SERVICE = Behaviour(
 
 ENDPOINT_SLICE = Behaviour(
     kind=EndpointSlice,
-    controllers=lambda host: [CONTROLLER],
     describe=_endpoint_slice,
     columns=(
         NAME,

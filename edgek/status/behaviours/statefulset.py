@@ -18,10 +18,8 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.partition import home
 from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, named
-from edgek.controllers.workloads import statefulset
 from edgek.controllers.workloads.statefulset import State, observe, plan, status_of
 from edgek.controllers.workloads.statefulset_pods import missing_claims, pod_name
-from edgek.projects.updates.controller import with_updates
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import (
     all_ready_s,
@@ -191,9 +189,6 @@ def _dry_run(sts: StatefulSet, snapshot: Snapshot) -> PodSet:
 
 STATEFUL_SET = Behaviour(
     kind=StatefulSet,
-    controllers=lambda host: [
-        with_updates(statefulset.make(host.config.node_name), StatefulSet, host.config.node_name)
-    ],
     settled=_settled,
     why=_why,
     describe=_describe,

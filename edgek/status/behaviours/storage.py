@@ -1,4 +1,4 @@
-"""Claims, volumes and storage classes: their controllers, and how their state is explained."""
+"""Claims, volumes and storage classes: how their state is judged and explained."""
 
 from __future__ import annotations
 
@@ -385,7 +385,6 @@ def _class_settled(it: StorageClass, snapshot: Snapshot, now: float) -> Settled:
 CLAIM = Behaviour(
     kind=PersistentVolumeClaim,
     columns=describe_storage.CLAIM_COLUMNS,
-    controllers=lambda host: [claim_controller.make(host.config.node_name)],
     settled=_claim_settled,
     why=_why_claim,
     describe=describe_storage.claim,
@@ -393,7 +392,6 @@ CLAIM = Behaviour(
 VOLUME = Behaviour(
     kind=PersistentVolume,
     columns=describe_storage.VOLUME_COLUMNS,
-    controllers=lambda host: [volume_controller.make(host.config.node_name)],
     settled=lambda volume, snapshot, now: _settled(_volume_state(volume, snapshot), volume, now),
     why=_why_volume,
     describe=describe_storage.volume,

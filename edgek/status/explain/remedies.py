@@ -24,6 +24,7 @@ from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers import start_errors
 from edgek.controllers.claims.matching import why_unmatched
 from edgek.controllers.claims.problems import why_unusable
 from edgek.controllers.claims.replicas import is_removed
@@ -36,22 +37,10 @@ from edgek.controllers.scheduling.topology import Topology
 from edgek.controllers.settled import UNSETTLED, Settled
 from edgek.controllers.workloads.moves import by_hand
 from edgek.projects import wording
-from edgek.status.explain import start_errors
 from edgek.util.humanize import binary_size, cores
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
-NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
-_LASTING = (
-    "MissingObject",
-    "MissingItem",
-    "HostPath",
-    "Share",
-    "Disk",
-    "Folder",
-    "RuntimeHandler",
-    "CdiSpec",
-)
 # What helps, by the code of the scheduler's refusal. The first that applies counts.
 _UNSCHEDULABLE = {
     "Architecture": "name another image: {edit}; or see why no host takes this one: {why}",
@@ -207,12 +196,6 @@ def unmountable(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
     return tuple(c.key for c in found if c.spec.volume_name in bad or why_unusable(c, snapshot))
 
 
-def waits_for_a_person(state: ContainerStateWaiting) -> bool:
-    """Return whether a container waits for something that only a person can provide."""
-    is_limited = bool(start_errors.limit_remedy(start_errors.cause_of(state)))
-    return is_limited or state.fact("cause") in _LASTING
-
-
 def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled:
     """Return the verdict, without its reason, for a container that cannot start."""
     state = container.state.waiting or ContainerStateWaiting()
@@ -220,7 +203,7 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
     edit, namespace = change(pod, snapshot), pod.key.namespace
     if reason in (podstate.NO_POINT, podstate.IMAGE_UNDONE, podstate.OVERTAKEN):
         return Settled(UNSETTLED, remedy=state.fact("remedy"))
-    if reason in NO_IMAGE:
+    if reason in start_errors.NO_IMAGE:
         specs = (*pod.spec.init_containers, *pod.spec.containers)
         image = next((c.image for c in specs if c.name == container.name), None) or container.image
         remedy = of_failed_pull(pod, snapshot)

@@ -25,15 +25,17 @@ from edgek.api.stored.restarts import CONFIG_HASH
 from edgek.api.stored.update_record import ROLLED_BACK, as_run, group_of, update_of, wanted
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers import start_errors
 from edgek.controllers.policies import is_lost
 from edgek.controllers.settled import PATIENCE_S, UNSETTLED, Settled
+from edgek.controllers.start_errors import last_exit
 from edgek.controllers.storage import losses
 from edgek.projects.start_report import Report, Stage, Start
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import group_state, migrations, next_update, rewind_limits
 from edgek.projects.updates.points import new_points, timeline
 from edgek.projects.updates.records import empty_points, versions
-from edgek.status.behaviours.pod import all_ready_s, awaited_images, last_exit
+from edgek.status.behaviours.pod import all_ready_s, awaited_images
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import open_updates, remedies
 
@@ -410,11 +412,11 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
     else:  # A large image may take longer than a verdict's patience.
         is_created = any(wait.reason == "ContainerCreating" for wait in waits)
         is_on_its_way = is_created and verdict.since_s > PATIENCE_S
-    needs_person = any(map(remedies.waits_for_a_person, waits))
+    needs_person = any(map(start_errors.waits_for_a_person, waits))
     if not needs_person and (is_on_its_way or verdict.state != UNSETTLED):
         return Start(Stage.STARTING, message or "its container is being created")
     reason = verdict.reason
-    if any(wait.reason in remedies.NO_IMAGE for wait in waits):
+    if any(wait.reason in start_errors.NO_IMAGE for wait in waits):
         reason = f"its image could not be pulled: {released_texts.split_hint(message)[0]}"
     # It is not final, since the image may yet come, or the port be freed.
     return Start(Stage.FAILED, reason, verdict.remedy)

@@ -10,13 +10,15 @@ from edgek.api.pod import ContainerStateTerminated, ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers import start_errors
 from edgek.controllers.jobs.records import JobRecord
 from edgek.controllers.settled import SETTLING, UNSETTLED, Cause
+from edgek.controllers.start_errors import MESSAGE_CHARS_MAX, last_exit
 from edgek.controllers.workloads import next_images
 from edgek.projects import wording
 from edgek.projects.project import Project
-from edgek.status.behaviours.pod import MESSAGE_CHARS_MAX, awaited_images, last_exit
-from edgek.status.explain import remedies, services
+from edgek.status.behaviours.pod import awaited_images
+from edgek.status.explain import services
 from edgek.status.words import general, terms
 from edgek.status.words.draft import Draft
 from edgek.util.classes import evolve
@@ -116,7 +118,7 @@ def _of_container(
     if any(condition.type in (PORTS_FREE, FOLDERS_WRITABLE) for condition in pod.status.conditions):
         return None
     title, waiting = _title(pod, plain), container.state.waiting
-    if waiting and waiting.reason in remedies.NO_IMAGE:
+    if waiting and waiting.reason in start_errors.NO_IMAGE:
         images = (spec.image for spec in pod.spec.containers if spec.name == container.name)
         return evolve(
             plain,

@@ -14,10 +14,11 @@ from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import PROBES_PASSING, Pod
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.start_errors import MESSAGE_CHARS_MAX
 from edgek.controllers.storage import losses
 from edgek.projects import wording
 from edgek.projects.project import Project, compose_name
-from edgek.status.behaviours.pod import MESSAGE_CHARS_MAX, STUCK_WAITING
+from edgek.status.behaviours.pod import STUCK_WAITING
 from edgek.util.classes import frozen
 
 _QUOTED = r"""`[^`]*`|"(?:\\.|[^"\\])*"|(?<!\w)'(?:\\.|[^'\\])*'"""

@@ -10,6 +10,8 @@ from types import FunctionType, ModuleType
 import pytest
 import trio
 
+from edgek.agent.wiring import registry as wiring
+from edgek.agent.wiring.host import Host
 from edgek.api.codec import structure, unstructure
 from edgek.api.decoding.defaults import default
 from edgek.cluster.store.api import Create
@@ -17,8 +19,6 @@ from edgek.controllers.runtime import events, loop
 from edgek.controllers.runtime import task as controllers
 from edgek.host.facts.health import NETWORK, STORE
 from edgek.host.runtime.podman import payload
-from edgek.status.behaviours import registry as behaviours
-from edgek.status.behaviours.base import Host
 from edgek.status.settledness.monitor import Monitor
 from tests.fakes.podman import FakeRuntime
 from tests.fakes.store import MemoryStore
@@ -114,7 +114,7 @@ async def test_nothing_is_left_of_an_old_run(rig, autojump_clock):
         await rig.start(nursery)
         for part in (STORE, NETWORK):
             rig.board.report(part, ok=True)
-        made = behaviours.controllers(Host(rig.config, facts(), rig.board, lambda: "192.0.2.1"))
+        made = wiring.controllers(Host(rig.config, facts(), rig.board, lambda: "192.0.2.1"))
         await nursery.start(
             partial(controllers.run, host=NODE), made, rig.cache, rig.store, time.time
         )

@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING
 import attrs
 from attrs import define, field
 
+from edgek.agent.wiring import registry as wiring
+from edgek.agent.wiring.host import Host
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
@@ -53,8 +55,6 @@ from edgek.controllers.runtime.task import SETTLE_S
 from edgek.errors import EdgekError
 from edgek.host.facts.advertised_key import AdvertisedKey
 from edgek.host.facts.health import NETWORK, RUNTIME, STORE, HealthRegistry
-from edgek.status.behaviours import registry as behaviours
-from edgek.status.behaviours.base import Host
 from tests.fakes.store import MemoryStore, MemoryTxn
 from tests.simulation.cluster.disk import Disk
 from tests.simulation.cluster.links import Links
@@ -271,7 +271,7 @@ class Agent:
             self.name, SETTLE_S, self.now, alone=not expects, current=not expects
         )
         self.snapshot.owns = lambda obj: self.ownership.owns_object(obj, self.snapshot)
-        self.loops = [Loop(c, self.snapshot) for c in behaviours.controllers(host)]
+        self.loops = [Loop(c, self.snapshot) for c in wiring.controllers(host)]
         self.watching = {
             kind: [loop for loop in self.loops if loop.watches(kind)]
             for kind in self.snapshot.kinds

@@ -8,9 +8,9 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.node_liveness import LivenessTracker
 from edgek.controllers import findings
-from edgek.projects.updates import probation, steps
+from edgek.projects.updates import faults, probation, steps
 from edgek.projects.updates.records import saved_config
-from edgek.status.behaviours import faults, pod
+from edgek.status.behaviours import pod
 from edgek.status.settledness import pods
 from edgek.storage.local.directories import Directories
 from tests.simulation.updates import trials

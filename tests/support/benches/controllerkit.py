@@ -14,6 +14,8 @@ from pathlib import Path
 import attrs
 import yaml
 
+from edgek.agent.wiring import registry as wiring
+from edgek.agent.wiring.host import Host
 from edgek.api.apps import Deployment, EndpointSlice, ReplicaSet
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Event as CoreEvent
@@ -50,8 +52,6 @@ from edgek.controllers.workloads import deployment
 from edgek.errors import EdgekError
 from edgek.host.facts.facts import NodeFacts
 from edgek.host.facts.health import NETWORK, RUNTIME, STORE, HealthRegistry
-from edgek.status.behaviours import registry as behaviours
-from edgek.status.behaviours.base import Host
 from tests.fakes.store import MemoryStore
 from tests.support.benches.fake_ca import FakeCa
 
@@ -82,7 +82,7 @@ ORDER = (
 
 
 def controllers(conf: Config, host: NodeFacts, board: HealthRegistry, **more):
-    made = behaviours.controllers(Host(conf, host, board, lambda: "192.0.2.1", **more))
+    made = wiring.controllers(Host(conf, host, board, lambda: "192.0.2.1", **more))
     return tuple(sorted(made, key=lambda c: (*ORDER, c.name).index(c.name)))
 
 

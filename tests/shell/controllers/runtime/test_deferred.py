@@ -9,7 +9,9 @@ import pytest
 import trio
 import yaml
 
-from edgek.agent.controllers import later
+from edgek.agent.wiring import registry as wiring
+from edgek.agent.wiring.deferred import later
+from edgek.agent.wiring.host import Host
 from edgek.api.decoding.decode import admit
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
@@ -17,8 +19,6 @@ from edgek.cluster.store.api import Create
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.host.facts.health import HealthRegistry
-from edgek.status.behaviours import registry
-from edgek.status.behaviours.base import Host
 from tests.fakes.store import MemoryStore
 from tests.support.benches.controllerkit import config, facts
 
@@ -38,9 +38,10 @@ spec: {SPEC}
 IDLE = """
 import sys, trio, trio.testing, edgek.agent.daemon
 from functools import partial
-from edgek.agent.controllers import later
+from edgek.agent.wiring.deferred import later
+from edgek.agent.wiring import registry as wiring
 from edgek.status.behaviours import registry
-from edgek.status.behaviours.base import Host
+from edgek.agent.wiring.host import Host
 from edgek.cluster.cache.cache import Cache
 from edgek.controllers.runtime import task
 from edgek.host.facts.health import HealthRegistry
@@ -52,7 +53,7 @@ async def main():
     store, cache = MemoryStore(), Cache()
     async with trio.open_nursery() as nursery:
         await nursery.start(cache.run, store)
-        made = registry.controllers(host, defer=True)
+        made = wiring.controllers(host, defer=True)
         run = partial(task.run, later=later(host, cache))
         await nursery.start(run, made, cache, store, lambda: 1.8e9)
         await trio.sleep(5)
@@ -103,9 +104,7 @@ def test_an_idle_agent_imports_no_unused_feature():
     behaviours = {
         name.split(".")[3] for name in loaded if name.startswith("edgek.status.behaviours.")
     }
-    at_start = {e.path.partition(":")[0] for e in registry.BEHAVIOURS.values() if e.at_start}
-    of_routes = {"backends", "certificates"}  # parts of the verdicts of Services and Ingresses
-    assert behaviours == {"base", "registry", *of_routes, *at_start}
+    assert behaviours == {"base", "registry", "namespace", "node"}  # the kinds that it has stored
 
 
 def put(store, text):
@@ -118,7 +117,7 @@ def put(store, text):
 async def start(nursery, store):
     cache, host = Cache(), Host(config(), facts(), HealthRegistry(), lambda: "192.0.2.1")
     await nursery.start(cache.run, store)
-    made = registry.controllers(host, defer=True)
+    made = wiring.controllers(host, defer=True)
     run = partial(runtime.run, later=later(host, cache))
     handle = await nursery.start(run, made, cache, store, lambda: 1.8e9)
     await trio.sleep(1)

@@ -10,10 +10,10 @@ import pytest
 import trio
 
 from edgek.api.kinds.persistentvolume import CREATED
+from edgek.controllers import start_errors
 from edgek.controllers.claims import folders
 from edgek.errors import StoreUnavailable
 from edgek.host.runtime.model import Image
-from edgek.status.explain import remedies
 from edgek.storage.layout import on_disk
 from tests.support.pods.podman_rig import IMAGE, pod_document
 from tests.support.pods.volume_rig import ROOT_MOUNT
@@ -159,7 +159,7 @@ async def test_a_folder_that_is_reported_gone_ends_the_wait_for_a_start(
         rig.user()
         await rig.until_waiting(str(tmp_path / "gone"))
         waiting = rig.status("web").container_statuses[0].state.waiting
-        assert remedies.waits_for_a_person(waiting) == is_reported
+        assert start_errors.waits_for_a_person(waiting) == is_reported
 
 
 async def test_a_shared_directory_is_not_created(node, autojump_clock, tmp_path):

@@ -18,6 +18,7 @@ from edgek.api.pod import (
     ContainerStatus,
 )
 from edgek.api.quantity import Quantity
+from edgek.controllers import start_errors
 from edgek.controllers.runtime.writes import create, put_status
 from edgek.status.behaviours import pod as behaviour
 from edgek.status.behaviours.registry import settled
@@ -154,7 +155,7 @@ def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     waits = ContainerState(waiting=ContainerStateWaiting(reason="X", message=stale))
     rejected = ContainerStateTerminated(exit_code=128, message="unresolvable CDI devices a/b=0")
     status = ContainerStatus(name="c", state=waits, last_state=ContainerState(terminated=rejected))
-    assert remedies.waits_for_a_person(ContainerStateWaiting(message=stale))
+    assert start_errors.waits_for_a_person(ContainerStateWaiting(message=stale))
     assert "edgek help devices" in remedies.waiting(pod, status, bench.snapshot).remedy
     assert "rejects the CDI spec" in remedies.of_exit(pod, status, bench.snapshot)
 

@@ -142,7 +142,8 @@ install.install([])"""
 def test_a_real_namespace_with_a_covered_proc_has_no_nesting_and_none_has_id_mapped_mounts(
     tmp_path,
 ):
-    probe = "from edgek.procedures.doctor import platform; print(platform.read('edgek', None).nesting_error)"
+    probe = "from edgek.procedures.doctor import platform; "
+    probe += "print(platform.read('edgek', None).nesting_error)"
     probe = f"{sys.executable} -c {shlex.quote(probe)}"
     assert in_container(1 << 20, probe) == "\n"
     assert "mount" in in_container(1 << 20, f"mount -t tmpfs none /proc/sys && {probe}")

@@ -3,12 +3,13 @@
 import attrs
 import pytest
 
+from edgek.agent.wiring.host import Host
+from edgek.agent.wiring.registry import CONTROLLERS
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.registry import KINDS
 from edgek.api.workload import OnNodeLost, Workload
 from edgek.host.facts.health import HealthRegistry
-from edgek.status.behaviours.base import Host
 from edgek.status.behaviours.registry import BEHAVIOURS, behaviour_of
 from edgek.status.printers.describe import plain
 from tests.support.benches.controllerkit import config, facts
@@ -16,11 +17,12 @@ from tests.support.benches.controllerkit import config, facts
 HOST = Host(config(), facts(), HealthRegistry(), lambda: "192.0.2.1")
 
 
-def gaps(kind, behaviour):
+def gaps(kind, behaviour, controllers=CONTROLLERS):
     needed = {"a Name column": any(c.format == "name" for c in behaviour.columns)}
     # `edgek.autoscaling` and `edgek.storage.replicas` write the statuses of their kinds.
     if kind.status and kind.cls not in (*AUTOSCALERS, VolumeReplica):
-        watched = (kind.cls in c.watches for c in behaviour.controllers(HOST))
+        made = controllers[kind.name].build(HOST) if kind.name in controllers else ()
+        watched = (kind.cls in c.watches for c in made)
         needed["a controller for its status"] = any(watched)
     if issubclass(kind.cls, Workload):
         needed["ON_NODE_LOST"] = isinstance(getattr(kind.cls, "ON_NODE_LOST", None), OnNodeLost)
@@ -43,5 +45,5 @@ def test_no_part_is_missing(kind):
 
 def test_a_gap_is_found():
     kind = KINDS.by_name["Deployment"]
-    broken = attrs.evolve(behaviour_of(kind), why=None, controllers=lambda host: ())
-    assert gaps(kind, broken) == ["a controller for its status", "why"]
+    broken = attrs.evolve(behaviour_of(kind), why=None)
+    assert gaps(kind, broken, {}) == ["a controller for its status", "why"]

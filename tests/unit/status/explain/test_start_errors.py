@@ -10,7 +10,8 @@ from edgek.api.pod import (
     ContainerStateWaiting,
     ContainerStatus,
 )
-from edgek.status.explain import remedies, start_errors
+from edgek.controllers import start_errors
+from edgek.status.explain import remedies
 from tests.support.benches.controllerkit import Bench
 from tests.support.objects.apikit import pod as document
 
@@ -42,7 +43,7 @@ def test_the_remedy_names_the_limit(message, words, is_released):
     ended = ContainerStateTerminated(exit_code=128, reason="StartError", **said)
     status = ContainerStatus(name="c", last_state=ContainerState(terminated=ended))
     remedy = remedies.of_exit(pod, status, bench.snapshot)
-    assert remedies.waits_for_a_person(ContainerStateWaiting(**said)) == bool(words)
+    assert start_errors.waits_for_a_person(ContainerStateWaiting(**said)) == bool(words)
     if not words:
         assert "check its command" in remedy
         return

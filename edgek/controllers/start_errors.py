@@ -1,11 +1,11 @@
-"""Classifies the runtime's error about a start, and says how to raise a limit of the host."""
+"""Reads why a container has not started or has ended, and says how to raise a host's limit."""
 
 from __future__ import annotations
 
 import re
 from typing import NamedTuple
 
-from edgek.api.pod import ContainerStateTerminated, ContainerStateWaiting
+from edgek.api.pod import ContainerStateTerminated, ContainerStateWaiting, ContainerStatus
 
 
 class _Limit(NamedTuple):
@@ -14,6 +14,18 @@ class _Limit(NamedTuple):
     remedy: str
 
 
+NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
+_LASTING = (
+    "MissingObject",
+    "MissingItem",
+    "HostPath",
+    "Share",
+    "Disk",
+    "Folder",
+    "RuntimeHandler",
+    "CdiSpec",
+)
+MESSAGE_CHARS_MAX = 300  # of a termination message or a waiting message
 CDI_REJECTED = "CdiRejected"
 _SYSCTL = "run `sudo sysctl -w {}` there, and keep that in /etc/sysctl.d"
 # By the cause in a container's facts. The first match counts.
@@ -59,3 +71,20 @@ def limit_remedy(cause: str, node: str | None = None) -> str:
     """Return the remedy, or "" unless the cause is a limit of the host."""
     limit = _LIMITS.get(cause)
     return f"node {node} has reached its limit on {limit.title}: {limit.remedy}" if limit else ""
+
+
+def waits_for_a_person(state: ContainerStateWaiting) -> bool:
+    """Return whether a container waits for something that only a person can provide."""
+    is_limited = bool(limit_remedy(cause_of(state)))
+    return is_limited or state.fact("cause") in _LASTING
+
+
+def last_exit(container: ContainerStatus) -> str:
+    """Describe the latest exit, with the runtime's error or the termination message."""
+    ended = container.state.terminated or container.last_state.terminated
+    if ended is None:
+        return "last exit unknown"
+    signal = f", signal {ended.signal}" if ended.signal else ""
+    detail = (ended.message or "").strip().partition("\n")[0][:MESSAGE_CHARS_MAX]
+    message = f": {detail}" if detail else ""
+    return f"last exit code {ended.exit_code}{signal} ({ended.reason or 'no reason'}){message}"

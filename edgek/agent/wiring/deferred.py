@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from functools import partial
 
+from edgek.agent.wiring.host import Host
+from edgek.agent.wiring.registry import CONTROLLERS, Entry
 from edgek.api.core import Node
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.cache.cache import Cache
 from edgek.controllers.runtime.task import Later
-from edgek.status.behaviours.base import Host
-from edgek.status.behaviours.registry import BEHAVIOURS, Entry, controllers_of
 from edgek.util.on_demand import OnDemand
 
 
 def later(host: Host, cache: Cache) -> Iterator[Later]:
-    for kind, entry in BEHAVIOURS.items():
+    for kind, entry in CONTROLLERS.items():
         if kind in cache.snapshot.kinds and not entry.at_start and not host.config.witness:
-            part = OnDemand(partial(controllers_of, kind, host))
+            part = OnDemand(partial(entry.build, host))
             own = (KINDS.by_name[kind].cls, *entry.also_for)
             yield partial(part.wait, _needed, cache, own, entry)
 

@@ -1,14 +1,14 @@
 """Reports the faults of this node's pods while their template is on probation.
 
 Only a pod's own node judges it. It has the log and the clock of the pod's times, and a dead host
-reports nothing. A report causes a rollback, so `projects/updates/attempts/rewind_limits.py` can
-forbid it.
+reports nothing. A report causes a rollback, so `attempts/rewind_limits.py` can forbid it.
 """
 
 from __future__ import annotations
 
 import math
 import re
+from collections.abc import Callable
 from typing import NamedTuple
 
 from edgek.api.core import Node
@@ -20,22 +20,31 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.history import CYCLES, Finding
 from edgek.cluster.cache.node_liveness import is_unsure
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers import findings
+from edgek.controllers import findings, start_errors
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.settled import Settled
+from edgek.controllers.settled import Judge, Settled
+from edgek.controllers.start_errors import last_exit
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import blame, rewind_limits
-from edgek.status.behaviours.base import Host
-from edgek.status.behaviours.pod import last_exit
-from edgek.status.behaviours.registry import settled
-from edgek.status.explain import remedies, services
+from edgek.util.classes import frozen
 
 # Together they fit into an Event and into a line of a Notifier's message.
 FAULT_CHARS_MAX, LOG_CHARS_MAX, LOG_LINES_MAX = 300, 500, 10
 OTHERS_S = 1.0  # between two looks at the members of its group that a workload needs
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+
+
+@frozen
+class Reporter:
+    """What this node knows about its own pods."""
+
+    node: str
+    settled: Judge
+    failure: Callable[[Pod, Snapshot, float], Settled | None]  # of a container that stays ended
+    log_end: Callable[[Pod, ContainerStatus], str]
+    is_full: Callable[[str], bool]  # the disk of a volume
 
 
 class _Fault(NamedTuple):
@@ -46,9 +55,9 @@ class _Fault(NamedTuple):
 NO_FAULT = _Fault(math.inf, "")
 
 
-def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Result:
+def report(workload: Workload, snapshot: Snapshot, now: float, host: Reporter) -> Result:
     """Write this node's report on the open attempt, or remove one whose attempt is over."""
-    me = host.config.node_name
+    me = host.node
     key = FAULT_PREFIX + short_hash(me, length=10)
     update, rule = update_of(workload), probation.rule_of(workload, snapshot)
     if not (update and rule and update.is_open and update.good):
@@ -72,13 +81,13 @@ def report(workload: Workload, snapshot: Snapshot, now: float, host: Host) -> Re
     for pod in probation.pods_of(as_run(workload), snapshot).new:
         if pod.spec.node_name != me or not podstate.is_active(pod):
             continue
-        verdict = settled(pod, snapshot, now)
+        verdict = host.settled(pod, snapshot, now)
         fault = NO_FAULT
         if _can_be_blamed(pod, verdict, snapshot):
             closed = port_check.fault(workload, pod, snapshot)
             since = max(update.since, own.deadline)
             fault = _missed_deadline(pod, verdict, closed, since, deadline_s, snapshot, now)
-            failure = _undone_image(pod) or _exits(pod, verdict, own, snapshot, now)
+            failure = _undone_image(pod) or _exits(pod, verdict, own, snapshot, now, host)
             if not (failure or needs_exits):
                 failure = _flapping(pod, verdict, own)
             if failure:
@@ -125,11 +134,13 @@ def _began_before(pod: Pod, moment: float) -> bool:
     return bool(starts) and max(starts) < moment
 
 
-def _exits(pod: Pod, verdict: Settled, own: blame.Since, snapshot: Snapshot, now: float) -> str:
+def _exits(
+    pod: Pod, verdict: Settled, own: blame.Since, snapshot: Snapshot, now: float, host: Reporter
+) -> str:
     """Describe the exits with which the pod has failed, or return ""."""
     if _began_before(pod, own.anything):
         return ""
-    if failed := services.failure(pod, snapshot, now):
+    if failed := host.failure(pod, snapshot, now):
         return failed.reason
     if _began_before(pod, own.crashes):
         return ""
@@ -195,13 +206,16 @@ def _can_never_start(container: ContainerStatus) -> bool:
         return False
     is_unknown = waiting.fact("cause") == "UnknownManifest"
     wrong = waiting.reason in ("CreateContainerConfigError", "InvalidImageName")
-    return wrong or is_unknown or remedies.waits_for_a_person(waiting)
+    return wrong or is_unknown or start_errors.waits_for_a_person(waiting)
 
 
 def _is_held_up(container: ContainerStatus) -> bool:
     """Return whether it waits for a registry or for Podman."""
     waiting = container.state.waiting
-    return waiting is not None and waiting.reason in (*remedies.NO_IMAGE, "CreateContainerError")
+    return waiting is not None and waiting.reason in (
+        *start_errors.NO_IMAGE,
+        "CreateContainerError",
+    )
 
 
 def _has_crashed_twice(pod: Pod, finding: Finding, snapshot: Snapshot) -> bool:
@@ -221,7 +235,7 @@ def _crashes_slowly(container: ContainerStatus) -> bool:
     return bool(has_crashed) and container.restart_count >= CYCLES
 
 
-def _log_end(pod: Pod, host: Host) -> str:
+def _log_end(pod: Pod, host: Reporter) -> str:
     """Return the last lines of the container that is most likely at fault, as one line."""
     ran = (c for c in podstate.container_statuses(pod) if c.container_id or c.restart_count)
     worst = max(ran, key=lambda c: (not c.ready, c.restart_count), default=None)

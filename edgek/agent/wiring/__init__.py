@@ -1,0 +1,1 @@
+"""Builds this host's controllers. `registry.CONTROLLERS` names those of each kind."""
