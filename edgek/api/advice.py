@@ -9,19 +9,20 @@ from collections.abc import Sequence
 
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.steps import Command, Expanded, edgek
 
 LOGIN = (
     "if it is private, run `edgek create secret docker-registry NAME --docker-server {} "
     "--docker-username USER` and name it in imagePullSecrets"
 )
-RETRY_UP = "edgek compose up -d --retry"
+RETRY_UP = edgek("compose", "up", "-d", "--retry")
 
 
-def command(verb: str, key: ObjectKey, arguments: str = "") -> str:
+def command(verb: str, key: ObjectKey, *arguments: str) -> Command:
     """For example, "edgek edit deployment/web -n shop"."""
     kind = "hpa" if key.kind == "HorizontalPodAutoscaler" else key.kind.lower()
     target = key.name if verb == "logs" else f"{kind}/{key.name}"
-    return f"edgek {verb} {target} {arguments}".rstrip() + namespace_flag(key)
+    return edgek(*verb.split(), target, *arguments, *namespace_words(key))
 
 
 def past_damage(command: str = "") -> str:
@@ -42,15 +43,19 @@ def login_for(text: str, meta: ObjectMeta, secrets: Sequence[str]) -> str:
     return re.sub(old, lambda found: found[1].join(new), text)
 
 
+def namespace_words(key: ObjectKey) -> tuple[str, ...]:
+    """Return ("-n", "shop"), or nothing if a command needs no namespace to find the object."""
+    return () if key.namespace in ("", "default") else ("-n", key.namespace)
+
+
 def namespace_flag(key: ObjectKey) -> str:
-    """Return " -n shop", or nothing if a command needs no namespace to find the object."""
-    return "" if key.namespace in ("", "default") else f" -n {key.namespace}"
+    return "".join(f" {word}" for word in namespace_words(key))
 
 
-def largest_folders(path: str, unit: str) -> str:
+def largest_folders(path: str, unit: str) -> Command:
     """Return the command that shows what fills the disk of a path. `unit` is an option of du.
 
     A disk can be mounted in several places, such as / and /home with btrfs."""
     device = f'"$(findmnt -rno MAJ:MIN -T {shlex.quote(path)} | tail -1)"'
     measure = rf"sudo xargs -d '\n' du -x {unit} -d 3"
-    return f"findmnt -lno TARGET -S {device} | {measure} | sort -h | tail"
+    return Command((Expanded(f"findmnt -lno TARGET -S {device} | {measure} | sort -h | tail"),))

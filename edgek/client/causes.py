@@ -35,6 +35,12 @@ def cause_lines(causes: Sequence[Entry], *, every: bool = False) -> list[str]:
     return out
 
 
+def told_of(cause: Entry) -> messages.Message | None:
+    """Return the cause's message if it has a next step. An older agent sends fewer messages."""
+    told: messages.Message | None = cause.get("advice") or cause.get("message")
+    return told if told and told["next"] else None
+
+
 def message_lines(cause: Entry, *, with_choices: bool = False) -> list[str]:
     """Tell a cause in the words of its Compose project, if the agent has sent those."""
     if "message" not in cause:
@@ -54,7 +60,9 @@ def headline(cause: Entry) -> str:
 
 
 def _details(cause: Entry, every: bool) -> Iterator[str]:
-    if cause.get("remedy"):
+    if told := told_of(cause):
+        yield from messages.lines(told, subject=named(cause))[1:]
+    elif cause.get("remedy"):
         yield f"remedy: {cause['remedy']}"
     elif cause["kind"]:
         yield f"find out more: edgek why {named(cause.get('source', cause))}"

@@ -5,6 +5,10 @@
     Unsettled   It will not get there by itself, keeps failing, oscillates, or took longer
                 than PATIENCE_S.
 
+A verdict's `reason` is in the words of its objects. Scripts and older members read it, and its
+first words are part of a cause's id, so it stays as it was released. What a person reads is made
+from `told` and the steps, which may be reworded freely.
+
 This module has the rules for all kinds. Each kind adds its own in `edgek.status.behaviours`.
 """
 
@@ -19,6 +23,7 @@ from edgek.api.core import Namespace
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.api.pod import Pod
+from edgek.api.steps import Steps, remedy_of, steps_of
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.protection import why_protected
@@ -40,13 +45,25 @@ NAMED_MAX = 3  # a reason names at most this many objects, and otherwise gives t
 
 
 @frozen
+class Told:
+    """What happened and what is true now, as whole sentences in the words of the object's owner."""
+
+    happened: str
+    now: str = ""
+    log: tuple[str, ...] = ()  # what a container or another program has said
+    service: str = ""  # as in the Compose file
+
+
+@frozen
 class Caution:
     """A warning about the future, such as a certificate that expires soon. It changes no state."""
 
     text: str
-    remedy: str = ""
+    remedy: str = ""  # part of the cause's id, so it stays as it was released
     cause: ObjectKey | None = None  # the object whose warning this one passes on
     successor: ObjectKey | None = None  # the new claim that has taken the warned claim's place
+    steps: Steps = field(default=(), kw_only=True, converter=steps_of)  # by default, the remedy
+    told: Told | None = field(default=None, kw_only=True)
 
 
 @frozen
@@ -56,7 +73,8 @@ class Settled:
     since_s: float = 0.0  # seconds in this state, estimated from the object's timestamps
     findings: tuple[Finding, ...] = ()  # the oscillations of this object itself
     changes_in_s: float | None = None  # when time alone changes the state or a warning, if known
-    remedy: str = field(default="", kw_only=True)  # what a person can do, with the command
+    steps: Steps = field(default=(), kw_only=True, alias="remedy", converter=steps_of)
+    told: Told | None = field(default=None, kw_only=True)  # by default, made from the reason
     # The objects whose own verdicts explain this one. An owner names its parts in `quotes`.
     causes: tuple[ObjectKey, ...] = field(default=(), kw_only=True)
     # The objects whose problems the reason passes on. Unlike `causes`, they change no state.
@@ -70,6 +88,10 @@ class Settled:
     # The absent part-time hosts without which this Settled object cannot go on.
     awaited_hosts: tuple[str, ...] = field(default=(), kw_only=True)
 
+    @property
+    def remedy(self) -> str:
+        return remedy_of(self.steps)
+
 
 @frozen
 class Cause:
@@ -79,12 +101,14 @@ class Cause:
     source: ObjectKey  # the object at fault: that one, or one that it owns
     state: str  # Unsettled, Warning or Settling
     reason: str
-    remedy: str = ""
+    remedy: str = ""  # as released: all the steps in one line
     since_s: float = 0.0
     affects: tuple[ObjectKey, ...] = ()  # other objects that a person wrote
     recurring: bool = False  # It is an oscillation.
     topic: str = ""  # what tells it from every other cause
     successor: ObjectKey | None = None  # as in Caution
+    steps: Steps = field(default=(), kw_only=True, converter=steps_of)
+    told: Told | None = field(default=None, kw_only=True)
     # What a notification says in place of the reason, if it is about a Compose project.
     message: Message | None = field(default=None, kw_only=True, eq=False)
 
@@ -127,7 +151,7 @@ def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) ->
     remembered = oscillating((*verdict.findings, *found), now)
     remembered = evolve(remembered, warnings=verdict.warnings)
     if verdict.state == UNSETTLED and not verdict.findings:
-        remedy = "; ".join(filter(None, (remembered.remedy, verdict.remedy)))
+        remedy = dict.fromkeys((*remembered.steps, *verdict.steps))
         reason = f"{remembered.reason}; {verdict.reason}"
         return evolve(remembered, reason=reason, remedy=remedy, quotes=verdict.quotes)
     return remembered
@@ -139,7 +163,7 @@ def oscillating(findings: tuple[Finding, ...], now: float) -> Settled:
     since_s = max(0.0, now - min(finding.since for finding in findings))
     left_s = max(finding.until for finding in findings) - now
     reason = evidence(findings[0]) + more
-    return Settled(UNSETTLED, reason, since_s, findings, left_s, remedy=findings[0].remedy)
+    return Settled(UNSETTLED, reason, since_s, findings, left_s, remedy=findings[0].steps)
 
 
 def summarise(answers: Iterable[tuple[ObjectKey, Settled]]) -> Summary:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import RETRY_UP, command, namespace_flag
+from edgek.api.advice import RETRY_UP, command, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.job import Job
@@ -10,6 +10,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
+from edgek.api.steps import Command, edgek
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 EDIT_FILE = "edit the Compose file"
@@ -90,15 +91,15 @@ def _path_in_file(claim: PersistentVolumeClaim) -> str:
     return path if not path or path.startswith((".", "/")) else f"./{path}"
 
 
-def compose_command(verb: str, obj: Object, snapshot: Snapshot, container: str = "") -> str:
-    """Return a command such as "edgek compose -p shop logs web", or "" if there is no service."""
+def compose_command(verb: str, obj: Object, snapshot: Snapshot, container: str = "") -> Command:
+    """Return a command such as "edgek compose -p shop logs web", or none without a service."""
     service = service_of(obj, snapshot, container)
-    return f"edgek compose -p {obj.key.namespace} {verb} {service}" if service else ""
+    return edgek("compose", "-p", obj.key.namespace, verb, service) if service else Command()
 
 
 def edit(workload: Object, snapshot: Snapshot) -> str:
     """Return how to change a workload."""
-    return EDIT_FILE if service_of(workload, snapshot) else command("edit", workload.key)
+    return EDIT_FILE if service_of(workload, snapshot) else str(command("edit", workload.key))
 
 
 def has_up(workload: Object) -> bool:
@@ -107,28 +108,28 @@ def has_up(workload: Object) -> bool:
     return COMPOSE_SERVICE in meta.labels and CREATOR not in {*meta.annotations, *meta.labels}
 
 
-def retry(workload: Object) -> str:
+def retry(workload: Object) -> Command:
     """Return the command that tries an undone version again."""
     return RETRY_UP if has_up(workload) else command("rollout retry", workload.key)
 
 
-def update(*workloads: Object) -> str:
+def update(*workloads: Object) -> Command:
     """Return the command that updates only these workloads, which are of one project."""
     key = workloads[0].key
     if all(COMPOSE_SERVICE in it.metadata.labels for it in workloads):
-        return f"edgek update -n {key.namespace} {' '.join(it.key.name for it in workloads)}"
-    names = " ".join(f"{it.KIND.lower()}/{it.key.name}" for it in workloads)
-    return f"edgek update {names}{namespace_flag(key)}"
+        return edgek("update", "-n", key.namespace, *(it.key.name for it in workloads))
+    names = (f"{it.KIND.lower()}/{it.key.name}" for it in workloads)
+    return edgek("update", *names, *namespace_words(key))
 
 
-def start(workload: Object, snapshot: Snapshot) -> str:
+def start(workload: Object, snapshot: Snapshot) -> Command:
     """Return the command that starts a stopped workload."""
     return compose_command("start", workload, snapshot) or command("start", workload.key)
 
 
-def logs(pod: Pod, container: str, snapshot: Snapshot, *, previous: bool = False) -> str:
+def logs(pod: Pod, container: str, snapshot: Snapshot, *, previous: bool = False) -> Command:
     """Return the command that prints a container's log. Compose's has the previous run too."""
     is_main = any(spec.name == container for spec in pod.spec.containers)
     if is_main and service_of(pod, snapshot):
         return compose_command("logs", pod, snapshot, container)
-    return command("logs", pod.key, f"-c {container} --previous" if previous else f"-c {container}")
+    return command("logs", pod.key, "-c", container, *["--previous"] * previous)

@@ -86,7 +86,7 @@ def _stop_commands(staying: set[str], snapshot: Snapshot) -> Iterator[str]:
         could_run = not pod.spec.node_name or pod.spec.node_name in staying
         is_over = pod.metadata.deletion_timestamp or stopping.has_ended(unstructure(pod))
         if could_run and not is_over and _writes_data(pod.spec):
-            yield command("delete", pod.key, "--no-wait")
+            yield str(command("delete", pod.key, "--no-wait"))
 
 
 def _stop_workload(workload: Workload) -> Iterator[str]:
@@ -95,11 +95,11 @@ def _stop_workload(workload: Workload) -> Iterator[str]:
         for step in stopping.plan_stop([unstructure(workload)]):
             yield _patch(workload, step.patch or {})
     elif not workload.metadata.deletion_timestamp:
-        yield command("delete", workload.key, "--no-wait")
+        yield str(command("delete", workload.key, "--no-wait"))
 
 
 def _patch(obj: Object, patch: Doc) -> str:
-    return command("patch", obj.key, f"-p '{json.dumps(patch)}'")
+    return str(command("patch", obj.key, "-p", json.dumps(patch)))
 
 
 def _writes_data(spec: PodSpec) -> bool:

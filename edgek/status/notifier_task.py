@@ -151,7 +151,8 @@ class Sender:
             return cause
         from edgek.status.words import translate  # Other agents do not need its memory.
 
-        return evolve(cause, message=translate.message_of(cause, snapshot, self._clock()))
+        message = translate.message_of(cause, snapshot, self._clock())
+        return evolve(cause, message=message) if message and message["projects"] else cause
 
     def _news(self) -> Iterable[Cause]:
         if not any(each.follows_tags() for each in self._cache.snapshot.list(WorkloadPolicy)):

@@ -17,9 +17,11 @@ from edgek.api.machinery import rules, times
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
+from edgek.api.steps import Expanded
 from edgek.util.classes import evolve, field, frozen
 
 RUN = "edgek.dev/run"  # A new value starts a run.
+RUN_NOW = Expanded(f"{RUN}=$(date +%s)")
 REHEARSE = "edgek.dev/rehearse"  # A new value has all files of the newest backup rehearsed.
 REHEARSAL_LEVEL = 7  # the feature level from which agents rehearse
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.
@@ -165,7 +167,7 @@ class BackupSchedule(Object):
 
     def folders_command(self) -> str:
         """Return the command that includes folders, and starts a run."""
-        return command("annotate", self.key, f"{FOLDERS}=true {RUN}=$(date +%s) --overwrite")
+        return str(command("annotate", self.key, f"{FOLDERS}=true", RUN_NOW, "--overwrite"))
 
     def is_requested(self) -> bool:
         """Whether it is new, or its spec or its annotation has changed since the last run began."""

@@ -9,12 +9,13 @@ from urllib.parse import quote
 
 import click
 
+from edgek.api.answers import messages
 from edgek.cli import options, pod_arguments
 from edgek.cli.inspect.status import PATH
 from edgek.cli.output import formats as output
 from edgek.cli.output import project_page
 from edgek.client import kinds
-from edgek.client.causes import age, named
+from edgek.client.causes import age, named, told_of
 from edgek.client.failure import Failure, one_line, printable
 from edgek.client.http import Client
 from edgek.client.targets import Target
@@ -111,14 +112,16 @@ def explain(client: Client, target: Target, namespace: str) -> list[str]:
 def _advice(response: dict[str, Any]) -> Iterator[str]:
     """The causes in other objects, the remedies and the warnings."""
     settled, causes = response["settled"], response.get("causes", ())
-    if settled.get("remedy"):
+    if settled.get("remedy") and not any(map(told_of, causes)):
         yield f"remedy: {settled['remedy']}"
     for cause in causes:
         if not cause["kind"]:
             yield cause["reason"]
         elif cause["reason"] not in settled["reason"] and cause["affects"]:
             yield f"caused by {named(cause)}: {cause['reason']}"
-        if cause["remedy"]:
+        if told := told_of(cause):
+            yield from messages.lines(told, with_choices=True)[1:]
+        elif cause["remedy"]:
             yield f"remedy: {cause['remedy']}"
     for warning in settled.get("warnings", ()):
         yield f"warning: {warning['text']}"

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Steps, remedy_of, steps_of
 from edgek.util.classes import define, field, frozen
 
 CYCLES = 3  # This many cycles within a series' window are an oscillation.
@@ -31,8 +32,12 @@ class Finding:
     since: float
     until: float  # when it is over, unless it happens again
     quiet_s: float
-    remedy: str
+    steps: Steps = field(alias="remedy", converter=steps_of)
     writers: tuple[str, ...] = ()
+
+    @property
+    def remedy(self) -> str:
+        return remedy_of(self.steps)
 
 
 @define
@@ -42,7 +47,7 @@ class Series:
     type: str
     window_s: float
     what: str = ""
-    remedy: str = ""
+    remedy: str | Steps = ""
     times: tuple[float, ...] = ()  # of the last CYCLES cycles
     count: int = 0
     since: float = 0.0

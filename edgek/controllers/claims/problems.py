@@ -60,7 +60,7 @@ def own_copy(volume: PersistentVolume, node: str) -> str:
     starts no pod on it while it is empty."""
     if not volume.is_folder() or volume.spec.node_affinity or node in ("", volume.node()):
         return ""
-    take = command("annotate", volume.key, f"{NODE}={node} --overwrite")
+    take = command("annotate", volume.key, f"{NODE}={node}", "--overwrite")
     return f"; or put your own copy at {volume.data_path()} on node {node}, and run `{take}`"
 
 

@@ -248,7 +248,7 @@ def is_copyable(volume: PersistentVolume, members: Iterable[Member]) -> bool:
 
 
 def back_up_command(claim: ObjectKey) -> str:
-    return command("annotate", claim, f"{BACK_UP}=true --overwrite")
+    return str(command("annotate", claim, f"{BACK_UP}=true", "--overwrite"))
 
 
 def sentence(place: Place, as_path: bool) -> str:

@@ -56,4 +56,4 @@ def check(full: Iterable[Lack]) -> Iterator[Finding]:
     for lack in full:
         unit = "--inodes" if lack.what == LACKS_INODES else "-h"
         message = f"A disk is full: {lack.message}. Find what fills it, and remove some of that."
-        yield Finding("directories", ERROR, message, (largest_folders(str(lack.path), unit),))
+        yield Finding("directories", ERROR, message, (str(largest_folders(str(lack.path), unit)),))

@@ -65,7 +65,7 @@ def warnings(context: Context) -> Iterator[Cause]:
             remedy += f" and how to get it back; to do without it, {dismiss}"
         else:
             remedy += f"; make it again, or ask a cluster administrator to {dismiss}"
-        yield Cause(key, key, WARNING, reason, remedy, topic=f"lost edit {key}")
+        yield Cause(key, key, WARNING, reason, remedy, topic=f"lost edit {key}", steps=remedy)
 
 
 def _listed(context: Context) -> dict[str, Any]:

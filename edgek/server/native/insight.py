@@ -34,7 +34,6 @@ from edgek.controllers.settled import (
     Summary,
     summarise,
 )
-from edgek.projects.wording import has_compose
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import conflicts
@@ -191,7 +190,7 @@ def _covered(context: Context, causes: Iterable[Cause]) -> Iterator[Cause]:
         if any(hidden) or (hidden and state != WARNING):
             affects = tuple(sorted({key for seen in hidden for key in seen}))
             remedy = HIDDEN_REMEDY + OWN_REMEDY * bool(affects)
-            yield Cause(NOBODY, NOBODY, state, HIDDEN, remedy, affects=affects)
+            yield Cause(NOBODY, NOBODY, state, HIDDEN, remedy, affects=affects, steps=remedy)
 
 
 def _host_status(context: Context) -> Document:
@@ -273,12 +272,12 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
 
 def _with_messages(context: Context, causes: list[Cause]) -> list[dict[str, Any]]:
     snapshot, entries = context.cache.snapshot, list(map(cause_entry, causes))
-    if causes and has_compose(snapshot):
+    if causes:
         from edgek.status.words import translate  # Other agents do not need its memory.
 
         for cause, entry in zip(causes, entries, strict=True):
             if message := translate.message_of(cause, snapshot, context.now(), context.may):
-                entry["message"] = message
+                entry["message" if message["projects"] else "advice"] = message
     return entries
 
 

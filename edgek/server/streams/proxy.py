@@ -101,7 +101,7 @@ def _of_pod(pod: Document, port: str) -> tuple[str, int]:
     name, status = pod["metadata"]["name"], pod.get("status") or {}
     if status.get("phase") != "Running" or not status.get("podIP"):  # It may be another's by now.
         hint = command("why", ObjectKey("Pod", pod["metadata"]["namespace"], name))
-        raise BadRequest(f"proxy request: pod {name} is not running", hint=hint)
+        raise BadRequest(f"proxy request: pod {name} is not running", hint=str(hint))
     declared = (p for c in pod["spec"]["containers"] for p in c.get("ports") or ())
     matching = (p["containerPort"] for p in declared if port in ("", p.get("name")))
     number = port_number(port) or next(matching, 0 if port else 80)
@@ -130,7 +130,7 @@ def _of_service(context: Context, service: Document, port: str) -> tuple[str, in
     ]
     if not ready:
         hint = command("why", ObjectKey("Service", namespace, name))
-        raise NoEndpoint(f'no endpoints available for service "{name}"', hint=hint)
+        raise NoEndpoint(f'no endpoints available for service "{name}"', hint=str(hint))
     return random.choice([e for e in ready if ":" not in e[0]] or ready)
 
 

@@ -209,7 +209,7 @@ def _readiness(
 
 def _because(what: str, pod: ObjectKey, its: Settled) -> Settled:
     reason = f"{what}; {pod}: {its.reason}"
-    return Settled(its.state, reason, its.since_s, remedy=its.remedy, causes=(pod,), quotes=(pod,))
+    return Settled(its.state, reason, its.since_s, remedy=its.steps, causes=(pod,), quotes=(pod,))
 
 
 def _oscillates(pod: Pod, snapshot: Snapshot, now: float) -> bool:

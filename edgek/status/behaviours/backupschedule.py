@@ -13,7 +13,7 @@ from edgek.api.kinds.backupschedule import (
     NO_FILES,
     PARTIAL,
     REMEDY,
-    RUN,
+    RUN_NOW,
     RUNNING,
     BackupRehearsal,
     BackupSchedule,
@@ -47,10 +47,12 @@ _AFTER_REHEARSAL = (
 
 def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
     status, waiting = schedule.status, home.waiting(schedule, snapshot)
-    again = command("annotate", schedule.key, f"{RUN}=$(date +%s) --overwrite")
+    again = command("annotate", schedule.key, RUN_NOW, "--overwrite")
     if schedule.spec.suspend:
-        resume = command("patch", schedule.key, """-p '{"spec": {"suspend": false}}'""")
-        return Settled(SETTLED, warnings=(Caution("it is suspended, and saves nothing", resume),))
+        resume = command("patch", schedule.key, "-p", '{"spec": {"suspend": false}}')
+        return Settled(
+            SETTLED, warnings=(Caution("it is suspended, and saves nothing", str(resume)),)
+        )
     if schedule.is_requested() and not waiting:
         return Settled(SETTLING, "a run is starting")
     if status.problems:

@@ -58,7 +58,7 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
 def _why(source: GitSource, snapshot: Snapshot, _now: float) -> Iterator[str]:
     spec, status = source.spec, source.status
     if spec.suspend:
-        resume = command("patch", source.key, """-p '{"spec": {"suspend": false}}'""")
+        resume = command("patch", source.key, "-p", '{"spec": {"suspend": false}}')
         yield f"it is suspended; to resume: {resume}"
     yield f"node {home.home_of(source, snapshot)} looks at {spec.url} every {spec.interval}"
     if status.commit:

@@ -490,7 +490,8 @@ def because_of(key: ObjectKey, verdict: Settled, snapshot: Snapshot) -> Settled:
         verdict.state,
         verdict.reason if is_service else f"{key}: {verdict.reason}",
         verdict.since_s,
-        remedy=verdict.remedy,
+        remedy=verdict.steps,
+        told=verdict.told if is_service else None,
         causes=verdict.causes,
         quotes=(key, *verdict.quotes),
     )

@@ -161,7 +161,7 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         if state == UNSETTLED:
             return verdict
         waits |= state == SETTLING
-    return evolve(verdict, state=SETTLING, remedy="") if waits else verdict
+    return evolve(verdict, state=SETTLING, remedy=(), told=None) if waits else verdict
 
 
 def _with_absences(

@@ -16,6 +16,7 @@ from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.steps import remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle.gc import owner_key
 from edgek.controllers.settled import (
@@ -147,19 +148,22 @@ class _Graph:
         if key in self._edges and not self._is_unsettled(source):
             source = key  # It has the progress of the whole rollout.
         verdict = self._verdicts[source]
-        remedies = [verdict.remedy, *(finding.remedy for finding in verdict.findings[:1])]
+        remedies = [verdict.steps, *(finding.steps for finding in verdict.findings[:1])]
         if quoted and key in self._edges:  # Only a pod knows better than its owner what helps.
-            remedies.insert(len(remedies) * (source.kind == Pod.KIND), self._verdicts[key].remedy)
+            remedies.insert(len(remedies) * (source.kind == Pod.KIND), self._verdicts[key].steps)
+        steps = next(filter(None, remedies), ())
         return Cause(
             key,
             source,
             verdict.state,
             verdict.reason,
-            next(filter(None, remedies), ""),
+            remedy_of(steps),
             max(self._verdicts[each].since_s for each in (source, *roots)),
             tuple(sorted(reached - {key})),
             bool(verdict.findings),
             topic,
+            steps=steps,
+            told=verdict.told,
         )
 
     def warnings(self) -> Iterable[Cause]:
@@ -173,7 +177,15 @@ class _Graph:
                 about = released_texts.remedy_in_id(it.remedy) if source == key else ""
                 topic = f"{WARNING} {key} {released_texts.reason_in_id(it.text)} {about}"
                 cause = Cause(
-                    key, source, WARNING, it.text, it.remedy, topic=topic, successor=it.successor
+                    key,
+                    source,
+                    WARNING,
+                    it.text,
+                    it.remedy,
+                    topic=topic,
+                    successor=it.successor,
+                    steps=it.steps or it.remedy,
+                    told=it.told,
                 )
                 found.setdefault(topic, cause)
                 affected.setdefault(topic, set()).update({self._written[warned]} - {key})

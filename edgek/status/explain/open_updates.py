@@ -83,7 +83,7 @@ def with_outage_warning(
     undo = command("rollout undo", workload.key)
     has_snapshot = group.claims if group else update.data
     if has_snapshot:
-        undo += " --with-data"
+        undo = undo.plus("--with-data")
     caveat = (
         empty_points.restore_warning(workload.key.namespace, group.snapshot, snapshot)
         if group
@@ -132,12 +132,12 @@ def _remedy(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> str:
     back = timeline.undo_command(attempt.namespace, attempt.group.snapshot, snapshot)
     if not attempt.group.claims:
         changed = [part.workload for part in attempt.changed()] or [workload]
-        back = command("rollout undo", changed[0].key)
+        back = str(command("rollout undo", changed[0].key))
     caveat = empty_points.restore_warning(attempt.namespace, attempt.group.snapshot, snapshot)
     if attempt.group.lacks:
         caveat += f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
     logs = f"edgek logs {workload.KIND.lower()}/{workload.key.name} -n {attempt.namespace}"
-    logs = wording.compose_command("logs", workload, snapshot) or logs
+    logs = str(wording.compose_command("logs", workload, snapshot)) or logs
     accept = command("rollout accept", workload.key)
     return (
         f"to go back, run `{back}`{caveat}; "

@@ -115,7 +115,7 @@ def change(pod: Pod, snapshot: Snapshot) -> str:
         return f"{edit}, then delete its running Job"
     if top is None or top.KIND == "Job":  # Their specs are immutable.
         return f"{command('delete', (top or pod).key)}, then apply it again"
-    return command("edit", top.key)
+    return str(command("edit", top.key))
 
 
 def exceeded_quota(failure: Condition) -> str:

@@ -103,16 +103,16 @@ def _how_to_save(place: Place, schedule: BackupSchedule, snapshot: Snapshot) -> 
     if include := places.inclusion(place, schedule):
         return f"include it with `{include}`"
     if claim and place.kind != SHARE and spec.selector and not spec.selector.match_expressions:
-        pairs = " ".join(f"{key}={value}" for key, value in spec.selector.match_labels.items())
+        pairs = [f"{key}={value}" for key, value in spec.selector.match_labels.items()]
         if not places.selects(schedule, place.namespace, claim.metadata.labels):
-            return f"select it with `{command('label', claim.key, f'{pairs} --overwrite')}`"
+            return f"select it with `{command('label', claim.key, *pairs, '--overwrite')}`"
     if (claim and place.kind != SHARE) or not place.path:
         return f"add it with `{command('edit', schedule.key)}`"
     pods = (pod for pod in snapshot.list(Pod, place.namespace) if pod.spec.node_name)
     entry = {"node": place.node or next((p.spec.node_name for p in pods), ""), "path": place.path}
     path, value = ("/spec/paths/-", entry) if spec.paths else ("/spec/paths", [entry])
-    patch = shlex.quote(json.dumps([{"op": "add", "path": path, "value": value}]))
-    run = command("patch", schedule.key, f"--type json -p {patch}")
+    patch = json.dumps([{"op": "add", "path": path, "value": value}])
+    run = command("patch", schedule.key, "--type", "json", "-p", patch)
     saves = f"save its files, which is not safe for a database, with `{run}`"
     return saves if place.kind == SHARE else f"{_AS_CLAIM}; or {saves}"
 

@@ -108,6 +108,7 @@ def _bounded(parts: Mapping[str, object]) -> dict[str, object]:
     return {
         name: list(map(_line, part)) if isinstance(part, list) else _line(str(part))
         for name, part in parts.items()
+        if name != "steps"  # A command that is cut short must not be run.
     }
 
 

@@ -132,7 +132,7 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
     if not has_snapshots and (tags := rollbacks.replaced_tags([workload])):
         return report._replace(way_back=rollbacks.put_back(tags.values(), workload))
     undo = command("rollout undo", workload.key)
-    return report._replace(way_back=f"{undo} --with-data" if has_snapshots else undo)
+    return report._replace(way_back=f"{undo} --with-data" if has_snapshots else str(undo))
 
 
 def _services(project: str, snapshot: Snapshot) -> list[Workload]:
@@ -299,7 +299,7 @@ def _of_containers(workload: Workload, snapshot: Snapshot, now: float) -> Start:
         if refusal and refusal.status == "True":
             return _failed(settled(workload, snapshot, now))
         if workload.spec.paused and len(pods) < workload.desired():
-            return Start(Stage.FAILED, "it is paused", command("rollout resume", workload.key))
+            return Start(Stage.FAILED, "it is paused", str(command("rollout resume", workload.key)))
     least = _least_advanced(starts) if starts else Start(Stage.STOPPED)
     if least.stage in (Stage.FAILED, Stage.UNHEALTHY, Stage.STARTING):
         return least

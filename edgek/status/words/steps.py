@@ -77,16 +77,16 @@ def _commands(project: str, snapshot: Snapshot) -> Iterator[tuple[str, str]]:
     """Yield the commands for the project's objects, each with what its owner does instead."""
     for pod in snapshot.list(Pod, project):
         if restart := wording.compose_command("restart", pod, snapshot):
-            yield command("delete", pod.key), f"`{restart}`"
+            yield str(command("delete", pod.key)), f"`{restart}`"
             yield f"edgek get pods{namespace_flag(pod.key)}", f"`edgek compose -p {project} ps`"
     for service in filter(compose_name, snapshot.list(Deployment, project)):
         update = wording.update(service)
-        yield command("update", service.key), f"`{update}`"
-        yield command("rollout accept", service.key), f"`{update} --accept`"
-        yield command("rollout retry", service.key), f"`{wording.retry(service)}`"
+        yield str(command("update", service.key)), f"`{update}`"
+        yield str(command("rollout accept", service.key)), f"`{update} --accept`"
+        yield str(command("rollout retry", service.key)), f"`{wording.retry(service)}`"
     for claim in snapshot.list(PersistentVolumeClaim, project):
         dismiss = f"edgek dismiss pvc/{claim.key.name} -n {project}"
         yield dismiss, f"`edgek project dismiss {project}`"
     for cls in (Deployment, Service, WorkloadPolicy, PersistentVolumeClaim):
         for obj in filter(compose_name, snapshot.list(cls, project)):
-            yield command("edit", obj.key), wording.EDIT_FILE
+            yield str(command("edit", obj.key)), wording.EDIT_FILE

@@ -198,8 +198,8 @@ def _way_back(workload: Workload, update: Update, snapshot: Snapshot) -> str:
     elif tags := rollbacks.replaced_tags(changed):
         step = rollbacks.put_back(tags.values(), workload)
     else:
-        flag = "--with-data" if (group.claims if group else update.data) else ""
-        step = f"go back with `{command('rollout undo', changed[0].key, flag)}`"
+        flag = ["--with-data"] if (group.claims if group else update.data) else []
+        step = f"go back with `{command('rollout undo', changed[0].key, *flag)}`"
     if group and group.lacks:
         names = ", ".join(wording.place_name(project, name, snapshot) for name in group.lacks)
         step += f", which runs the old version on the newer {names}"

@@ -150,7 +150,7 @@ class Cleanup:
             freed_bytes = total_bytes - await self._size([s for s in saved if s not in old])
             if freed_bytes >= WORTH_BYTES:
                 patch = json.dumps({"spec": {"keep": keep}})
-                lower = command("patch", self._reporter.schedule.key, f"-p '{patch}'")
+                lower = command("patch", self._reporter.schedule.key, "-p", patch)
                 return (
                     f"give the repository more room, or free about {binary_size(freed_bytes)} by "
                     f"deleting {count} of its {counted(len(layout.points(saved)), 'backup')} "

@@ -159,4 +159,4 @@ def pinned(key: ObjectKey, doc: Document, node: str) -> Pin:
     other = name or label
     if not other or other == node:
         other = ""
-    return Pin(other, command("patch", key, f"-p {shlex.quote(json.dumps(patch))}"))
+    return Pin(other, str(command("patch", key, "-p", json.dumps(patch))))

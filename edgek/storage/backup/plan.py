@@ -43,7 +43,7 @@ CLAIM = "PersistentVolumeClaim"
 _OF_HOSTS = ("Node", "Member", "Event")
 _MADE_AGAIN = ("Pod", "EndpointSlice", "Endpoints")  # if they have a controller
 _SUSPENDED = ("BackupSchedule", "GitSource")  # They would save or change what is not checked yet.
-_RESUME = """-p '{"spec": {"suspend": false}}'"""
+_RESUME = "-p", '{"spec": {"suspend": false}}'
 _KEEP_STATUS = ("Namespace", "Service")  # A Service's status has its external address.
 _DROPPED_MARKS = (
     *HOME_KEYS,
@@ -161,7 +161,9 @@ def make(
                 doc["metadata"]["annotations"][layout.FORMER_CLAIM] = former
         elif key.kind in _SUSPENDED:
             created[key] = {**doc, "spec": {**doc["spec"], "suspend": True}}
-            plan.notes.append(f"{key} is suspended; to resume it: {command('patch', key, _RESUME)}")
+            plan.notes.append(
+                f"{key} is suspended; to resume it: {command('patch', key, *_RESUME)}"
+            )
     _note_waiting(plan, created, docs, node, existing)
     for doc in created.values():
         is_new = bool(namespace) or doc in plan.filled.values()

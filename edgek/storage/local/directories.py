@@ -419,8 +419,8 @@ class Directories:
             return
         data = os.path.join(inspection.path, volume.only())
         if lacked is not None and not await self.disks.change("has_files", data):
-            arguments = f"{pv.RESTORED_WITHOUT_DATA}={pv.ACCEPTED} --overwrite"
-            accept = command("annotate", volume.key, arguments)
+            arguments = f"{pv.RESTORED_WITHOUT_DATA}={pv.ACCEPTED}", "--overwrite"
+            accept = str(command("annotate", volume.key, *arguments))
             raise Unavailable(checks.not_restored(volume.data_path(), accept))
         if inspection.mode is None and CREATED in marks:
             raise Unavailable(checks.missing_volume(path))

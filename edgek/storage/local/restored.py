@@ -29,4 +29,4 @@ async def check(pod: Pod, owner: Object, volumes: Directories, snapshot: Snapsho
     for path in owner.metadata.annotations[RESTORED_WITHOUT].splitlines():
         is_used = ".." not in Path(path).parts and any(map(Path(path).is_relative_to, mounted))
         if is_used and not await volumes.disks.change("has_files", volumes.reach(path)):
-            raise PathRefused(checks.not_restored(path, accept))
+            raise PathRefused(checks.not_restored(path, str(accept)))

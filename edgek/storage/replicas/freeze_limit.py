@@ -40,7 +40,7 @@ def refusal(replicas: Sequence[VolumeReplica], needed_s: float, unwatched: str) 
     if needed_s < FREEZE_LIMIT_MAX.seconds:
         advised_s = ceil(min(2 * needed_s, FREEZE_LIMIT_MAX.seconds))
         patch = json.dumps({"spec": {"freezeLimit": f"{advised_s}s"}})
-        raising = command("patch", replicas[0].key, f"--type=merge -p '{patch}'")
+        raising = command("patch", replicas[0].key, "--type=merge", "-p", patch)
         remedy = f"to allow it, as an administrator run `{raising}`"
     return Unavailable(
         f"finding and copying the last changes takes {ceil(needed_s)} s, which is more than the "

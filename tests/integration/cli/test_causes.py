@@ -15,7 +15,8 @@ from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 
 HINT = "import it with `edgek image import FILE`"
-REMEDY = f"remedy: {HINT}, or correct its name: edgek edit deployment/web"
+NOW = "The Deployment has 0 ready pods."
+NEXT = f"Next: {HINT}, or correct its name: edgek edit deployment/web."
 
 
 @pytest.fixture
@@ -39,12 +40,12 @@ async def test_one_missing_image_beside_21_rollouts(bench, tmp_path):
         assert page[1].endswith("Unsettled: 1 problem and 21 changes in progress, listed below")
         assert page[3].startswith("Unsettled  deployment.apps/web: pod web-")
         assert r"not found\nSettled  \x1b[2J" in page[3]
-        assert [line.strip() for line in page[4:6]] == [REMEDY, "affects: service/web"]
-        assert len([line for line in page[6:] if line]) == 21
+        assert [line.strip() for line in page[4:7]] == [NOW, NEXT, "affects: service/web"]
+        assert len([line for line in page[7:] if line]) == 21
         assert (await edgek("status", "--all")).count("replicaset.apps/") == 22
 
         why = (await edgek("why", "deploy/web")).splitlines()
-        assert why[1] == f"  {REMEDY}"
+        assert why[1:3] == [f"  {NOW}", f"  {NEXT}"]
 
         failed = await edgek("wait", "--settled", "svc/web", "--fail-fast", code=3)
         assert failed.splitlines()[0] == "edgek: Unsettled"
@@ -76,7 +77,7 @@ async def test_a_warning_is_shown_and_fails_nothing(tmp_path, monkeypatch):
     async with serving() as world:
         await world.put_pod()
         edgek = Edgek(world, tmp_path)
-        shown = "Warning    pod/web: it expires soon\n           remedy: renew it\n"
+        shown = "Warning    pod/web: it expires soon\n           Next: renew it.\n"
         assert await edgek("wait", "--settled", "--fail-fast") == f"Settled\n{shown}"
         assert f"Settled: 1 warning, listed below\n\n{shown}" in await edgek("status")
         why = await edgek("why", "pod/web")

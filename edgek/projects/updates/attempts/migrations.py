@@ -125,7 +125,7 @@ def keep_failed_pod(job: Job, policy: str, snapshot: Snapshot) -> tuple[str, tup
             if owner and end and end.exit_code:
                 refs = (evolve(controller_of(owner), controller=None, block_owner_deletion=None),)
                 kept = evolve(pod, metadata=evolve(pod.metadata, labels={}, owner_references=refs))
-                logs = command("logs", pod.key, f"-c {c.name}")
+                logs = command("logs", pod.key, "-c", c.name)
                 return f"exit code {end.exit_code} (see `{logs}`)", edit(pod, kept)
     return "", ()
 

@@ -326,6 +326,7 @@ def test_a_notification_has_the_message_and_so_has_its_end():
     decider.see(spec, record.Record(), [cause], Moment(0, 0), True)
     sent = json.loads(render(spec, decider.begin()).body)
     assert sent["text"].startswith(f"New:\n- {message['happened']}\n    | FATAL\n")
+    del message["steps"]
     assert (sent["reasons"][0]["reason"], sent["reasons"][0]["message"]) == (cause.reason, message)
     decider.delivered(0)
     stored, decider = record.decode(record.encode(decider.record)), Decider("n3", "uid", 0.0)

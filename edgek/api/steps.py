@@ -1,0 +1,93 @@
+"""A remedy as a value: the steps that a person can take, and their commands.
+
+The host that shows a step computes it. It is never stored or read from an object, since an editor
+could then choose what an administrator runs. Advice that an object holds is a step without a
+command.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+
+from edgek.util.classes import field, frozen
+
+
+class Expanded(str):
+    """A part of a command that is written for the shell, such as a pipeline. It is not quoted."""
+
+    __slots__ = ()
+
+
+@frozen
+class Command:
+    """A command as its words. Its `str` is the line that a person types."""
+
+    words: tuple[str, ...] = ()
+
+    def __bool__(self) -> bool:
+        return bool(self.words)
+
+    def __str__(self) -> str:
+        return " ".join(w if isinstance(w, Expanded) else shlex.quote(w) for w in self.words)
+
+    def plus(self, *words: str) -> Command:
+        return Command((*self.words, *words))
+
+    def argv(self) -> list[str]:
+        needs_shell = any(isinstance(word, Expanded) for word in self.words)
+        return ["sh", "-c", str(self)] if needs_shell else list(self.words)
+
+
+def edgek(*words: str) -> Command:
+    return Command(("edgek", *words))
+
+
+def sudo_edgek(*words: str) -> Command:
+    return Command(("sudo", "edgek", *words))
+
+
+@frozen
+class Step:
+    """It reads "CONDITION, on host HOST, SENTENCE `COMMAND`AFTER; then THEN"."""
+
+    sentence: str
+    command: Command = Command()
+    after: str = ""  # begins with its own space or punctuation
+    host: str = field(default="", kw_only=True)  # where to take it, unless any member will do
+    condition: str = field(default="", kw_only=True)  # such as "if it is gone for good"
+    then: Step | None = field(default=None, kw_only=True)
+    is_choice: bool = field(default=False, kw_only=True)  # It is never the next step.
+
+    def text(self, *, is_remedy: bool = False) -> str:
+        """In a `remedy`, a command that follows a colon has no backticks."""
+        text = self.sentence
+        if self.command:
+            is_bare = is_remedy and (not text or text.endswith(":"))
+            shown = str(self.command) if is_bare else f"`{self.command}`"
+            text = f"{text} {shown}{self.after}".lstrip()
+        place = self.host and f"on host {self.host}"
+        text = ", ".join(filter(None, (self.condition, place, text)))
+        return f"{text}; then {self.then.text(is_remedy=is_remedy)}" if self.then else text
+
+    def parts(self) -> tuple[Step, ...]:
+        return (self, *self.then.parts()) if self.then else (self,)
+
+
+Steps = tuple[Step, ...]  # alternatives, of which the first is the next step
+
+
+def steps_of(advice: str | Step | Iterable[Step]) -> Steps:
+    """A text is one plain step."""
+    if isinstance(advice, str):
+        return (Step(advice),) if advice else ()
+    return (advice,) if isinstance(advice, Step) else tuple(advice)
+
+
+def remedy_of(steps: Iterable[Step]) -> str:
+    """Return all the alternatives as one line, which is the key `remedy` of an answer."""
+    line = ""
+    for step in steps:
+        joint = "; " if step.condition else ", or "
+        line += joint * bool(line) + step.text(is_remedy=True)
+    return line

@@ -1,0 +1,50 @@
+"""Finds the Compose projects that a cause is about."""
+
+from __future__ import annotations
+
+from edgek.api.core import Namespace, Node
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.meta import Object, ObjectKey
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import Cause
+from edgek.projects.wording import has_compose, is_of_compose
+from edgek.status.words import hosts
+from edgek.status.words.hosts import May
+
+_KEPT_BY_EDGEK = ("ProjectHistory", "RestorePoint", "VolumeReplica")
+# The writers read these kinds, so a message needs the right to list them all.
+_READ_KINDS = ("Deployment", "Job", "Pod", "Service", "PersistentVolumeClaim", *_KEPT_BY_EDGEK)
+
+
+def projects_of(cause: Cause, snapshot: Snapshot, may: May) -> list[str]:
+    """Return the Compose projects that the cause is about."""
+    names = sorted(_namespaces(cause, snapshot, may))
+    return [name for name in names if name and has_compose(snapshot, name)]
+
+
+def may_read(project: str, may: May) -> bool:
+    return all(may("list", ObjectKey(kind, project, "")) for kind in _READ_KINDS)
+
+
+def _namespaces(cause: Cause, snapshot: Snapshot, may: May) -> set[str]:
+    """Return those that the cause is about. A plain manifest beside a project is no part of it."""
+
+    def is_part(key: ObjectKey) -> bool:
+        obj = snapshot.find(key)
+        return key.kind in _KEPT_BY_EDGEK or bool(obj and is_of_compose(obj))
+
+    if cause.source.namespace:
+        return {key.namespace for key in (cause.key, cause.source) if is_part(key)}
+    affected = {key.namespace for key in cause.affects if is_part(key)}
+    match source_of(cause, snapshot):
+        case Node() as node:
+            affected.update(hosts.concerned(cause, node, snapshot, may))
+        case BackupSchedule() as schedule:
+            every = (namespace.key.name for namespace in snapshot.list(Namespace))
+            affected.update(schedule.spec.namespaces or every)
+    return affected
+
+
+def source_of(cause: Cause, snapshot: Snapshot) -> Object | None:
+    """A cause that is hidden from the reader has none."""
+    return snapshot.find(cause.source) if cause.source.kind else None

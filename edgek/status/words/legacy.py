@@ -1,0 +1,67 @@
+"""Makes `told` and steps from finished text, for the verdicts that do not carry them yet."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable
+
+from edgek.api.core import Node
+from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.steps import Command, Expanded, Step
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import Cause, Told
+from edgek.status.words import backups, data, general, hosts, renames, services, terms, upgrades
+from edgek.status.words.concerns import source_of
+from edgek.status.words.draft import Draft
+from edgek.util.classes import evolve
+
+# For a cause in a project, the first that returns a draft counts.
+_WRITERS: tuple[Callable[[Cause, Snapshot, float], Draft | None], ...] = (
+    renames.draft,
+    upgrades.draft,
+    services.draft,
+    data.draft,
+)
+
+
+def retold(cause: Cause, projects: list[str], snapshot: Snapshot, now: float) -> Cause:
+    if cause.told:
+        return cause
+    if cause.source.namespace:
+        drafts = (write(cause, snapshot, now) for write in _WRITERS)
+        draft = next(filter(None, drafts), None) or general.draft(cause, snapshot)
+    else:
+        draft = _of_site(cause, projects, snapshot)
+    names = {"edgek", *terms.own_names(projects, snapshot)}
+
+    def sentence(text: str) -> str:
+        first = text.partition(" ")[0].rstrip(",:")
+        return text[0].upper() + text[1:] if first.isalpha() and first not in names else text
+
+    told = Told(sentence(draft.happened), sentence(draft.now), draft.log, draft.service)
+    is_typed = cause.steps[1:] or any(it.command for step in cause.steps for it in step.parts())
+    if is_typed:
+        return evolve(cause, told=told)
+    choices = (evolve(_step(text), is_choice=True) for text in draft.choices)
+    return evolve(cause, told=told, steps=(*map(_step, filter(None, [draft.step])), *choices))
+
+
+def _step(text: str) -> Step:
+    found = re.search(" ?`((?:edgek|sudo|findmnt) [^`]*)`", text)
+    if found is None:
+        return Step(text)
+    words = Command(tuple(shlex.split(found[1])))
+    command = words if str(words) == found[1] else Command((Expanded(found[1]),))
+    return Step(text[: found.start()], command, text[found.end() :])
+
+
+def _of_site(cause: Cause, projects: list[str], snapshot: Snapshot) -> Draft:
+    match source_of(cause, snapshot):
+        case Node() as node:
+            draft = hosts.draft(cause, node, projects, snapshot)
+        case BackupSchedule() as schedule:
+            draft = backups.draft(cause, schedule, projects, snapshot)
+        case _:
+            draft = general.in_terms(cause, terms.of_site(projects, snapshot), snapshot)
+    return draft
