@@ -10,7 +10,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
-from edgek.api.steps import Command, edgek
+from edgek.api.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 EDIT_FILE = "edit the Compose file"
@@ -97,9 +97,14 @@ def compose_command(verb: str, obj: Object, snapshot: Snapshot, container: str =
     return edgek("compose", "-p", obj.key.namespace, verb, service) if service else Command()
 
 
-def edit(workload: Object, snapshot: Snapshot) -> str:
-    """Return how to change a workload."""
-    return EDIT_FILE if service_of(workload, snapshot) else str(command("edit", workload.key))
+def edit(what: str, obj: Object) -> Step:
+    """Return the step that changes what a person wrote. `what` is such as "raise its limit"."""
+    meta = obj.metadata
+    if not is_of_compose(obj):
+        return Step(f"{what}:", command("edit", obj.key))
+    if CREATOR in meta.annotations or CREATOR in meta.labels:
+        return Step(f"{what} in the Compose file, and push it")
+    return Step(f"{what} in the Compose file, and run", edgek("compose", "up", "-d"))
 
 
 def has_up(workload: Object) -> bool:

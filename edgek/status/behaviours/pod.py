@@ -514,7 +514,8 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
         return Settled(SETTLING, reason, quotes=(pod.key,))
     error, hint = released_texts.split_hint(error)
     remedy = hint or remedies.of_failed_pull(pod, snapshot)
-    remedy += f", or correct its name: {wording.edit(workload, snapshot)}"
+    edit = wording.EDIT_FILE if wording.service_of(pod, snapshot) else command("edit", workload.key)
+    remedy += f", or correct its name: {edit}"
     reason += f": {error[:MESSAGE_CHARS_MAX]}"
     return Settled(UNSETTLED, reason, remedy=remedy, quotes=(pod.key,))
 
