@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from edgek.api.advice import RETRY_UP, command, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.kinds.gitsource import CREATOR
@@ -12,6 +14,9 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
 from edgek.api.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
+
+if TYPE_CHECKING:
+    from edgek.controllers.storage.places import Place
 
 EDIT_FILE = "edit the Compose file"
 
@@ -71,6 +76,20 @@ def claim_title(namespace: str, name: str, snapshot: Snapshot) -> str:
         return f"the claim {name}"
     path = _path_in_file(claim)
     return f"the folder {path}" if path else f"the volume {name}"
+
+
+def host_title(namespace: str, name: str, snapshot: Snapshot) -> str:
+    """Return "host attic" in a Compose project, or else "node attic"."""
+    return f"{'host' if has_compose(snapshot, namespace) else 'node'} {name}"
+
+
+def place_title(place: Place, snapshot: Snapshot) -> str:
+    """Return what the owner calls a place with data, such as "the folder ./data"."""
+    if place.claim is not None and is_of_compose(place.claim):
+        return claim_title(place.namespace, place.name, snapshot)
+    if place.claim is None and has_compose(snapshot, place.namespace):
+        return f"the {place.kind} {place.name}"
+    return place.title()
 
 
 def place_name(namespace: str, name: str, snapshot: Snapshot) -> str:
