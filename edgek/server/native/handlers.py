@@ -29,7 +29,6 @@ from edgek.controllers.admission import gate
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
-from edgek.projects.wording import has_compose
 from edgek.server.context import Context, admission, caught_up, named, not_found, shown
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
@@ -60,7 +59,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
                 return await _apply(context, request)
         case "status", ():
             await caught_up(context)
-            return _status(context, request)
+            return await _status(context, request)
         case "why", (_, _, _):
             await caught_up(context)
             return Reply.json(await explanation(context, request, *named(route)))
@@ -294,20 +293,17 @@ def _wrong(path: str, message: str, hint: str = "") -> Invalid:
 # --- status, why, describe -----------------------------------------------------------------
 
 
-def _status(context: Context, request: Request) -> Answer:
+async def _status(context: Context, request: Request) -> Answer:
     """One JSON document, or with `watch` one line for each change. With `level`, the first line
     waits until earlier changes, including dropped files, have been processed."""
     every = request.query.flag("all")
     # The command of 2026.12.1 sends no `all`, and would print the causes as one raw line.
     older = request.header("user-agent") == "edgek status" and not request.query.all("all")
 
-    def document() -> dict[str, Any]:
-        whole = insight.status(context, every=every)
-        # Released commands would print this part raw, so it has to be asked for.
-        if request.query.flag("projects") and has_compose(context.cache.snapshot):
-            from edgek.server.native.projects import compose_overviews
-
-            whole["projects"] = compose_overviews(context)
+    async def document() -> dict[str, Any]:
+        # Released commands would print the projects raw, so they have to be asked for.
+        with_projects = request.query.flag("projects")
+        whole = await insight.status(context, every=every, with_projects=with_projects)
         if request.query.flag("limits"):
             from edgek.pods.options.container import highest_limits
 
@@ -315,7 +311,7 @@ def _status(context: Context, request: Request) -> Answer:
         return {key: part for key, part in whole.items() if not (older and key == "causes")}
 
     if not request.query.flag("watch"):
-        return Reply.json(document())
+        return Reply.json(await document())
 
     async def produce(send: Send) -> None:
         last_sent: Any = None
@@ -326,7 +322,7 @@ def _status(context: Context, request: Request) -> Answer:
         with context.cache.changes(k.cls for k in KINDS.kinds) as changes:
             while True:
                 began_s = time.thread_time()
-                now = document()
+                now = await document()
                 pause_s = pause_after(began_s, STATUS_INTERVAL_S, STATUS_INTERVAL_MAX_S)
                 if (seen := insight.without_clocks(now)) != last_sent:
                     last_sent = seen

@@ -23,6 +23,7 @@ from edgek.api.stored.update_record import update_of
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.history import Finding
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.findings import evidence
 from edgek.controllers.settled import (
@@ -34,12 +35,14 @@ from edgek.controllers.settled import (
     Summary,
     summarise,
 )
+from edgek.projects.wording import has_compose
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import conflicts
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
-from edgek.status.behaviours.registry import explain, settled, summary, summary_around
+from edgek.status.behaviours.registry import explain, remembering, settled, summary, summary_around
+from edgek.util.timeslice import TimeSlice
 
 if TYPE_CHECKING:
     from edgek.controllers.storage.places import Place
@@ -55,15 +58,31 @@ HIDDEN_REMEDY = "ask a cluster administrator to run `edgek status`"
 OWN_REMEDY = "; `edgek status --all` shows what it means for your objects"
 
 
-def status(context: Context, *, every: bool = False) -> dict[str, Any]:
-    """The document of `GET status`; keys of the status source win. `every` lifts UNSETTLED_MAX."""
-    now = context.now()
-    whole = _summary(context)
-    listed = whole.objects if every else whole.objects[:UNSETTLED_MAX]
-    entries = [_entry(key, verdict, now) for key, verdict in listed]
-    for entry, (key, verdict) in zip(entries, listed, strict=True):
-        if verdict.state == UNSETTLED and _has_failed_for_good(context, key):
-            entry["failedForGood"] = True
+async def status(
+    context: Context, *, every: bool = False, with_projects: bool = False
+) -> dict[str, Any]:
+    """The document of `GET status`; keys of the status source win. `every` lifts UNSETTLED_MAX.
+
+    The verdicts are made without a pause, since a mix of two moments could be Settled although
+    neither was. Other tasks run while they are described."""
+    now, view, turn = context.now(), remembering(context.cache.snapshot), TimeSlice()
+    whole = summary(view, now)
+    whole = whole if context.rights is None else _visible(context, whole)
+    entries = []
+    for key, verdict in whole.objects if every else whole.objects[:UNSETTLED_MAX]:
+        await turn.rest()
+        entries.append(_entry(key, verdict, now))
+        if verdict.state == UNSETTLED and _has_failed_for_good(key, view, now):
+            entries[-1]["failedForGood"] = True
+    causes = []
+    for cause in sorted((*whole.causes, *conflicts.warnings(context)), key=_is_in_progress):
+        await turn.rest()
+        causes.append(_with_message(context, cause))
+    projects = {}
+    if with_projects and has_compose(view):
+        from edgek.server.native.projects import compose_overviews
+
+        projects["projects"] = await compose_overviews(context, view, now)
     node = context.config.node_name
     return {
         "node": node,
@@ -71,30 +90,23 @@ def status(context: Context, *, every: bool = False) -> dict[str, Any]:
         "settled": {"state": whole.state, "reason": whole.reason},
         "unsettled": entries,
         "unsettledCount": len(whole.objects),
-        "causes": causes(context, whole),
+        "causes": causes,
         **_part_time(context, whole),
         **_probation(context),
         **_data(context),
         **_host_status(context),
+        **projects,
     }
 
 
-def causes(context: Context, whole: Summary | None = None) -> list[dict[str, Any]]:
-    """The causes that the client may see, with the changes in progress last."""
-    every = (*(whole or _summary(context)).causes, *conflicts.warnings(context))
-    return _with_messages(context, sorted(every, key=lambda cause: cause.state == SETTLING))
+def _is_in_progress(cause: Cause) -> bool:
+    return cause.state == SETTLING
 
 
-def _summary(context: Context) -> Summary:
-    whole = summary(context.cache.snapshot, context.now())
-    return whole if context.rights is None else _visible(context, whole)
-
-
-def _has_failed_for_good(context: Context, key: ObjectKey) -> bool:
+def _has_failed_for_good(key: ObjectKey, snapshot: Snapshot, now: float) -> bool:
     from edgek.status.reports import starts  # An idle agent does not need its memory.
 
-    snapshot = context.cache.snapshot
-    return starts.has_failed_for_good(snapshot.find(key), snapshot, context.now())
+    return starts.has_failed_for_good(snapshot.find(key), snapshot, now)
 
 
 def visible_places(context: Context) -> list[Place]:
@@ -213,7 +225,7 @@ def why(context: Context, kind: Kind, key: ObjectKey) -> dict[str, Any]:
     named = {field: entry.pop(field) for field in ("kind", "namespace", "name")}
     around = summary_around(obj, snapshot, now).causes if entry["state"] == UNSETTLED else ()
     covered = _covered(context, (cause for cause in around if cause.state == UNSETTLED))
-    causes = _with_messages(context, list(covered))
+    causes = [_with_message(context, cause) for cause in covered]
     lines = list(explain(obj, snapshot, now))
     return {**named, "settled": entry, "causes": causes, "lines": lines}
 
@@ -270,15 +282,13 @@ def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
     }
 
 
-def _with_messages(context: Context, causes: list[Cause]) -> list[dict[str, Any]]:
-    snapshot, entries = context.cache.snapshot, list(map(cause_entry, causes))
-    if causes:
-        from edgek.status.words import translate  # Other agents do not need its memory.
+def _with_message(context: Context, cause: Cause) -> dict[str, Any]:
+    from edgek.status.words import translate  # An agent without causes does not need its memory.
 
-        for cause, entry in zip(causes, entries, strict=True):
-            if message := translate.message_of(cause, snapshot, context.now(), context.may):
-                entry["message" if message["projects"] else "advice"] = message
-    return entries
+    entry = cause_entry(cause)
+    if message := translate.message_of(cause, context.cache.snapshot, context.now(), context.may):
+        entry["message" if message["projects"] else "advice"] = message
+    return entry
 
 
 def cause_entry(cause: Cause) -> dict[str, Any]:

@@ -41,6 +41,7 @@ from edgek.api.kinds.restorepoint import LEVEL, ProjectHistory, RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.stored import group_record
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.access import project_rights
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.projects.project import Project
@@ -60,7 +61,7 @@ from edgek.server.streams import forward
 from edgek.status.reports import project_reports as reports
 from edgek.status.reports import starts
 from edgek.storage.operations.context import is_administrator
-from edgek.util.timeslice import pause_after
+from edgek.util.timeslice import TimeSlice, pause_after
 
 # A client sees a project if it may list these kinds there.
 _SHOWN_KINDS = (RestorePoint.KIND, "Deployment", "Service", *DATA_KINDS)
@@ -160,10 +161,13 @@ def _list(context: Context) -> list[answers.ListedProject]:
     return items
 
 
-def compose_overviews(context: Context) -> list[answers.Overview]:
-    """Return the projects with which `edgek status` opens."""
-    shown = (it for it in _visible(context) if has_compose(it.snapshot, it.name))
-    return [reports.overview(project, context.now()) for project in shown]
+async def compose_overviews(context: Context, view: Snapshot, now: float) -> list[answers.Overview]:
+    """Return the projects with which `edgek status` opens. `view` has its verdicts."""
+    overviews, turn = [], TimeSlice()
+    for name in [it.name for it in _visible(context) if has_compose(view, it.name)]:
+        await turn.rest()
+        overviews.append(reports.overview(Project(name, view), now))
+    return overviews
 
 
 def _visible(context: Context) -> list[Project]:

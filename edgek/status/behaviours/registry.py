@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import cache
 from pkgutil import resolve_name
-from typing import Any
+from typing import Any, cast
 
 from edgek.api.core import Event
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -100,7 +100,7 @@ def behaviour_of(kind: Kind) -> Behaviour:
 
 
 class _Pass:
-    """The snapshot of one summary. It keeps the verdicts, as several objects ask for a pod's."""
+    """The snapshot of one answer. It keeps the verdicts, as several objects ask for a pod's."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
@@ -109,6 +109,11 @@ class _Pass:
     def __getattr__(self, name: str) -> Any:
         value = self.__dict__[name] = getattr(self._snapshot, name)
         return value
+
+
+def remembering(snapshot: Snapshot) -> Snapshot:
+    """Return a view that judges each object once for each `now`. It is for one answer."""
+    return snapshot if isinstance(snapshot, _Pass) else cast("Snapshot", _Pass(snapshot))
 
 
 def settled(obj: Object, snapshot: Snapshot, now: float) -> Settled:
@@ -197,8 +202,8 @@ def candidates(snapshot: Snapshot) -> Iterator[Object]:
 
 
 def summary(snapshot: Snapshot, now: float) -> Summary:
-    remembering: Any = _Pass(snapshot)
-    answers = [(obj.key, settled(obj, remembering, now)) for obj in candidates(snapshot)]
+    view = remembering(snapshot)
+    answers = [(obj.key, settled(obj, view, now)) for obj in candidates(snapshot)]
     waiting = tuple((key, its.awaited_hosts) for key, its in answers if its.awaited_hosts)
     return evolve(summary_of(answers, snapshot), waiting=waiting)
 

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
+import trio
 
 from edgek.controllers.settled import SETTLED
 from edgek.server.context import Context
@@ -62,4 +63,4 @@ def status_of(agent, rights=None):
         now=agent.wall,
         rights=rights,
     )
-    return insight.status(context)
+    return trio.run(insight.status, context)

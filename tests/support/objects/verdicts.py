@@ -42,7 +42,7 @@ spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}
 
 def container(
     bench, pod, *, waiting=None, message=None, restarts=0, code=None, ready=False, up_s=None,
-    said=None, ran=True, reason="Error",
+    said=None, ran=True, reason="Error", name="c",
 ):  # fmt: skip
     """Put the pod's container into a state."""
     at = times.from_epoch(bench.now)
@@ -56,7 +56,7 @@ def container(
     if up_s is not None:
         running = ContainerStateRunning(started_at=times.from_epoch(bench.now - up_s))
     status = ContainerStatus(
-        name="c",
+        name=name,
         ready=ready,
         restart_count=restarts,
         state=ContainerState(
