@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Sequence
 from contextlib import closing, suppress
 
+from edgek.cli.plain import as_service
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -16,7 +17,8 @@ _PRUNE = (
 )
 # PROJECT and SERVICE are filled in if the command names a container.
 _OF_A_CONTAINER = {
-    "inspect": "run `edgek compose -p PROJECT ps -a --format json SERVICE`",
+    "inspect": "run `edgek compose -p PROJECT ps -a --format json SERVICE`,\n  or for its labels "
+    "and settings `edgek compose config SERVICE` in the project's folder",
     "kill": "run `edgek compose -p PROJECT kill SERVICE`, with -s for another signal than KILL",
     "pause": "run `edgek compose -p PROJECT stop SERVICE`",
     "port": "run `edgek compose -p PROJECT ps SERVICE`",
@@ -89,8 +91,9 @@ def _refuse_run(args: Sequence[str]) -> None:
     flags = {word.partition("=")[0] for word in args}
     if args and flags.isdisjoint(("--image", "-h", "--help")):
         mounts = flags & {"-v", "--volume", "--mount", "--volumes-from"}
+        hint = as_service.hint(args) or (RUN_WITH_VOLUME if mounts else RUN)
         message = "`run` needs --image, and does not take Docker's arguments"
-        raise Failure(message, RUN_WITH_VOLUME if mounts else RUN, code=_USAGE)
+        raise Failure(message, hint, code=_USAGE)
 
 
 def _filled(hint: str, args: Sequence[str]) -> str:
