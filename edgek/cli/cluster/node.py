@@ -63,7 +63,12 @@ _file_option = click.option(
     shell_complete=complete.nodes,
     help="The dead node whose projects, labels, taints and vote the host takes over.",
 )
-@click.option("-y", "--yes", is_flag=True, help="With --replace: the dead host is off for good.")
+@click.option(
+    "-y",
+    "--yes",
+    is_flag=True,
+    help="Go on under an enforcing SELinux. With --replace: the dead host is off for good.",
+)
 @click.option("--dry-run", is_flag=True, help="With --replace: only show the plan.")
 @_file_option
 @reports.form_option
@@ -93,13 +98,14 @@ def add(
     flags = ["--import"] * take + ["--discard"] * discard
     if old == "" or (old is None and (dry_run or form != "text")):
         raise click.UsageError("--dry-run and --output need --replace with the name of a node")
+    found = builds.Builds(file, despite_selinux=yes)
     if old is not None:
         from edgek.procedures.replace.new_host import Options
 
-        _replace(Options(destination, builds.Builds(file), old, name, flags, dry_run, yes), form)
+        _replace(Options(destination, found, old, name, flags, dry_run, yes), form)
         return
     console = Terminal()
-    name = node_add.add(destination, builds.Builds(file), name, flags, console)
+    name = node_add.add(destination, found, name, flags, console)
     console.say(f"node {name} is ready")
 
 

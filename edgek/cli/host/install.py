@@ -57,7 +57,10 @@ edgek install --root ./image              only write the files below a directory
     help="Only write the files, below this directory. For packages and disk images.",
 )
 @click.option("--packages", "agreed", is_flag=True, help="Install system packages without asking.")
-def install(token: str | None, with_sample: bool, root: Path | None, agreed: bool = False) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Go on under an enforcing SELinux.")
+def install(
+    token: str | None, with_sample: bool, root: Path | None, agreed: bool = False, yes: bool = False
+) -> None:
     """Install edgek on this host and start it.
 
     This creates the user edgek, copies the running program to /opt/edgek and installs the systemd
@@ -81,7 +84,7 @@ def install(token: str | None, with_sample: bool, root: Path | None, agreed: boo
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A lost terminal must not stop a rollback.
     extra = (packages.BUSYBOX,) if with_sample else ()
     with as_failure():
-        _check_platform()
+        _check_platform(despite_selinux=yes)
         if agreed or sys.stdin.isatty():
             _offer_packages(extra, agreed)
         if with_sample and packages.locate(packages.BUSYBOX):
@@ -181,7 +184,7 @@ def _way_back() -> str:
     return ""
 
 
-def _check_platform() -> None:
+def _check_platform(*, despite_selinux: bool) -> None:
     """Print this host's limits. Raise InstallError if no pod can run on a new installation."""
     from edgek.procedures.doctor import platform, programs
 
@@ -199,7 +202,12 @@ def _check_platform() -> None:
             _step(text)
     if errors:
         raise InstallError("\n".join(("No pod could run here. Nothing was changed.", *errors)))
-    for note in platform.notes(found):
+    if found.is_enforcing and not despite_selinux and not record.FILE.exists():
+        raise InstallError(
+            "SELinux is enforcing. edgek is untested with that, and its pods and its proxy "
+            "probably do not start. Nothing was changed.\n  To try it all the same, add --yes."
+        )
+    for note in (platform.how_tested(os.uname().machine), *platform.notes(found)):
         _step(note)
 
 

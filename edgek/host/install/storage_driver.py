@@ -15,7 +15,7 @@ import tomllib
 from functools import partial
 from pathlib import Path
 
-from edgek.host.install.system import USER, run
+from edgek.host.install.system import TEST, USER, run
 from edgek.host.runtime.podman.store.records import CONVERSION
 
 CONF = ".config/containers/storage.conf"  # in the user's home
@@ -76,7 +76,7 @@ def overlay_settings(home: Path, runtime: Path | None = None, images: str = "") 
     lines += ["[storage.options.overlay]", 'ignore_chown_errors = "true"']
     if not _kernel_mounts_overlay(home):
         program = shutil.which("fuse-overlayfs")
-        if not program or not _succeeds("test", "-w", "/dev/fuse"):
+        if not program or not _succeeds(*TEST, "-w", "/dev/fuse"):
             return ""
         lines += [f"mount_program = {json.dumps(program)}"]
     return "\n".join(lines) + "\n"

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+# The shell's own `test` asks the kernel. Ubuntu 26.04's program ignores root, groups and ACLs.
+TEST = ("sh", "-c", 'test "$@"', "sh")
 USER = "edgek"
 PREFIX = Path("/opt/edgek")
 VENV = PREFIX / "venv"

@@ -25,6 +25,7 @@ from edgek.procedures.doctor.programs import run
 
 PODMAN_MIN = (4, 3)
 _OLDEST = {"debian": (12,), "raspbian": (12,), "ubuntu": (23, 4)}  # The first with that Podman.
+_TESTED = {"debian 12 x86_64", "debian 13 x86_64"}  # as in docs/install.md
 _ALL_IDS = 4294967295
 _RESTRICTION = "kernel.apparmor_restrict_unprivileged_userns"
 # What every pod does. Without nesting, LXC forbids it or hides parts of /proc.
@@ -111,10 +112,22 @@ def _unprofiled_podman(root: Path) -> str:
     return "" if any("userns" in each and podman in each for each in profiles) else podman
 
 
+def _release(root: Path) -> dict[str, str]:
+    return dict(re.findall(r'(?m)^(\w+)="?([^"\n]*)', text(root / "etc/os-release") or ""))
+
+
+def how_tested(machine: str, root: Path = Path("/")) -> str:
+    """Say whether edgek is tested on this distribution and processor."""
+    release = _release(root)
+    name = f"{release.get('PRETTY_NAME', 'this distribution')} on {machine}"
+    if f"{release.get('ID')} {release.get('VERSION_ID')} {machine}" in _TESTED:
+        return f"edgek is tested with {name}."
+    return f"edgek is untested on a real host with {name}. `edgek help install` says what is."
+
+
 def _old_system(root: Path) -> str:
     """Return the name of the distribution if its Podman is too old, or else ""."""
-    pairs = re.findall(r'^(\w+)="?([^"\n]*)', text(root / "etc/os-release") or "", re.MULTILINE)
-    release = dict(pairs)
+    release = _release(root)
     is_old = () < version(release.get("VERSION_ID", "")) < _OLDEST.get(release.get("ID", ""), ())
     return f"{release.get('NAME', 'Linux')} {release['VERSION_ID']}" if is_old else ""
 

@@ -86,7 +86,8 @@ class Builds:
     it lies beside a named file where nobody else can write.
     """
 
-    def __init__(self, given: Path | None) -> None:
+    def __init__(self, given: Path | None, *, despite_selinux: bool = False) -> None:
+        self._despite_selinux = despite_selinux
         self.version = __version__
         self._folders = [Path(sys.prefix, "share"), VENV / "share"]
         named = given or sys._xoptions.get("edgek_file")  # The running file's header sets that.
@@ -127,6 +128,8 @@ class Builds:
         data = (file := self.find(host)).read_bytes()
         size = f"{len(data) / 1e6:.0f} MB"
         step(host.console, f"Copying {file} ({size}) to {host.name}, and installing it")
+        if self._despite_selinux and host.output("cat", "/sys/fs/selinux/enforce").strip() == "1":
+            options += ("--yes",)  # Only where it is needed, since an older build lacks the flag.
         if not host.show(
             "sh", "-c", _INSTALL, hashlib.sha256(data).hexdigest(), *options, data=data
         ):

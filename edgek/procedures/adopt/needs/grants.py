@@ -18,7 +18,7 @@ from edgek.api.podspec.options import ON_EVERY_HOST
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.errors import FieldError
-from edgek.host.install.system import USER, InstallError
+from edgek.host.install.system import TEST, USER, InstallError
 from edgek.host.mounts import folders
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.needs import volumes
@@ -117,7 +117,7 @@ def _edgek_may(test: str, path: str) -> bool:
     """Return whether `test` succeeds for a path as the user edgek, who is root in containers."""
     gid = pwd.getpwnam(USER).pw_gid
     groups = os.getgrouplist(USER, gid)
-    done = subprocess.run(["test", test, path], user=USER, group=gid, extra_groups=groups)
+    done = subprocess.run([*TEST, test, path], user=USER, group=gid, extra_groups=groups)
     return done.returncode == 0
 
 

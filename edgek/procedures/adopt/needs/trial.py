@@ -27,6 +27,7 @@ from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.host.install import sample
+from edgek.host.install.system import TEST
 from edgek.host.mounts.folders import is_personal
 from edgek.host.mounts.table import Table, entries
 from edgek.procedures.adopt.checks import processes
@@ -78,7 +79,7 @@ def _may_use(user: User, path: str, writes: bool) -> bool:
     descriptor = os.open(path, os.O_PATH)
     try:
         done = subprocess.run(
-            ["test", "-w" if writes else "-r", f"/proc/self/fd/{descriptor}"],
+            [*TEST, "-w" if writes else "-r", f"/proc/self/fd/{descriptor}"],
             pass_fds=[descriptor],
             user=user.uid,
             group=user.gid,
