@@ -25,6 +25,8 @@ ADOPTION = "edgek.dev/adoption"  # on a Namespace, in the apply that takes it ov
 MOVING = "edgek.dev/moving"
 # On kube-system, while `edgek restore --kit` brings the projects back. It has the same form.
 RESTORING = "edgek.dev/restoring"
+# Beside MOVING: the Unix time until which the command counts as running. The command renews it.
+MOVING_UNTIL = "edgek.dev/moving-until"
 VERSION = 1
 LEVEL = 5  # No record is written until every member has this feature level.
 NAMESPACE = "kube-system"

@@ -161,7 +161,7 @@ class _Adoption:
             take_over.require_unchanged(each)
         watching = Visitor(self._checks(group, records), saw_start=not self._is_resumed(group))
         timeout_s = self.plan.options.timeout_s
-        with watching.visiting():
+        with watching.visiting(), cluster.under_way(records):
             try:
                 take_over.switch(plans, self.docs, copies, self.console)
                 ready_at, warnings = take_over.await_ready(records, timeout_s, self.console)

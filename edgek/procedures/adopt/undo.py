@@ -12,7 +12,7 @@ from edgek.procedures.adopt import shared_networks
 from edgek.procedures.adopt.checks import visitor
 from edgek.procedures.adopt.checks.visitor import Visitor
 from edgek.procedures.adopt.choosing import Options
-from edgek.procedures.adopt.common import messages
+from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.steps import go_back
 from edgek.procedures.adopt.traefik import replacement
 from edgek.procedures.docker import docker
@@ -122,7 +122,7 @@ def _move(plan: Plan, group: Sequence[str], console: Console) -> None:
         checks = replacement.comparable(checks, moving)
         visitor.store(files, checks)
     watching = Visitor(checks, saw_start=not is_resumed)
-    with watching.visiting():
+    with watching.visiting(), cluster.under_way(records):
         give_back(records, watching, plan.timeout_s, console)
 
 

@@ -6,10 +6,10 @@ import shlex
 
 from edgek.api.core import Namespace
 from edgek.api.stored import project_record
-from edgek.api.stored.project_record import MOVING, RESTORING
+from edgek.api.stored.project_record import MOVING, MOVING_UNTIL, RESTORING
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import UNSETTLED, Settled, at_rest
+from edgek.controllers.settled import PATIENCE_S, SETTLING, UNSETTLED, Settled, at_rest
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, conditions, labels
@@ -25,6 +25,10 @@ def _settled(namespace: Namespace, snapshot: Snapshot, now: float) -> Settled:
         return Settled(UNSETTLED, reason, remedy=remedy)
     if not (words := namespace.metadata.annotations.get(MOVING, "").split()):
         return at_rest(namespace, snapshot, now)
+    until = namespace.metadata.annotations.get(MOVING_UNTIL, "")
+    if until.isdecimal() and 0 < (left_s := float(until) - now) < PATIENCE_S:
+        reason = f"`edgek adopt` on {words[0]} is moving it between Docker and edgek"
+        return Settled(SETTLING, reason, changes_in_s=left_s)
     reason = "its project may be stopped: a move between Docker and edgek has not finished"
     finish = f"sudo edgek adopt {shlex.join(words[1:])}"
     remedy = f"if `edgek adopt` no longer runs on {words[0]}, run there: {finish}"

@@ -1,6 +1,7 @@
 """`edgek project` as a process, and what other commands do with a project's points."""
 
 import json
+import time
 from types import SimpleNamespace
 
 import pytest
@@ -15,6 +16,7 @@ from edgek.procedures.adopt.steps import go_back
 from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, Record
 from edgek.projects.updates.points import point_requests
 from edgek.server.context import caught_up
+from tests.support.polling import until_equal
 from tests.support.server.command import Edgek
 from tests.support.server.rolekit import workload
 from tests.support.server.stored_points import RESTORE, commit, history_in, project
@@ -97,3 +99,29 @@ async def test_status_names_the_command_that_finishes_a_move_which_no_editor_can
         media = {"content-type": "application/merge-patch+json"}
         assert await it.code("ed", "PATCH", "/api/v1/namespaces/shop", patch, **media) == 403
         assert "edgek adopt" not in await status_in(IN_DOCKER)
+
+
+async def test_a_move_is_settling_only_while_its_command_renews_the_mark(monkeypatch):
+    saved, cluster = Record("Shop", "shop", "", GOING_BACK), go_back.cluster
+
+    def states():
+        causes = cluster.get("/apis/edgek.dev/v1/status")["causes"]
+        return [cause["state"] for cause in causes if cause["kind"] == "Namespace"]
+
+    def move():
+        cluster.show_state(saved, Terminal())
+        with cluster.under_way([saved]):
+            until_equal(states, ["Settling"])
+        until_equal(states, ["Unsettled"])
+        monkeypatch.setattr(cluster, "RENEW_S", 0.05)
+        monkeypatch.setattr(cluster, "time", clock := SimpleNamespace(time=lambda: now + 60))
+        with cluster.under_way([saved]):
+            until_equal(states, ["Settling"])
+            clock.time = lambda: now - 60  # The mark has lapsed, as after a kill.
+            until_equal(states, ["Unsettled"])
+
+    async with project() as it:
+        now = time.time()
+        monkeypatch.setenv("EDGEK_SOCKET", str(it.world.config.socket))
+        monkeypatch.setattr(cluster, "local_node", lambda: "pi")
+        await trio.to_thread.run_sync(move)

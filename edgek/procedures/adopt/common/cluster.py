@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import threading
+import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager, suppress
 
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
@@ -25,6 +27,7 @@ from edgek.projects.compose.host import Host
 from edgek.projects.membership import compose_project
 
 IMAGES = f"{BASE}/images"
+RENEW_S = 10.0
 
 
 def get(path: str) -> Doc:
@@ -93,6 +96,37 @@ def delete(docs: Sequence[Doc]) -> None:
                     raise
 
 
+def _annotate(record: Record, key: str, value: str | None) -> None:
+    patch = json.dumps({"metadata": {"annotations": {key: value}}}).encode()
+    with closing(Client()) as client:
+        path = f"/api/v1/namespaces/{record.namespace}"
+        client.request("PATCH", path, patch, kind="application/merge-patch+json").body()
+
+
+@contextmanager
+def under_way(records: Sequence[Record]) -> Iterator[None]:
+    """Have `edgek status` show these moves as Settling. That lapses if the command is killed."""
+
+    def mark(*, is_running: bool) -> None:
+        until = f"{time.time() + 3 * RENEW_S:.0f}" if is_running else None
+        for record in records:
+            with suppress(Failure):
+                _annotate(record, project_record.MOVING_UNTIL, until)
+
+    def renew() -> None:
+        while not ended.wait(RENEW_S):
+            mark(is_running=True)
+
+    ended = threading.Event()
+    mark(is_running=True)
+    threading.Thread(target=renew, daemon=True).start()
+    try:
+        yield
+    finally:
+        ended.set()
+        mark(is_running=False)
+
+
 def show_state(record: Record, console: Console) -> None:
     """Have `edgek status` name the command that finishes a project's move, or no longer do so.
 
@@ -100,10 +134,7 @@ def show_state(record: Record, console: Console) -> None:
     undo = "" if record.state == ADOPTING else "--undo "
     try:
         value = f"{local_node()} {undo}{record.project}" if record.is_moving else None
-        patch = json.dumps({"metadata": {"annotations": {project_record.MOVING: value}}}).encode()
-        with closing(Client()) as client:
-            path = f"/api/v1/namespaces/{record.namespace}"
-            client.request("PATCH", path, patch, kind="application/merge-patch+json").body()
+        _annotate(record, project_record.MOVING, value)
     except Failure as failure:
         if not record.is_moving and failure.reason != "NotFound":
             clear = f"edgek annotate namespace {record.namespace} {project_record.MOVING}-"

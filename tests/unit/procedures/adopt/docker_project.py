@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from edgek.api.stored.project_record import MOVING, MOVING_UNTIL
 from edgek.cli.console import Terminal
 from edgek.procedures.adopt.common import cluster
 from edgek.procedures.adopt.needs import grants
@@ -28,10 +29,15 @@ class DockerProject:
         self.folder, self.containers, self.known, self.options = folder, [], [], None
         self.digests, self.declared = [], {}
         self.moving = {}  # by namespace, the annotation that `edgek status` goes by
+        self.until = {}  # likewise, the one that a running command renews
+        self.were_under_way = []  # for each move that was shown
 
     def request(self, _method, path, patch, **_):
-        (value,) = json.loads(patch)["metadata"]["annotations"].values()
-        self.moving[path.rpartition("/")[2]] = value
+        ((key, value),) = json.loads(patch)["metadata"]["annotations"].items()
+        namespace = path.rpartition("/")[2]
+        {MOVING: self.moving, MOVING_UNTIL: self.until}[key][namespace] = value
+        if key == MOVING and value:
+            self.were_under_way.append(bool(self.until.get(namespace)))
         return SimpleNamespace(body=bytes)
 
     def close(self):

@@ -299,3 +299,10 @@ def test_a_purge_names_the_way_back_of_adopted_projects(host, adopt):
     assert "give solo back to Docker, run `sudo edgek adopt --undo`" in install._way_back()
     assert adopt("--undo", answer="y\n").exit_code == 0
     assert not install._way_back()
+
+
+def test_both_ways_are_marked_as_under_way_until_the_command_ends(host):
+    assert not host.adopt("blog")
+    assert not host.undo("blog")
+    assert host.site.were_under_way == [True] * 4
+    assert not any(host.site.until.values())
