@@ -10,9 +10,9 @@ FOR_DEVELOPERS = "Development"  # Its pages are in docs/dev.
 GROUPS = {
     "Start": "overview install tour clusters",
     "Compose": "adopt compose updates",
-    "Data": "data recovery",
+    "Data": "data recovery host-state",
     "Manifests": "manifests workloads autoscaling volumes kubernetes",
-    "Operation": "status images host-access network web security upgrading",
+    "Operation": "status notifications dashboard images host-access network web security upgrading",
     "Reference": """
         cli configuration fields compose-keys annotations verdicts metrics limits performance
     """,
@@ -29,7 +29,6 @@ ALIASES = {
     "concepts": ("overview", ""),
     "containers": ("workloads", "Containers"),
     "daemonsets": ("workloads", "DaemonSets"),
-    "dashboard": ("status", "The dashboard"),
     "devices": ("host-access", "Devices and GPUs"),
     "failures": ("clusters", "Failures and partitions"),
     "firewalls": ("network", "Firewalls"),
@@ -40,7 +39,6 @@ ALIASES = {
     "gpus": ("host-access", "Devices and GPUs"),
     "grants": ("host-access", ""),
     "helm": ("kubernetes", "Helm"),
-    "host-state": ("status", "Troubleshooting"),
     "image-updates": ("updates", "Unattended updates"),
     "ingress": ("web", "Ingress"),
     "jobs": ("workloads", "Jobs and CronJobs"),
@@ -52,7 +50,6 @@ ALIASES = {
     "moving-to-kubernetes": ("kubernetes", "Moving to Kubernetes"),
     "moving-volumes": ("recovery", "Moving projects and volumes"),
     "networking": ("network", ""),
-    "notifications": ("status", "Notifications"),
     "offsite": ("data", ""),
     "overlays": ("manifests", "Overlays"),
     "protecting-data": ("data", ""),

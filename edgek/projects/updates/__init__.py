@@ -5,6 +5,7 @@ An update's state is a record in the workload's annotations, so it outlasts a cr
 Each part imports only those below it.
 
 controller.py  wraps a workload's controller with all that follows
+faults.py      reports the faults of this node's pods on probation
 triggers/      what starts an update: an apply, a moved tag or a new image
 leaders/       advances an update, a snapshot or a restore by one commit
 points/        requests, creates and removes restore points, and plans their restore

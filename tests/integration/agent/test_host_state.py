@@ -21,7 +21,7 @@ from tests.support.network import netns
 
 pytestmark = pytest.mark.netns
 
-PAGE = (Path(edgek.__file__).parent / "docs" / "status.md").read_text()
+PAGE = (Path(edgek.__file__).parent / "docs" / "host-state.md").read_text()
 EDGEK = [sys.executable, "-c", "from edgek.cli.main import main; main()"]
 DROPPED = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: dropped}\n"
 # The agent holds the lock for as long as it runs.
@@ -61,7 +61,7 @@ class StatefulAgent:
 
     def follow(self, heading, check=True):
         """Runs the first block of commands under a heading of the page."""
-        script = re.search(rf"^### {heading}\n.*?```sh\n(.*?)```", PAGE, re.S | re.M)[1]
+        script = re.search(rf"^## {heading}\n.*?```sh\n(.*?)```", PAGE, re.S | re.M)[1]
         return self.sh(re.sub(r"(?<=\s)/", f"{self.root}/", script), check)
 
     def start(self):
