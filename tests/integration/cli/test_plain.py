@@ -12,7 +12,7 @@ from tests.support.server.command import edgek as edgek
 
 FILE = """
 services:
-  db: {image: db, container_name: "${BOX:-pg_box}", hostname: aaa}
+  db: {image: db, container_name: "${BOX:-pg_box}", hostname: aaa, labels: [tier=data]}
   dns: {image: dns, container_name: AdGuard, network_mode: host}
   gateway: {image: proxy, container_name: gateway, hostname: aaa}
   my_web: {image: web, hostname: aaa}
@@ -55,11 +55,15 @@ async def test_nothing_stops_unless_each_name_means_one_container(edgek):
     "line",
     ["inspect -f x pg_box", "port pg_box", "pause pg_box", "kill pg_box", "login", "container ls"],
 )
-async def test_the_line_for_another_verb_of_docker_works(edgek, line):
+async def test_the_line_for_another_verb_of_docker_works(edgek, line, monkeypatch):
     await apply(edgek, "blog")
     remedies = re.findall("`edgek (.*?)`", await edgek(*line.split(), code=2))
     assert remedies
     for remedy in remedies:
         if line == "login":
             remedy = remedy.replace("PROJECT", "blog").replace("USER", "me --docker-password-stdin")
-        await edgek(*shlex.split(remedy), stdin=b"word\n")
+        if remedy.startswith("compose config"):  # It is for the project's folder.
+            monkeypatch.chdir(edgek.home / "blog")
+            assert "tier: data" in await edgek(*shlex.split(remedy))
+        else:
+            await edgek(*shlex.split(remedy), stdin=b"word\n")
