@@ -7,6 +7,8 @@ field, a reason code or an error type, and nothing here. The functions are pure.
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 from collections.abc import Iterable, Mapping
 from datetime import datetime
@@ -131,6 +133,21 @@ def reason_in_id(reason: str) -> str:
 def remedy_in_id(remedy: str) -> str:
     """Return a warning's remedy without its numbers."""
     return re.sub(r"(?<!\S)\d\S*", "", remedy)
+
+
+# --- hosts -------------------------------------------------------------------------------------
+
+
+def largest_users(message: str) -> tuple[str, list[tuple[str, ...]]]:
+    """Split a Node's report of a shortage into its figures and its users. Each of those is its
+    text, its kind, namespace and name if it is a pod or a claim, and its amount."""
+    figures, _, users = message.partition(". The largest users: ")
+    return figures, re.findall(r"((pod|claim) (\S+)/(\S+)|\w[\w ]*) \(([^)]*)\)", users)
+
+
+def is_disk_failure(refusal: str) -> bool:
+    """Return whether a store refuses writes because its disk is read-only or faulty."""
+    return any(os.strerror(number) in refusal for number in (errno.EROFS, errno.EIO))
 
 
 # --- volumes and backups -----------------------------------------------------------------------

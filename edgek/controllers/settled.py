@@ -52,6 +52,9 @@ class Told:
     now: str = ""
     log: tuple[str, ...] = ()  # what a container or another program has said
     service: str = ""  # as in the Compose file
+    # These two are for an object without a namespace.
+    projects: tuple[str, ...] = ()  # the Compose projects that the sentences name
+    is_host_wide: bool = False  # It concerns all that runs or has data on this Node.
 
 
 @frozen

@@ -7,6 +7,7 @@ it would keep the agent from starting.
 
 from __future__ import annotations
 
+import errno
 import json
 import logging
 import os
@@ -20,7 +21,24 @@ from edgek.util import atomic
 log = logging.getLogger(__name__)
 
 MODE = 0o600
+FAILING_DISK = (
+    "that disk may be failing, so first copy each volume's files to another disk with "
+    "`edgek volume cp CLAIM:/ FOLDER`; `sudo dmesg` shows its errors"
+)
 FILE_BYTES_MAX = 16 << 20  # objects saved for a join are the largest; the rest are a few kB
+
+
+def is_read_only(path: Path) -> bool:
+    """Return whether a path's file system takes no writes. Raises OSError.
+
+    Since Linux 6.15, an ext4 that has stopped writing after an error says so only in its options.
+    """
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        return True
+    device = path.stat().st_dev
+    number = f"{os.major(device)}:{os.minor(device)}".encode()
+    mounts = map(bytes.split, Path("/proc/self/mountinfo").read_bytes().splitlines())
+    return any(it[2] == number and b"emergency_ro" in it[-1].split(b",") for it in mounts)
 
 
 def write_private(path: Path, data: bytes, *, synced: bool = True) -> None:
@@ -30,11 +48,9 @@ def write_private(path: Path, data: bytes, *, synced: bool = True) -> None:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         atomic.write(path, data, mode=MODE, synced=synced)
     except OSError as error:
-        raise StoreUnavailable(
-            f"write {path}: {error.strerror or error}",
-            hint=f"is the disk full, or does {path.parent} belong to another user than "
-            f"uid {os.geteuid()}?",
-        ) from error
+        owner = f"does {path.parent} belong to another user than uid {os.geteuid()}"
+        hint = FAILING_DISK if error.errno == errno.EROFS else f"is the disk full, or {owner}?"
+        raise StoreUnavailable(f"write {path}: {error.strerror or error}", hint=hint) from error
 
 
 def read_private(path: Path) -> bytes | None:

@@ -32,6 +32,7 @@ def members(form: str, watch: bool) -> None:
 
     \b
     restarting  Its agent was stopped cleanly, and its pods keep serving.
+    off         It is a part-time host, and does not answer.
     suspect     It has not answered recently.
     unheard     It has not been heard from since this agent started.
     adrift      It answers, but receives no objects from any host.
@@ -68,7 +69,8 @@ def _show(response: dict[str, Any], form: str) -> None:
     more = ("INCARNATION", "RTT", "VERSION", "NODE ID", "ADMITTED BY", "LEVEL")
     rows: list[tuple[str, ...]] = [(*head, *more) if form == "wide" else head]
     for row in response["members"]:
-        rows.append(_cells(row, response["me"]) + (_more(row) if form == "wide" else ()))
+        shown = row | {"state": "off"} if row["name"] in response.get("off", ()) else row
+        rows.append(_cells(shown, response["me"]) + (_more(row) if form == "wide" else ()))
     output.write(output.table(rows))
 
 

@@ -132,13 +132,7 @@ def _part_time(part: Part) -> list[str]:
         text += f"; waiting for {pronoun}: {', '.join(titles[:SHOWN_MAX])}"
     if len(titles) > SHOWN_MAX:
         text += f", and {len(titles) - SHOWN_MAX} more"
-    if not part["pinned"]:
-        return [text]
-    return [
-        text,
-        f"the full-time hosts ({', '.join(part['pinned'])}) are no majority, so they are pinned",
-        "if one fails, its Jobs, StatefulSets and backups wait for `edgek node failover NAME`",
-    ]
+    return [text]
 
 
 def _probation(part: Part) -> list[str]:

@@ -26,6 +26,7 @@ from collections.abc import Iterator
 import attrs
 from attrs import define
 
+from edgek.api import released_texts
 from edgek.api.core import Node, Taint
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod_state import EVICTED
@@ -102,7 +103,7 @@ def relieve(node: Node, snapshot: Snapshot, now: float, pace: Pace) -> Result:
     for pod in leaving(node, snapshot):
         if new_node(pod, node, rooms, snapshot) is not None:
             pace.last = now
-            message = f"The node was low on disk space: {_cause(node)}"
+            message = f"The node was {_trouble(node)}: {_cause(node)}"
             return Result(
                 writes=put_status(pod, evicted(pod, message, now)),
                 notices=(Notice(pod, "Warning", EVICTED, message),),
@@ -120,6 +121,12 @@ def pressure_since(node: Node) -> float | None:
     short = [c for c in node.status.conditions if _is_short(c)]
     at = [times.to_epoch(c.last_transition_time) for c in short if c.last_transition_time]
     return min(at, default=0.0) if short else None
+
+
+def is_failing(node: Node) -> bool:
+    """Return whether the store's disk is read-only or faulty, so that room is not what lacks."""
+    refusals = (c.message or "" for c in node.status.conditions if c.type == "StoreReady")
+    return any(map(released_texts.is_disk_failure, refusals))
 
 
 def leaving(node: Node, snapshot: Snapshot) -> list[Pod]:
@@ -188,11 +195,11 @@ def pressure_message(node: Node, snapshot: Snapshot) -> str | None:
     )
     hint = "" if has_projects else _hint(node)
     if not here:
-        return f"low on disk space: it keeps its pods and has none to evict{hint}"
+        return f"{_trouble(node)}: it keeps its pods and has none to evict{hint}"
     if len(staying) == len(here):
         return _stuck(node, snapshot) + hint
     moving = len(here) - len(staying)
-    return f"low on disk space: evicting {moving} pods, one every {PAUSE_S:.0f}s{hint}"
+    return f"{_trouble(node)}: evicting {moving} pods, one every {PAUSE_S:.0f}s{hint}"
 
 
 # --- room ------------------------------------------------------------------------------------
@@ -226,10 +233,14 @@ def _is_replaced(pod: Pod, snapshot: Snapshot) -> bool:
 # --- messages --------------------------------------------------------------------------------
 
 
+def _trouble(node: Node) -> str:
+    return "unable to write to its failing disk" if is_failing(node) else "low on disk space"
+
+
 def _stuck(node: Node, snapshot: Snapshot) -> str:
     alone = len(snapshot.list(Node)) == 1
     why = "there is no other node" if alone else "no other node can take them"
-    return f"low on disk space, but its pods are not evicted: {why}"
+    return f"{_trouble(node)}, but its pods are not evicted: {why}"
 
 
 def _cause(node: Node) -> str:
@@ -240,7 +251,7 @@ def _cause(node: Node) -> str:
 
 def _hint(node: Node) -> str:
     hint = " (`edgek volume rm CLAIM:PATH` removes files from a volume)"
-    return hint if node.status.volumes else ""
+    return hint if node.status.volumes and not is_failing(node) else ""
 
 
 def _is_short(condition: Condition) -> bool:

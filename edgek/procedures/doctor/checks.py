@@ -200,10 +200,11 @@ def _directories(facts: Facts) -> Iterator[Finding]:
             yield Finding("directories", ERROR, message, (f"sudo mv -n {quoted} {quoted}.moved",))
         elif read_only:
             message = (
-                f"{path} is on a read-only file system. `sudo dmesg` shows if the disk failed."
+                f"{path} is on a read-only file system, so its disk may be failing. Before you "
+                "reboot or remount it, copy each volume's files to another disk."
             )
-            fix = f'sudo mount -o remount,rw "$(findmnt -no TARGET -T {quoted})"'
-            yield Finding("directories", ERROR, message, (fix,))
+            save = ("edgek volume status -A", "edgek volume cp CLAIM:/ FOLDER", "sudo dmesg")
+            yield Finding("directories", ERROR, message, save)
         elif uid is not None and owner != uid and (path == facts.config.state_dir or facts.unit):
             yield start.wrong_directory(path, user, f"it belongs to uid {owner}")
         elif owner == uid and mode & stat.S_IRWXU != stat.S_IRWXU:

@@ -43,6 +43,7 @@ from edgek.network.nftables.nfnl import Netfilter
 from edgek.procedures.doctor import disks, fencer, image_store, platform
 from edgek.procedures.doctor.checks import Directory, Facts, Listener, PeerPort
 from edgek.procedures.doctor.programs import podman_version, read_python, run
+from edgek.util.files import is_read_only
 from edgek.util.safe_text import decoded
 
 CONNECT_TIMEOUT_S = 2.0
@@ -203,10 +204,10 @@ def _user(config: Config, unit: dict[str, str]) -> tuple[str, int | None]:
 def _directories(config: Config) -> Iterator[Directory]:
     for path in (config.state_dir, config.run_dir):
         try:
-            status, disk = path.stat(), os.statvfs(path)
+            status, read_only = path.stat(), is_read_only(path)
         except OSError:
             continue  # The agent or its service creates it.
-        yield Directory(path, status.st_uid, status.st_mode, bool(disk.f_flag & os.ST_RDONLY))
+        yield Directory(path, status.st_uid, status.st_mode, read_only)
 
 
 def _image_store(config: Config, unchecked: list[tuple[str, str]]) -> image_store.ImageStore | None:

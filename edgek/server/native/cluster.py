@@ -29,6 +29,7 @@ from typing import Any
 import trio
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.cache import part_time
 from edgek.config import Config
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.server.context import Cluster, Context, admission, commit
@@ -58,7 +59,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
                 await cluster.joined()
             return Reply.json(cluster.describe())
         case "GET", "membership", ():
-            return Reply.json(cluster.members(trio.current_time()))
+            off = sorted(part_time.absent(context.cache.snapshot))
+            return Reply.json({**cluster.members(trio.current_time()), "off": off})
         case _, "tokens", rest:
             return await _tokens(cluster, context.config, method, rest, request)
         case "POST", "join", ():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
 from attrs import evolve
@@ -26,27 +25,25 @@ from edgek.api.kinds.node import (
     PROJECTS,
     STORES_EQUAL,
 )
-from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FAILED_OVER_FROM, PersistentVolumeClaim
 from edgek.api.meta import get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.cluster.cache import claims, node_liveness, part_time
+from edgek.api.steps import Step, edgek, sudo_edgek
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.claims import known_copies
-from edgek.controllers.claims.known_copies import recover_command
 from edgek.controllers.claims.space import room_bytes
 from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.scheduling.demand import NodeUsage, demand, room
 from edgek.controllers.settled import (
-    NAMED_MAX,
     PATIENCE_S,
     SETTLED,
     SETTLING,
     UNSETTLED,
     Caution,
     Settled,
+    Told,
     seconds_since,
 )
 from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
@@ -59,16 +56,16 @@ from edgek.status.printers.pod_summary import pod_status
 from edgek.status.printers.tables import AGE, NAME, NONE, Cell, Column, at
 from edgek.util.humanize import binary_size, cores, counted
 
-_PROBLEMS = {  # conditions that a Node has only while they are False, with their remedies
+_PROBLEMS = {  # conditions that a Node has only while they are False, with their own remedies
     STORES_EQUAL: ("the hosts disagree", "run the command that merges the versions"),
-    API_PORT_OPEN: ("remote clients cannot connect", "run `sudo edgek doctor` on that host"),
+    API_PORT_OPEN: ("remote clients cannot connect", ""),
     BACKED_UP: (
         "the scheduled backup failed",
         "remove that obstacle; this ends when the next backup succeeds",
     ),
     IMAGES_IMPORTED: ("an image archive is not imported", "replace or remove the archive"),
 }
-_DOCTOR = _PROBLEMS[API_PORT_OPEN][1]
+_DOCTOR = "run `sudo edgek doctor` on that host"
 _PRESSURES = {
     "DiskPressure": "disk space",
     "MemoryPressure": "memory",
@@ -85,90 +82,60 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         since_s = max(0.0, now - away.since)
         if snapshot.presence.removed:
             reason = "this host was removed from the cluster, so it hears of no other node"
-            remedy = "stop this host's agent, or rejoin: edgek join --discard TOKEN"
-            return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic="removed")
+            rejoin = Step("rejoin:", edgek("join", "--discard", "TOKEN"))
+            ways = Step("stop this host's agent"), rejoin
+            return Settled(UNSETTLED, reason, since_s, remedy=ways, topic="removed")
         if node.is_part_time():
             reason = f"it is a part-time host, and is away since {away.when()}"
             return Settled(SETTLED, reason, since_s, awaited_hosts=(name,))
-        message = node_liveness.away_message(name, away) + _consequences(name, snapshot)
-        remedy, warnings = _without(name, snapshot), tuple(_label_warnings(node))
-        return Settled(UNSETTLED, message, since_s, remedy=remedy, warnings=warnings)
+        from edgek.status.explain import absences  # An idle agent does not need its memory.
+
+        return evolve(absences.of_node(name, snapshot, now), warnings=tuple(_label_warnings(node)))
+    if disk_pressure.is_failing(node):
+        since_s = seconds_since(ready.last_transition_time, now)
+        steps, told = shortages.of_failing_disk(name)
+        reason = f"{ready.reason}: {ready.message}"
+        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
     if (full := get_condition(node.status.conditions, DISKS_HAVE_ROOM)) is not None:
         since_s = seconds_since(full.last_transition_time, now)
         reason = f"a disk is full: {full.message}"
         if ready.status != "True":
             reason += f". The node is not ready ({ready.reason})"
         warnings = tuple(_warnings(node, snapshot))
-        remedy = shortages.remedy(full, name, snapshot)
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy, warnings=warnings)
+        steps = shortages.of_disk(full, name, snapshot)
+        told = shortages.told(f"A disk of host {name} is full", full, snapshot)
+        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, warnings=warnings)
     since_s = seconds_since(ready.last_transition_time, now)
     if ready.status == "True":
         verdict = _problem(node, snapshot, now)
         if verdict is None and ready.reason == "AgentDegraded":
-            verdict = Settled(UNSETTLED, f"degraded: {ready.message}", since_s, remedy=_DOCTOR)
+            reason = f"degraded: {ready.message}"
+            verdict = Settled(UNSETTLED, reason, since_s, remedy=_doctor(name))
         verdict = verdict or Settled(SETTLED, ready.message or "ready", since_s)
         return evolve(verdict, warnings=tuple(_warnings(node, snapshot)))
     reason = f"{ready.reason}: {ready.message}"
     if ready.reason == "AgentStarting" and since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
-    is_full = disk_pressure.pressure_since(node) is not None
-    return Settled(UNSETTLED, reason, since_s, remedy=shortages.FREE_SPACE if is_full else _DOCTOR)
+    short = get_condition(node.status.conditions, "DiskPressure")
+    if short is not None and short.status == "True":
+        return Settled(UNSETTLED, reason, since_s, remedy=shortages.of_disk(short, name, snapshot))
+    return Settled(UNSETTLED, reason, since_s, remedy=_doctor(name))
 
 
-def _consequences(node: str, snapshot: Snapshot) -> str:
-    """Return the clauses that say what a node's absence means for the projects."""
-    from edgek.status.explain import failovers  # An idle agent does not need its memory.
-
-    text = ", and the cluster goes on without it" if node in snapshot.presence.off else ""
-    if projects := _projects_on(node, snapshot):
-        text += f"; it has the data of {', '.join(projects)}"
-    if waiting := ", ".join(failovers.waiting_for(node, snapshot)):
-        text += f"; {waiting} cannot start after a boot until it is back or you run the failover"
-    return text
-
-
-def _projects_on(node: str, snapshot: Snapshot) -> list[str]:
-    """Return the Compose projects that have a claim's present volume on the node."""
-    here = snapshot.indexed(PersistentVolume, "node", node)
-    bound = filter(None, (claims.claim_of(volume, snapshot) for volume in here))
-    return sorted({c.key.namespace for c in bound if COMPOSE_PROJECT in c.metadata.labels})
-
-
-def _without(node: str, snapshot: Snapshot) -> str:
-    """Return the remedy for an absent node."""
-    remedy = "bring it back: check its power, its network and its agent"
-    if node not in snapshot.presence.off:
-        remedy += f"; to go on without it, switch it off and run `edgek node failover {node}`"
-        remedy += f"; if it is often off on purpose, run `{_label_command(node)}`"
-    if recover := _recover_commands(node, snapshot):
-        remedy += f"; for the data that a replica does not have, see {recover}"
-    replace = f"edgek node add USER@HOST --replace {node}"
-    return f"{remedy}; if it is gone for good, run `{replace}` or `edgek node remove {node}`"
-
-
-def _recover_commands(node: str, snapshot: Snapshot) -> str:
-    """Its claims are listed only as what an absent node affects, so its remedy names theirs.
-
-    A failover sees to those whose best copy is a replica."""
-    here = (volume for volume in snapshot.list(PersistentVolume) if volume.node() == node)
-    keys = []
-    for claim in filter(None, (claims.claim_of(volume, snapshot) for volume in here)):
-        best = known_copies.of(claim, snapshot)[0]
-        if node in snapshot.presence.off or best.kind != known_copies.REPLICA:
-            keys.append(claim.key)
-    keys = sorted(set(keys))
-    more = " and likewise for its other claims" if len(keys) > NAMED_MAX else ""
-    return ", ".join(f"`{recover_command(key)}`" for key in keys[:NAMED_MAX]) + more
+def _doctor(node: str) -> Step:
+    return Step("run", sudo_edgek("doctor"), host=node)
 
 
 def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
     """Return what a ready node does not deliver."""
     if twice := get_condition(node.status.conditions, OLD_CONTAINERS_STOPPED):
         reason = f"Docker runs what edgek has adopted, which can ruin its data: {twice.message}"
-        stop = f"sudo edgek adopt {shlex.join(twice.facts.get(PROJECTS, '').split())}"
-        remedy = f"to stop that and see which job may have started it, run on that host: {stop}"
-        since_s = seconds_since(twice.last_transition_time, now)
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        names = (name for name in twice.facts.get(PROJECTS, "").split() if name[0] != "-")
+        purpose = "to stop that and see which job may have started it"
+        stop = Step("run:", sudo_edgek("adopt", *names), condition=purpose, host=node.key.name)
+        return Settled(
+            UNSETTLED, reason, seconds_since(twice.last_transition_time, now), remedy=stop
+        )
     files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
     if files is not None and files.status == "False":
         since_s = seconds_since(files.last_transition_time, now)
@@ -183,7 +150,8 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
     for type_, (what, remedy) in _PROBLEMS.items():
         if (problem := get_condition(node.status.conditions, type_)) is not None:
             since_s = seconds_since(problem.last_transition_time, now)
-            return Settled(UNSETTLED, f"{what}: {problem.message}", since_s, remedy=remedy)
+            step = remedy or _doctor(node.key.name)
+            return Settled(UNSETTLED, f"{what}: {problem.message}", since_s, remedy=step)
     if devices := [name for name in node.status.allocatable if "/" in name]:
         used = room(node, snapshot.on_node(node.metadata.name))
         for name in (name for name in devices if used.left(name) < 0):
@@ -195,20 +163,26 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
 
 
 def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
-    full = get_condition(node.status.conditions, DISKS_HAVE_ROOM)
+    name, full = node.key.name, get_condition(node.status.conditions, DISKS_HAVE_ROOM)
     for condition in node.status.conditions:
         if full is not None and condition.facts.get(PATH) == full.facts.get(PATH):
             continue  # The verdict names that disk.
         if condition.type in _PRESSURES and condition.status == "True":
-            text = f"short of {_PRESSURES[condition.type]}: {condition.message}"
-            yield Caution(text, shortages.remedy(condition, node.key.name, snapshot))
+            yield shortages.warning(condition, _PRESSURES[condition.type], name, snapshot)
         elif condition.reason == HIDES_LAN:
-            yield Caution(f"part of its LAN is hidden: {condition.message}", _DOCTOR)
+            text = f"part of its LAN is hidden: {condition.message}"
+            yield Caution(text, _DOCTOR, steps=_doctor(name))
         elif condition.type == NAMES_RESOLVE:
             remedy = "start that host's name server, or name a working one in its /etc/resolv.conf"
-            yield Caution(f"its pods cannot resolve outside names: {condition.message}", remedy)
+            what = f"cannot resolve outside names: {condition.message}"
+            yield Caution(
+                f"its pods {what}", remedy, told=Told(f"Containers on host {name} {what}")
+            )
         elif condition.reason == NEARLY_FULL:
-            yield Caution(f"its disk is nearly full: {condition.message}", shortages.FREE_SPACE)
+            text = f"its disk is nearly full: {condition.message}"
+            told = shortages.told(f"A disk of host {name} is nearly full", condition, snapshot)
+            steps = shortages.of_disk(condition, name, snapshot)
+            yield Caution(text, shortages.FREE_SPACE, steps=steps, told=told)
     short = {c.facts.get(PATH) for c in node.status.conditions if c.reason != NEARLY_FULL} - {None}
     for storage in {s.file_system: s for s in node.status.storage if not s.problem}.values():
         if any(storage.path.startswith(f"{path}/") for path in short):
@@ -219,25 +193,26 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
             yield Caution(f"{text} in {storage.path}", shortages.FREE_SPACE)
     pods = filter(podstate.is_active, snapshot.on_node(node.metadata.name))
     if any(get_condition(pod.status.conditions, LIMITS_ENFORCED) for pod in pods):
-        remedy = f"{_DOCTOR}, and then create those pods again"
-        yield Caution("limits of its pods are not enforced", remedy)
+        yield Caution(
+            "limits of its pods are not enforced",
+            f"{_DOCTOR}, and then create those pods again",
+            steps=evolve(_doctor(name), then=Step("create those containers again")),
+            told=Told(f"Host {name} does not enforce the limits of its containers"),
+        )
     if link := snapshot.presence.bad_links.get(node.key.name):
         from edgek.status.explain import links  # An idle agent does not need its memory.
 
         yield links.warning(link)
-    yield from displaced_projects(node, snapshot)
+    yield from _displaced_projects(node, snapshot)
     yield from _label_warnings(node)
     yield from _part_time_warnings(node, snapshot)
-
-
-def _label_command(node: str) -> str:
-    return f"edgek label node {node} {PART_TIME}=true --overwrite"
 
 
 def _label_warnings(node: Node) -> Iterator[Caution]:
     if node.metadata.labels.get(PART_TIME, "true") not in ("true", "false"):
         text = f"its label {PART_TIME} is neither true nor false, so it is a full-time host"
-        yield Caution(text, f"run: {_label_command(node.key.name)}")
+        label = edgek("label", "node", node.key.name, f"{PART_TIME}=true", "--overwrite")
+        yield Caution(text, f"run: {label}", steps=Step("run", label))
 
 
 def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
@@ -262,7 +237,7 @@ def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         )
 
 
-def displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
+def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     if node.spec.unschedulable or len(snapshot.list(Node)) < 2:
         return
     marks = (claim.metadata.annotations for claim in snapshot.list(PersistentVolumeClaim))
@@ -270,9 +245,15 @@ def displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     if has_services or any(FAILED_OVER_FROM in each for each in marks):
         from edgek.projects.recovery import displaced  # An idle agent does not need its memory.
 
-        if names := ", ".join(displaced.projects(node.key.name, snapshot)):
-            remedy = f"move them back with `edgek project move --back {node.key.name}`"
-            yield Caution(f"these projects have left it, and run on another host: {names}", remedy)
+        if names := tuple(displaced.projects(node.key.name, snapshot)):
+            text = f"these projects have left it, and run on another host: {', '.join(names)}"
+            back = edgek("project", "move", "--back", node.key.name)
+            yield Caution(
+                text,
+                f"move them back with `{back}`",
+                steps=Step("move them back with", back),
+                told=Told(f"Host {node.key.name}: {text}", projects=names),
+            )
 
 
 def _why(node: Node, snapshot: Snapshot, now: float) -> Iterator[str]:
@@ -347,7 +328,7 @@ def node_state(doc: Document) -> str:
     conditions = {c["type"]: c["status"] for c in doc.get("status", {}).get("conditions") or ()}
     state = {"True": "Ready", "False": "NotReady"}.get(conditions.get("Ready", ""), "Unknown")
     if state == "Unknown" and doc.get("metadata", {}).get("labels", {}).get(PART_TIME) == "true":
-        state += ",PartTime"
+        state = "Off"
     if conditions.get("DiskPressure") == "True":
         state += ",DiskPressure"
     return f"{state},SchedulingDisabled" if doc.get("spec", {}).get("unschedulable") else state

@@ -6,31 +6,100 @@ home node or for a majority is Unsettled.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
+from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import PART_TIME
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import KINDS
-from edgek.cluster.cache import part_time
+from edgek.api.steps import Command, Step, edgek
+from edgek.cluster.cache import claims, node_liveness, part_time
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims import known_copies
 from edgek.controllers.partition import home
 from edgek.controllers.settled import (
+    NAMED_MAX,
     PATIENCE_S,
     SETTLED,
     SETTLING,
     UNSETTLED,
     Settled,
+    Told,
     named,
     seconds_since,
 )
-from edgek.status.explain import remedies
+from edgek.projects import wording
+from edgek.status.explain import failovers, remedies
 from edgek.util.classes import evolve
 
 _WITH_SCHEDULE = ("CronJob", "BackupSchedule")  # Their own verdicts know when a run is due.
+
+
+def of_node(node: str, snapshot: Snapshot, now: float) -> Settled:
+    """Return the verdict of a full-time node that is unreachable."""
+    presence, away = snapshot.presence, snapshot.presence.away[node]
+    volumes = snapshot.indexed(PersistentVolume, "node", node)
+    here = [claim for volume in volumes if (claim := claims.claim_of(volume, snapshot))]
+    projects = sorted({c.key.namespace for c in here if COMPOSE_PROJECT in c.metadata.labels})
+    waiting = failovers.waiting_for(node, snapshot)
+    gated = "cannot start after a boot until it is back or you run the failover"
+    goes_on = ", and the cluster goes on without it" * (node in presence.off)
+    reason, facts = node_liveness.away_message(node, away) + goes_on, []
+    how = " (it announced that it was leaving)" * away.left
+    happened = f"Host {node} is away since {away.when()}{how}{goes_on}"
+    if projects:
+        reason += f"; it has the data of {', '.join(projects)}"
+        facts.append(f"It has the data of {', '.join(projects)}.")
+    if waiting:
+        reason += f"; {', '.join(waiting)} {gated}"
+        facts.append(f"{', '.join(waiting)} {gated}.")
+    marked = part_time.hosts(snapshot)
+    if is_pinned := node in part_time.pinning(snapshot.list(Member), marked, presence):
+        facts.append("The full-time hosts are no majority, so its Jobs and backups wait for it.")
+    best = {claim.key: known_copies.of(claim, snapshot)[0].kind for claim in here}
+    replicated = {key for key, kind in best.items() if kind == known_copies.REPLICA}
+    # A failover sees to the claims whose best copy is a replica.
+    stranded = [c for c in here if node in presence.off or c.key not in replicated]
+    steps = _ways_without(node, stranded, bool(replicated or waiting or is_pinned), snapshot)
+    told = Told(happened, " ".join(facts), projects=(*projects, *waiting), is_host_wide=True)
+    return Settled(UNSETTLED, reason, max(0.0, now - away.since), remedy=steps, told=told)
+
+
+def _ways_without(
+    node: str, stranded: list[PersistentVolumeClaim], failover_helps: bool, snapshot: Snapshot
+) -> Iterator[Step]:
+    """Its claims are listed only as what an absent node affects, so its steps include theirs."""
+    back = Step("bring it back: check its power, its network and its agent")
+    failover = Step("switch it off and run", edgek("node", "failover", node))
+    if node in snapshot.presence.off:
+        yield back
+    else:
+        first = evolve(failover, condition="unless it is about to return"), back
+        last = back, evolve(failover, condition="to go on without it")
+        yield from first if failover_helps else last
+        mark = Step("run", edgek("label", "node", node, f"{PART_TIME}=true", "--overwrite"))
+        if wording.has_compose(snapshot):
+            mark = Step("mark it as", edgek("help", "clusters"), " shows")
+        yield evolve(mark, condition="if it is often off on purpose")
+    copies = list(dict.fromkeys(map(_copies, sorted(stranded, key=lambda claim: claim.key))))
+    for command in copies[:NAMED_MAX]:
+        more = " and likewise for its other data" * (command in copies[NAMED_MAX - 1 : -1])
+        yield Step("see", command, more, condition="for the data that a replica does not have")
+    replace = edgek("node", "add", "USER@HOST", "--replace", node)
+    yield Step("run", replace, condition="if it is gone for good")
+    yield Step("run", edgek("node", "remove", node), condition="if no host will take its place")
+
+
+def _copies(claim: PersistentVolumeClaim) -> Command:
+    """Return the command that lists the copies of a claim's data."""
+    if COMPOSE_PROJECT in claim.metadata.labels:
+        return edgek("project", "history", claim.key.namespace)
+    return edgek("volume", "recover", f"{claim.key.namespace}/{claim.key.name}")
 
 
 def excused(

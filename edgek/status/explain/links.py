@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from edgek.api.steps import Step, remedy_of
 from edgek.cluster.membership import BadLink
 from edgek.controllers.settled import NAMED_MAX, Caution
 
@@ -19,7 +20,8 @@ def warning(link: BadLink) -> Caution:
     ends = ", ".join(link.to) if len(link.to) <= NAMED_MAX else f"{len(link.to)} hosts"
     round_trip = f"a round trip takes {max(1.0, fault.rtt_s * 1000):.0f} ms"
     text = f"its link to {ends} {' and '.join(faults)}, and {round_trip}"
-    remedy = "check its cable or its wireless signal, and what else uses the link"
+    steps = [Step("check its cable or its wireless signal, and what else uses the link")]
     if fault.wan_helps:
-        remedy = f"{remedy}; if it cannot be mended, {WAN}" if fault.loses else WAN
-    return Caution(text, remedy)
+        wan = Step(WAN, condition="if it cannot be mended")
+        steps = [*steps, wan] if fault.loses else [Step(WAN)]
+    return Caution(text, remedy_of(steps), steps=steps)  # That line is part of the warning's id.

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+
 from edgek.api.core import Namespace, Node
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Cause
+from edgek.controllers.settled import Cause, Told
 from edgek.projects.wording import has_compose, is_of_compose
-from edgek.status.words import hosts
-from edgek.status.words.hosts import May
+
+May = Callable[[str, ObjectKey], bool]  # whether the reader has a permission
 
 _KEPT_BY_EDGEK = ("ProjectHistory", "RestorePoint", "VolumeReplica")
 # The writers read these kinds, so a message needs the right to list them all.
@@ -36,13 +39,23 @@ def _namespaces(cause: Cause, snapshot: Snapshot, may: May) -> set[str]:
     if cause.source.namespace:
         return {key.namespace for key in (cause.key, cause.source) if is_part(key)}
     affected = {key.namespace for key in cause.affects if is_part(key)}
+    told, away = cause.told or Told(""), snapshot.presence.away
+    affected.update(told.projects)
     match source_of(cause, snapshot):
-        case Node() as node:
-            affected.update(hosts.concerned(cause, node, snapshot, may))
+        case Node() if told.is_host_wide or (cause.recurring and cause.source.name in away):
+            affected.update(_on_host(cause.source.name, snapshot, may))
         case BackupSchedule() as schedule:
             every = (namespace.key.name for namespace in snapshot.list(Namespace))
             affected.update(schedule.spec.namespaces or every)
     return affected
+
+
+def _on_host(node: str, snapshot: Snapshot, may: May) -> Iterator[str]:
+    """Yield the namespaces with pods or data on a node, even if their objects are Settled."""
+    yield from (pod.key.namespace for pod in snapshot.on_node(node))
+    for volume in snapshot.indexed(PersistentVolume, "node", node):
+        if (claim := volume.claim_key()) and may("get", volume.key):
+            yield claim.namespace
 
 
 def source_of(cause: Cause, snapshot: Snapshot) -> Object | None:

@@ -6,12 +6,11 @@ import re
 import shlex
 from collections.abc import Callable
 
-from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.steps import Command, Expanded, Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Cause, Told
-from edgek.status.words import backups, data, general, hosts, renames, services, terms, upgrades
+from edgek.status.words import backups, data, general, renames, services, terms, upgrades
 from edgek.status.words.concerns import source_of
 from edgek.status.words.draft import Draft
 from edgek.util.classes import evolve
@@ -58,8 +57,6 @@ def _step(text: str) -> Step:
 
 def _of_site(cause: Cause, projects: list[str], snapshot: Snapshot) -> Draft:
     match source_of(cause, snapshot):
-        case Node() as node:
-            draft = hosts.draft(cause, node, projects, snapshot)
         case BackupSchedule() as schedule:
             draft = backups.draft(cause, schedule, projects, snapshot)
         case _:

@@ -12,7 +12,7 @@ from edgek.api.steps import Command, Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import SETTLING, Cause, Told
 from edgek.status.words import concerns, defaults, legacy
-from edgek.status.words.hosts import May
+from edgek.status.words.concerns import May
 from edgek.util.classes import evolve
 
 
@@ -27,6 +27,8 @@ def message_of(
     if not projects:
         has_advice = cause.source.kind and not concerned and cause.state != SETTLING
         return _finished(cause, defaults.for_manifests(cause, snapshot), []) if has_advice else None
+    if cause.told and not all(concerns.may_read(name, may) for name in cause.told.projects):
+        cause = evolve(cause, told=None)  # It may name that project's services and folders.
     if cause.source.namespace and not cause.key.namespace:
         cause = evolve(cause, key=cause.source)
     cause = legacy.retold(cause, projects, snapshot, now)
@@ -38,12 +40,13 @@ def message_of(
 
 def _with_affected(told: Told, cause: Cause, projects: list[str]) -> Told:
     namespaces = {key.namespace for key in cause.affects} - {""}
-    names = sorted(namespaces.intersection(projects))
+    names = sorted(namespaces.intersection(projects).difference(told.projects))
     if namespaces.difference(projects):
         names.append("and other workloads" if names else "workloads outside Compose")
-    if not names or ", ".join(names) in told.now:
+    if not names:
         return told
-    return evolve(told, now=f"{_with_period(told.now)} This affects {', '.join(names)}.".lstrip())
+    affects = f"This {'also ' * bool(told.projects)}affects {', '.join(names)}."
+    return evolve(told, now=f"{_with_period(told.now)} {affects}".lstrip())
 
 
 def _finished(cause: Cause, told: Told, projects: list[str]) -> Message:

@@ -23,6 +23,7 @@ from edgek.storage.layout.mounts import (
 )
 from edgek.storage.layout.on_disk import MARKER
 from edgek.util.classes import field, frozen
+from edgek.util.files import FAILING_DISK
 
 FULL_BYTES = 1 << 20
 
@@ -95,10 +96,8 @@ def provisioning(facts: Inspection, *, shared: bool, user: str) -> str:
 def writing(facts: Inspection) -> str:
     """Check for problems that make writes fail, but do not keep a pod from starting."""
     if facts.read_only:
-        return (
-            f"the file system of {facts.path} is read-only. Look for disk errors with `sudo "
-            f"dmesg`, then run `sudo mount -o remount,rw {quote(facts.mount.point)}`"
-        )
+        remount = f"then run `sudo mount -o remount,rw {quote(facts.mount.point)}`"
+        return f"the file system of {facts.path} is read-only: {FAILING_DISK}; {remount}"
     if facts.size and facts.free < FULL_BYTES:
         return (
             f"the disk of {facts.path} is full. Remove files with `edgek volume rm CLAIM:PATH`, or "

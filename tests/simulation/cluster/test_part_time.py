@@ -89,7 +89,8 @@ def test_a_weekend_is_settled_and_work_spreads_out_afterwards(world):
     assert runs_in(world, 12) == 12
     assert_settled(world)
     assert not any("majority" in cause.reason for cause in summary(world).causes)
-    assert "(n1, n2) are no majority" in "\n".join(status_page.lines(status_of(n1)))
+    assert status_of(n1)["partTime"]["pinned"] == ["n1", "n2"]
+    assert "no majority" not in "\n".join(status_page.lines(status_of(n1)))
 
     switch_off(world, ["n1"])
     world.net.run(30)
@@ -263,7 +264,7 @@ def test_work_that_waits_for_a_part_time_host_is_named_with_it(world, monkeypatc
     column = JOB.live_columns(n1.snapshot)[1]
     assert column.cell(*n1.store.list("Job").docs, n1.wall()) == "Waiting:n3"
     node = unstructure(n1.snapshot.get(Node, "", "n3"))
-    assert node_state(node | {"status": {}}) == "Unknown,PartTime"
+    assert node_state(node | {"status": {}}) == "Off"
 
     def start():
         return start_of(*n1.snapshot.list(Deployment), n1.snapshot, n1.wall())

@@ -17,11 +17,13 @@ from typing import Any, cast
 
 import lmdb
 
+from edgek.api.released_texts import is_disk_failure
 from edgek.cluster.store import layout
-from edgek.cluster.store.disk.folder import is_read_only, lock_folder
+from edgek.cluster.store.disk.folder import lock_folder
 from edgek.cluster.store.layout import Txn
 from edgek.errors import StoreUnavailable
 from edgek.util import memory
+from edgek.util.files import FAILING_DISK, is_read_only
 
 log = logging.getLogger(__name__)
 
@@ -201,8 +203,11 @@ class Environment:
         if self.is_full() and os.strerror(errno.EIO) in reason:
             reason = os.strerror(errno.ENOSPC)  # LMDB calls a short write an I/O error
         reason = reason.removeprefix("mdb_txn_commit: ")
+        message = f"commit: the disk of {self._folder} refuses writes: {reason}"
+        if is_disk_failure(reason):
+            return StoreUnavailable(message, hint=FAILING_DISK)
         return StoreUnavailable(
-            f"commit: the disk of {self._folder} refuses writes: {reason}",
+            message,
             hint="free some space on that disk (in a volume, with `edgek volume rm CLAIM:PATH`; "
             "in the trash, with `edgek volume purge ENTRY`), or check dmesg for disk errors; edgek "
             "retries automatically",

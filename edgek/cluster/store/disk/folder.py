@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 
 from edgek.errors import StoreUnavailable
+from edgek.util.files import is_read_only
 
 
 def lock_folder(folder: Path) -> int:
@@ -30,11 +31,6 @@ def lock_folder(folder: Path) -> int:
             hint="only one agent can use a state directory; stop the other one",
         ) from error
     return fd
-
-
-def is_read_only(folder: Path) -> bool:
-    """Whether the folder's file system is mounted read-only."""
-    return bool(os.statvfs(folder).f_flag & os.ST_RDONLY)
 
 
 def _open_lock(path: Path) -> int:

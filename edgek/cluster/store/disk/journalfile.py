@@ -13,9 +13,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from edgek.cluster.store.disk.folder import is_read_only
 from edgek.cluster.store.disk.journal import BLOCK_BYTES, check_header, encode_header
 from edgek.util import atomic
+from edgek.util.files import is_read_only
 
 NAME = "journal"
 JOURNAL_BYTES = 4 << 20  # a checkpoint is due at half; the rest is a reserve if that fails

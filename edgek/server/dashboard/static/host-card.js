@@ -19,8 +19,10 @@ const LINKS = {
 };
 const cores = (n) => `${+n.toFixed(2)}`;
 
+const absence = (node) => (node.metadata.labels?.["edgek.dev/part-time"] === "true" ? "Off" : "Unreachable");
+
 /** A host's Ready condition in a word. */
-export const hostState = (node) => ({ True: "Ready", Unknown: "Unreachable" })[condition(node, "Ready")?.status] ?? "Not ready";
+export const hostState = (node) => ({ True: "Ready", Unknown: absence(node) })[condition(node, "Ready")?.status] ?? "Not ready";
 
 function Link({ name, membership }) {
   const member = membership?.members.find((m) => m.name === name);

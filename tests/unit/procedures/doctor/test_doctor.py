@@ -109,7 +109,7 @@ def test_a_fencer_of_ordinary_priority_is_a_note_and_no_finding(monkeypatch):
         ({"host_has_net_admin": False}, "capability", "error", "NET_ADMIN"),
         (state(uid=0), "directories", "error", "sudo chown edgek /var/lib/edgek"),
         (state(mode=0o40511), "directories", "error", "chmod u+rwx"),
-        (state(read_only=True), "directories", "error", "remount,rw"),
+        (state(read_only=True), "directories", "error", "edgek volume cp"),
         (host(cgroups=Cgroups("hybrid", ALL)), "cgroups", "error", "unified_cgroup_hierarchy=1"),
         (host(cgroups=Cgroups("hybrid", ALL), crun=False), "cgroups", "warning", "update-grub"),
         (host(cgroups=Cgroups("v1", frozenset(), "", True)), "cgroups", "warning", "grubby"),

@@ -45,8 +45,8 @@ def test_it_is_a_warning_for_a_day_and_its_point_stays():
     assert [loss.point for loss in bench.losses()] == [request.point]
     assert retention.removable("default", bench.snapshot) == []
     short = Condition(type="DiskPressure", status="True")
-    assert request.point in shortages.remedy(short, NODE, bench.snapshot)
-    assert request.point not in shortages.remedy(short, "other", bench.snapshot)
+    assert request.point in shortages.warning(short, "room", NODE, bench.snapshot).remedy
+    assert request.point not in shortages.warning(short, "room", "other", bench.snapshot).remedy
 
 
 @pytest.mark.parametrize("options", [{}, {"is_confirmed": True, "discards": True}])

@@ -190,7 +190,7 @@ def test_a_namespace_of_plain_manifests_is_not_listed_as_a_project():
     fill_disk(cluster, "default/rows")
     keys = ObjectKey("Deployment", "default", "my-db"), ObjectKey("Deployment", "plain", "web")
     message = message_of(evolve(causes(cluster)[0], affects=keys), cluster.snapshot, cluster.now)
-    assert message["now"].endswith("This affects default, and other workloads.")
+    assert message["now"].endswith("This also affects workloads outside Compose.")
 
 
 def test_a_folder_is_named_once():

@@ -1,0 +1,145 @@
+"""What the owners of projects and of manifests read about a lost host or its disk."""
+
+import json
+
+import pytest
+
+from edgek.api.core import Node
+from edgek.api.kinds.node import DISKS_HAVE_ROOM, PART_TIME, PATH, USED_BY, USED_BY_CLAIM, USER
+from edgek.api.meta import Condition
+from edgek.cli.cluster import members
+from edgek.controllers.nodes import disk_pressure
+from edgek.controllers.runtime.writes import edit
+from edgek.status.behaviours.registry import summary
+from edgek.status.explain import shortages
+from edgek.status.words.translate import message_of
+from edgek.util import files
+from edgek.util.classes import evolve
+from tests.support import command_lines
+from tests.support.objects import storagekit as kit
+from tests.support.objects.compose import Result
+
+FILE = """
+name: default
+services: {db: {image: "app:1", restart: always, ports: ["8080:80"], volumes: ["rows:/rows"]}}
+volumes: {rows: {}}
+"""
+FULL = {
+    "type": DISKS_HAVE_ROOM,
+    "status": "False",
+    "message": "0 B are free on the disk of /data. "
+    "The largest users: claim default/rows (9 GiB), other files (1 GiB)",
+    "facts": {PATH: "/data", USED_BY: USED_BY_CLAIM, USER: "default/rows"},
+}
+
+
+def site():
+    cluster = kit.three_nodes()
+    cluster.apply(*map(json.dumps, Result(FILE, node="n2").docs.values()))
+    cluster.serve()
+    return cluster
+
+
+def told(cluster, may=lambda *_: True):
+    causes = summary(cluster.snapshot, cluster.now).causes
+    cause = next(it for it in causes if it.source.kind == "Node")
+    message = message_of(cause, cluster.snapshot, cluster.now, may)
+    for step in message["steps"]:
+        command_lines.check(step["command"])
+    return message
+
+
+def refuse_writes(cluster, error, *more):
+    refusal = {"status": "False", "reason": "DiskRefusesWrites"}
+    refusal["message"] = f"commit: the disk of /store refuses writes: {error}"
+    conditions = [refusal | {"type": "Ready"}, refusal | {"type": "StoreReady"}, *more]
+    kit.report(cluster, "n2", conditions=conditions)
+
+
+@pytest.mark.parametrize("make", [site, kit.three_nodes])
+@pytest.mark.parametrize("more", [[], [FULL]])
+@pytest.mark.parametrize("error", ["Read-only file system", "Input/output error"])
+def test_a_failing_disk_is_saved_and_nothing_is_deleted(make, more, error):
+    cluster = make()
+    refuse_writes(cluster, error, *more)
+    message = told(cluster)
+    assert "is failing" in message["now"]
+    assert "`edgek volume cp " in message["next"]
+    pressure = disk_pressure.pressure_message(
+        cluster.snapshot.get(Node, "", "n2"), cluster.snapshot
+    )
+    for word in ("volume rm", "purge", "remove", "space", "full"):
+        assert word not in f"{message} {pressure}"
+
+
+def test_a_disk_that_refuses_writes_because_it_is_full_gets_room():
+    cluster = site()
+    refuse_writes(cluster, "No space left on device", FULL)
+    message = told(cluster)
+    assert message["happened"].endswith("the volume rows of default (9 GiB), other files (1 GiB).")
+    assert message["command"] == "edgek volume du rows"
+
+
+def test_a_reader_of_one_project_does_not_get_the_names_in_another():
+    cluster = site()
+    meta = {"name": "rows", "namespace": "secret"}
+    claim = cluster.doc(kit.claim(cluster, "rows").__class__, "rows")
+    meta["labels"] = claim["metadata"]["labels"]
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    cluster.apply(
+        json.dumps({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "secret"}})
+    )
+    cluster.apply(
+        json.dumps({"apiVersion": "v1", "kind": claim["kind"], "metadata": meta, "spec": spec})
+    )
+    full = FULL | {"message": FULL["message"].replace("default/", "secret/")}
+    refuse_writes(cluster, "No space left on device", full)
+    assert "the volume rows of secret" in told(cluster)["happened"]
+    message = told(cluster, lambda _, key: key.namespace != "secret")
+    assert message["projects"] == ["default"]
+    assert "of secret" not in message["happened"]
+
+
+def test_the_owner_of_manifests_gets_one_step_for_an_absent_host():
+    cluster = kit.three_nodes()
+    cluster.away("n2")
+    message = told(cluster)
+    assert message["next"] == "bring it back: check its power, its network and its agent."
+    assert all(choice.count("`") == 2 for choice in message["choices"])
+    assert len(message["choices"]) == 4
+
+
+def test_a_warning_keeps_the_remedy_that_its_id_is_made_from():
+    short = Condition(type="DiskPressure", status="True", facts=FULL["facts"])
+    warning = shortages.warning(short, "disk space", "n2", site().snapshot)
+    assert warning.remedy == (
+        "find its files with `edgek volume du rows`, and run `edgek volume rm rows:PATH`"
+    )
+
+
+def test_members_calls_a_sleeping_host_off(capfd):
+    row = {"state": "dead", "witness": False, "address": "", "sinceSeconds": 5}
+    rows = [row | {"name": "bench"}, row | {"name": "cellar"}]
+    members._show({"me": "attic", "members": rows, "off": ["bench"]}, "")
+    states = [line.split()[1] for line in capfd.readouterr().out.splitlines()]
+    assert states == ["STATE", "off", "dead"]
+
+
+@pytest.mark.parametrize(("options", "expected"), [("rw", False), ("rw,emergency_ro", True)])
+def test_an_ext4_that_has_stopped_writing_is_read_only(tmp_path, monkeypatch, options, expected):
+    device = tmp_path.stat().st_dev
+    number = f"{files.os.major(device)}:{files.os.minor(device)}"
+    table = f"1 0 9999:1 / /a rw - ext4 a emergency_ro\n2 0 {number} / /b rw - ext4 b {options}\n"
+    monkeypatch.setattr(files.Path, "read_bytes", lambda _: table.encode())
+    assert files.is_read_only(tmp_path) is expected
+
+
+def test_pinning_is_told_once_a_pinned_host_is_away():
+    cluster = kit.three_nodes()
+    for name in ("n1", "n3"):
+        node = cluster.snapshot.get(Node, "", name)
+        meta = evolve(node.metadata, labels={PART_TIME: "true"})
+        cluster.commit(*edit(node, evolve(node, metadata=meta)))
+    cluster.away("n2")
+    assert "no majority" in told(cluster)["now"]
+    assert told(cluster)["command"] == "edgek node failover n2"
