@@ -26,8 +26,13 @@ def _history_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settl
         return verdict
     from edgek.projects.updates.records import overtaken
 
+    project = own.key.namespace
     warnings = (
-        Caution(overtaken.problem(mark), overtaken.remedy(mark, own.key.namespace, snapshot))
+        Caution(
+            overtaken.problem(mark),
+            overtaken.remedy(mark, project, snapshot),
+            steps=overtaken.steps(mark, project, snapshot),
+        )
         for mark in overtaken.pending(own, snapshot)
     )
     return evolve(verdict, warnings=(*verdict.warnings, *warnings))
@@ -45,7 +50,8 @@ def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settl
     work = f"the restore to {request.target}" if request.target else "a restore point"
     since_s = max(0.0, now - request.asked_at)
     if state and state.remedy:
-        return Settled(UNSETTLED, f"{work} waits: {state.awaited}", since_s, remedy=state.remedy)
+        reason = f"{work} waits: {state.awaited}"
+        return Settled(UNSETTLED, reason, since_s, remedy=state.wait.steps)
     detail = f": {state.awaited}" if state and state.awaited else ""
     return Settled(SETTLING, f"{work} is under way{detail}", since_s)
 

@@ -8,11 +8,12 @@ from attrs import evolve
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Step, edgek
 from edgek.api.stored.group_record import PROBATION, REVERTING, WAITING
 from edgek.api.stored.update_record import ROLLED_BACK, Update, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled, Told
 from edgek.controllers.storage import losses
 from edgek.projects import wording
 from edgek.projects.updates.attempts import group_state, groups, partial_points
@@ -26,8 +27,8 @@ def verdict(
     own = evolve(own, warnings=(*own.warnings, *_lack_warnings(workload, update, snapshot)))
     left_s = group_state.stuck_in_s(workload, snapshot, now)
     if left_s == 0:
-        reason, remedy = group_state.STUCK
-        return Settled(UNSETTLED, reason, max(0.0, now - update.since), remedy=remedy)
+        stuck = group_state.STUCK
+        return Settled(UNSETTLED, stuck.awaited, max(0.0, now - update.since), remedy=stuck.steps)
     if left_s:
         own = evolve(own, changes_in_s=min(left_s, own.changes_in_s or left_s))
     state = (
@@ -36,32 +37,42 @@ def verdict(
         else None
     )
     if state is None or state.is_over:
-        first = rolled_back(workload.key.namespace, update, snapshot)[:1]
-        if update.state == ROLLED_BACK and workload.key not in first:
-            return evolve(own, causes=first)
-        of_data = rewinds.remedy(workload.key.namespace, snapshot)
-        if of_data and own.is_rolled_back:
-            return evolve(own, remedy=f"{own.remedy}; its data was rewound too: {of_data}")
-        claims = (
-            snapshot.list(PersistentVolumeClaim, workload.key.namespace)
-            if first == (workload.key,) and not of_data
-            else ()
-        )
-        names = " ".join(
-            c.key.name for c in claims if losses.pending(c) and restored_by(c, snapshot)
-        )
-        kept = f"; what was written to {names.replace(' ', ', ')} meanwhile is in the trash"
-        return evolve(own, remedy=own.remedy + kept) if names else own
+        return _after(workload, update, own, snapshot)
     topic, since_s = f"group {state.policy}", max(0.0, now - state.since)
     rollback = f"rollback ({state.fault})" if state.fault else "restore"
     doing = rollback if state.phase == REVERTING else "update"
     reason = f"its group's {doing} {'waits' if state.remedy else 'is under way'}"
     reason += f": {state.awaited}" * bool(state.awaited)
     if state.remedy:
-        return Settled(UNSETTLED, reason, since_s, remedy=state.remedy, topic=topic)
+        told = _waiting(workload, state) if wording.service_of(workload, snapshot) else None
+        return Settled(UNSETTLED, reason, since_s, remedy=state.wait.steps, told=told, topic=topic)
     if state.phase == PROBATION or (state.phase == WAITING and own.state == UNSETTLED):
         return own
     return Settled(SETTLING, reason, since_s, warnings=own.warnings, changes_in_s=left_s)
+
+
+def _after(workload: Workload, update: Update, own: Settled, snapshot: Snapshot) -> Settled:
+    """Return the verdict on a member whose group's update has ended."""
+    project = workload.key.namespace
+    first = tuple(it.key for it in rolled_back(project, update, snapshot)[:1])
+    if update.state == ROLLED_BACK and workload.key not in first:
+        return evolve(own, causes=first)
+    if not own.is_rolled_back:
+        return own
+    if of_data := rewinds.steps(project, snapshot):
+        return evolve(own, remedy=own.steps + rewinds.because("its data was rewound too", of_data))
+    claims = snapshot.list(PersistentVolumeClaim, project)
+    restored = (c.key.name for c in claims if losses.pending(c) and restored_by(c, snapshot))
+    names = ", ".join(wording.place_name(project, name, snapshot) for name in restored)
+    kept = f"; what was written to {names} meanwhile is in the trash" if names else ""
+    return evolve(own, remedy=(*own.steps[:-1], evolve(own.steps[-1], after=kept)))
+
+
+def _waiting(workload: Workload, state: group_state.GroupState) -> Told:
+    """Tell of an upgrade or a rollback that cannot go on without a person."""
+    work = "rollback" if state.phase == REVERTING else "upgrade"
+    told = state.wait.told or Told(state.awaited)
+    return evolve(told, happened=f"The {work} of {workload.key.namespace} waits: {told.happened}.")
 
 
 def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[Caution]:
@@ -75,24 +86,25 @@ def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> It
         text = f"the last update of {namespace} went ahead with no copy of {places}"
         if group.why_without:
             text += f" ({group.why_without})"
-        remedy = "see `edgek help updates`"
+        remedy, steps = "see `edgek help updates`", [Step("see", edgek("help", "updates"))]
         claims = {claim.key.name for claim in snapshot.list(PersistentVolumeClaim, namespace)}
         if claims.isdisjoint(names):
             leave_out = partial_points.leave_out_command(namespace, names)
             remedy += f"; if no database is there, accept that with `{leave_out}`"
-        yield Caution(text, remedy)
+            steps.append(Step("accept that with", leave_out, condition="if no database is there"))
+        yield Caution(text, remedy, steps=steps)
 
 
-def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
+def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> list[Workload]:
     """Return the members that were rolled back in that attempt, beginning with its cause.
 
     A person's restore is no fault, so it has none."""
     if rewinds.is_by_hand(update):
-        return ()
+        return []
     found = ((w, update_of(w)) for w in groups.workloads(namespace, snapshot))
     same = [w for w, u in found if u and u.state == ROLLED_BACK and u.group == update.group]
     cause = update.group.cause if update.group else ""
-    return tuple(w.key for w in sorted(same, key=lambda w: w.metadata.uid != cause))
+    return sorted(same, key=lambda w: w.metadata.uid != cause)
 
 
 def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
@@ -101,7 +113,7 @@ def restored_by(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Objec
     is_all = {loss.is_rollback() for loss in losses.pending(claim)} == {True}
     for update in map(update_of, groups.workloads(namespace, snapshot) if is_all else ()):
         if update and update.group and update.group.fault and claim.key.name in update.group.claims:
-            return rolled_back(namespace, update, snapshot)[:1]
+            return tuple(it.key for it in rolled_back(namespace, update, snapshot)[:1])
     return ()
 
 

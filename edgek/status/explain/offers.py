@@ -7,11 +7,13 @@ from attrs import evolve
 from edgek.api.advice import namespace_flag
 from edgek.api.kinds.workloadpolicy import TELL
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Step, edgek
 from edgek.api.stored import digests, offers
 from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Caution, Settled
+from edgek.controllers.settled import Caution, Settled, Told
+from edgek.projects import wording
 from edgek.projects.project import Project
 from edgek.projects.updates.triggers import followed_tags
 
@@ -25,15 +27,25 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
             text = f"newer images are offered: {followed_tags.describe(it[1:] for it in waiting)}"
             if why := "; ".join(sorted({it.refusal for _, _, it in waiting if it.refusal})):
                 text += f"; not taken unattended: {why}"
-            warnings.append(Caution(text, f"run `edgek update {names}{namespace_flag(key)}`", key))
+            remedy = f"run `edgek update {names}{namespace_flag(key)}`"
+            keys = {member for member, _, _ in waiting}
+            step = Step("upgrade with", wording.update(*(w for w, _ in followers if w.key in keys)))
+            told = Told(f"For {key.namespace}, {text}.")
+            warnings.append(Caution(text, remedy, key, steps=step, told=told))
         failed = [
             (w.key, *it) for w, _ in followers for it in offers.known(w).items() if it[1].problem
         ]
         if any(member == workload.key for member, _, _ in failed):
             problems = "; ".join(sorted({f"{image}: {it.problem}" for _, image, it in failed}))
-            again = f"edgek update -n {key.namespace} --dry-run"
+            again = edgek("update", "-n", key.namespace, "--dry-run")
             remedy = f"what runs is not affected; to check again now, run `{again}`"
-            warnings.append(Caution(f"its tags cannot be checked: {problems}", remedy, key))
+            text = f"its tags cannot be checked: {problems}"
+            told = Told(
+                f"For {key.namespace}, tags cannot be checked: {problems}.",
+                "What runs is not affected.",
+            )
+            step = Step("check again now with", again)
+            warnings.append(Caution(text, remedy, key, steps=step, told=told))
     return evolve(verdict, warnings=(*verdict.warnings, *warnings))
 
 

@@ -8,24 +8,31 @@ from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
+from edgek.api.steps import Command, Step, edgek
 from edgek.api.stored import digests
 from edgek.api.stored.group_record import PROBATION, RESTORE
-from edgek.api.stored.update_record import Update, as_run
+from edgek.api.stored.update_record import Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled, Told
 from edgek.projects import wording
 from edgek.projects.updates import port_check, probation
-from edgek.projects.updates.attempts import project_attempts, rewind_limits
+from edgek.projects.updates.attempts import groups, project_attempts, rewind_limits
 from edgek.projects.updates.attempts.groups import Attempt, has_run
 from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import empty_points
+from edgek.status.words import rollbacks
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
 
 
 def verdict(
-    workload: Workload, attempt: Attempt, running: Settled, snapshot: Snapshot, now: float
+    workload: Workload,
+    update: Update,
+    attempt: Attempt,
+    running: Settled,
+    snapshot: Snapshot,
+    now: float,
 ) -> Settled:
     """Return the verdict on a member of a project with a history. `running` is the one that it
     would have without the update."""
@@ -53,8 +60,30 @@ def verdict(
     reason = f"it does not work since the update: {closed or running.reason}"
     if why_off:
         reason += f"; nothing is rewound, because {why_off}"
-    remedy = _remedy(workload, attempt, snapshot)
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy, topic=f"update {attempt.number}")
+    accept, told = command("rollout accept", workload.key), None
+    if service := wording.service_of(workload, snapshot):
+        accept = wording.update(workload).plus("--accept")
+        told = _not_working(service, attempt.namespace, closed, running.told, why_off)
+    steps = (
+        _way_back(workload, update, snapshot),
+        Step(
+            "it passes by itself; see",
+            _logs(workload, snapshot),
+            condition="if it is still starting",
+        ),
+        Step("run", accept, condition="to keep it as it is"),
+    )
+    topic = f"update {attempt.number}"
+    return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
+
+
+def _not_working(service: str, project: str, closed: str, fault: Told | None, why_off: str) -> Told:
+    """Tell of a new version that is left to its owner. `closed` is the fault of its ports."""
+    happened = f"Service {service} of {project} does not work since its upgrade"
+    now = f"Nothing was taken back, because {why_off or 'it may still be starting'}."
+    if closed or fault is None:
+        return Told(f"{happened}: {closed or 'it is not ready'}.", now, service=service)
+    return Told(f"{happened}. {fault.happened}", now, fault.log, service)
 
 
 def with_outage_warning(
@@ -89,13 +118,24 @@ def with_outage_warning(
         if group
         else ""
     )
-    caution = Caution(
-        "its new version has not come up yet, and will be undone unless it does so within "
-        f"{probation.DEADLINE_S / 60:.0f} minutes of its start",
-        f"to go back now, run `{undo}`{caveat}; "
-        f"to give it more time, run `{command('rollout extend', workload.key)}`",
+    limit = f"{probation.DEADLINE_S / 60:.0f} minutes of its start"
+    extend = command("rollout extend", workload.key)
+    remedy = f"to go back now, run `{undo}`{caveat}; to give it more time, run `{extend}`"
+    told = None
+    if service := wording.service_of(workload, snapshot):
+        extend = wording.update(workload).plus("--extend")
+        version = f"The new version of service {service} of {workload.key.namespace}"
+        fate = f"It is undone unless it does within {limit}."
+        told = Told(f"{version} has not come up yet.", fate, service=service)
+    steps = (
+        Step("see what it does with", _logs(workload, snapshot)),
+        _way_back(workload, update, snapshot),
+        Step("give it more time with", extend),
     )
-    return evolve(own, warnings=(*own.warnings, caution))
+    text = (
+        f"its new version has not come up yet, and will be undone unless it does so within {limit}"
+    )
+    return evolve(own, warnings=(*own.warnings, Caution(text, remedy, steps=steps, told=told)))
 
 
 def is_left_to_owner(attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
@@ -127,20 +167,27 @@ def _patience_s(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> flo
     return EARLY_S if deadline_s == probation.DEADLINE_S else deadline_s
 
 
-def _remedy(workload: Workload, attempt: Attempt, snapshot: Snapshot) -> str:
-    """Return a person's choices about an update that does not work and is not rolled back."""
-    back = timeline.undo_command(attempt.namespace, attempt.group.snapshot, snapshot)
-    if not attempt.group.claims:
-        changed = [part.workload for part in attempt.changed()] or [workload]
-        back = str(command("rollout undo", changed[0].key))
-    caveat = empty_points.restore_warning(attempt.namespace, attempt.group.snapshot, snapshot)
-    if attempt.group.lacks:
-        caveat += f", which runs the old version on the newer {', '.join(attempt.group.lacks)}"
-    logs = f"edgek logs {workload.KIND.lower()}/{workload.key.name} -n {attempt.namespace}"
-    logs = str(wording.compose_command("logs", workload, snapshot)) or logs
-    accept = command("rollout accept", workload.key)
-    return (
-        f"to go back, run `{back}`{caveat}; "
-        f"if it is still starting (see `{logs}`), it passes by itself; "
-        f"to keep it as it is, run `{accept}`"
+def _way_back(workload: Workload, update: Update, snapshot: Snapshot) -> Step:
+    """Return the step that undoes an open update."""
+    project, group = workload.key.namespace, update.group
+    members = groups.workloads(project, snapshot) if group else []
+    changed = [it for it in members if (own := update_of(it)) and own.new] or [workload]
+    names = (
+        ", ".join(wording.place_name(project, it, snapshot) for it in group.lacks) if group else ""
     )
+    risk = names and f", which runs the old version on the newer {names}"
+    if group and group.purpose and group.claims:
+        caveat = empty_points.restore_warning(project, group.snapshot, snapshot)
+        restore = timeline.undo_command(project, group.snapshot, snapshot)
+        return Step("go back with", restore, caveat + risk)
+    tags = rollbacks.replaced_tags(changed) if wording.service_of(workload, snapshot) else {}
+    if tags:
+        return rollbacks.put_back(tags.values(), workload, risk)
+    flag = ["--with-data"] if (group.claims if group else update.data) else []
+    return Step("go back with", command("rollout undo", changed[0].key, *flag), risk)
+
+
+def _logs(workload: Workload, snapshot: Snapshot) -> Command:
+    kind, namespace, name = workload.key
+    own = wording.compose_command("logs", workload, snapshot)
+    return own or edgek("logs", f"{kind.lower()}/{name}", "-n", namespace)

@@ -5,16 +5,19 @@ from __future__ import annotations
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
+from edgek.api.steps import Step, Steps, edgek, remedy_of
 from edgek.api.stored.group_record import RESTORE, REVERTING
 from edgek.api.stored.update_record import ROLLED_BACK, Update
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import UNSETTLED, Cause, Caution, Settled
+from edgek.controllers.settled import UNSETTLED, Cause, Caution, Settled, Told
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import group_state, project_attempts
+from edgek.projects.updates.records.empty_points import restore_command
+from edgek.status.words.rollbacks import moment, of_held_back, taken_back
 from edgek.util.classes import evolve
 
 WARNING_S = 24 * 3600  # how long a confirmed restore is a warning
@@ -30,11 +33,19 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
     shown = " and ".join(spans[-losses.SHOWN_MAX :])
     if len(spans) > losses.SHOWN_MAX:
         shown += ", and in earlier spans"
+    last = rewinds[-1]
+    now = taken_back(rewinds)
+    if _ways_forward(project, last, snapshot):
+        now += f" The restore point {last.point} has the data that was replaced."
+    told = Told(f"The project {project} went back to its data of {moment(last.since)}.", now)
+    if _is_restoring(project, snapshot):
+        told = Told(f"The project {project} is going back to an earlier restore point.")
     return Settled(
         UNSETTLED,
         f"the project {project} was rewound, so it lacks any writes {shown}",
-        remedy=remedy(project, snapshot),
-        topic=f"rewound at {rewinds[-1].until}",
+        remedy=steps(project, snapshot),
+        told=told,
+        topic=f"rewound at {last.until}",
         is_rolled_back=True,
     )
 
@@ -53,29 +64,45 @@ def with_confirmed(
     if left_s <= 0:
         return own
     advice = "nothing needs to be done, and this warning ends after a day"
-    if snapshot.get(RestorePoint, project, last.point):
+    if choices := _ways_forward(project, last, snapshot):
         advice += f"; to undo the restore, run `edgek project restore {project} {last.point}`"
     text = f"the project {project} was restored, so it lacks any writes {_span(last)}"
+    told = Told(
+        f"The project {project} was restored to its data of {moment(last.since)}.",
+        f"{taken_back([last])} This warning ends after a day.",
+    )
+    choices = choices or (Step("nothing needs to be done", is_choice=True),)
     return evolve(
         own,
-        warnings=(*own.warnings, Caution(text, advice, source)),
+        warnings=(*own.warnings, Caution(text, advice, source, steps=choices, told=told)),
         changes_in_s=min(left_s, own.changes_in_s or left_s),
     )
 
 
-def remedy(project: str, snapshot: Snapshot) -> str:
-    """Say how to accept or undo the project's last rewind, or return "" if that is dismissed."""
+def steps(project: str, snapshot: Snapshot) -> Steps:
+    """Return how to accept or undo the project's last rewind, unless that is dismissed."""
     rewinds = unaccepted(project, snapshot)
     if not rewinds:
-        return ""
-    accept = f"accept the rewind with `edgek project dismiss {project}`"
+        return ()
+    choices = _ways_forward(project, rewinds[-1], snapshot)
+    lost = "" if choices else "; no restore point has the rewound writes"
+    accept = Step("accept the rewind with", edgek("project", "dismiss", project), lost)
+    if _is_restoring(project, snapshot):
+        accept = Step("let the restore finish", then=accept)
+    return accept, *choices
+
+
+def _is_restoring(project: str, snapshot: Snapshot) -> bool:
     attempt = project_attempts.under_way(project, snapshot)
-    if attempt and attempt.group.purpose == RESTORE:
-        accept = f"let the restore finish; then {accept}"
-    saved = rewinds[-1].point
-    if snapshot.get(RestorePoint, project, saved) is None:
-        return f"{accept}; no restore point has the rewound writes"
-    return f"{accept}, or undo it with `edgek project restore {project} {saved}`"
+    return attempt is not None and attempt.group.purpose == RESTORE
+
+
+def _ways_forward(project: str, gap: Loss, snapshot: Snapshot) -> Steps:
+    """Return the choice that brings back the writes of a gap, if a point has them."""
+    if snapshot.get(RestorePoint, project, gap.point) is None:
+        return ()
+    restore = restore_command(project, gap.point)
+    return (Step("return to the replaced data and its version with", restore, is_choice=True),)
 
 
 def during_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
@@ -84,10 +111,16 @@ def during_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
     state = group_state.state_of(workload, snapshot) if isinstance(workload, Workload) else None
     if state is None or state.phase != REVERTING:
         return cause
-    advice = "wait: its update is being rolled back"
-    if state.remedy:
-        advice = f"its rollback waits ({state.awaited}): {state.remedy}"
-    return evolve(cause, remedy=advice, recurring=False)
+    advice: Steps = (Step("wait: its update is being rolled back"),)
+    if state.wait.steps:
+        advice = because(f"its rollback waits ({state.awaited})", state.wait.steps)
+    return evolve(cause, remedy=remedy_of(advice), steps=advice, recurring=False)
+
+
+def because(fact: str, steps: Steps) -> Steps:
+    """Return the steps, with the fact that calls for them before the first."""
+    condition = ", ".join(filter(None, (f"as {fact}", steps[0].condition)))
+    return evolve(steps[0], condition=condition), *steps[1:]
 
 
 def is_by_hand(update: Update) -> bool:
@@ -98,23 +131,30 @@ def is_by_hand(update: Update) -> bool:
     return group.purpose == RESTORE and group.is_over and group.is_undone_by_hand
 
 
-def of_workload(workload: Workload, update: Update, running: Settled) -> Settled | None:
+def of_workload(
+    workload: Workload, update: Update, running: Settled, snapshot: Snapshot
+) -> Settled | None:
     """Return the verdict on a workload that a person has restored, or None for any other.
 
     It runs what that person asked for, so the difference from its spec is only a warning."""
     is_restored = update.state == ROLLED_BACK and is_by_hand(update)
     if not (is_restored and probation.is_current(update, workload)):
         return None
-    return evolve(running, warnings=(*running.warnings, caution(workload)))
+    return evolve(running, warnings=(*running.warnings, caution(workload, snapshot)))
 
 
-def caution(workload: Workload) -> Caution:
+def caution(workload: Workload, snapshot: Snapshot) -> Caution:
     """Return the warning that a restored workload differs from its spec."""
     retry = wording.retry(workload)
-    return Caution(
+    warning = Caution(
         "it runs the version and settings of a restore point, and not those that were applied last",
         f"apply the version that you want, or run the newer one again: {retry}",
+        steps=(Step("apply the version that you want"), Step("run the newer one again:", retry)),
     )
+    if not wording.service_of(workload, snapshot):
+        return warning
+    told, choices = of_held_back(workload, snapshot)
+    return evolve(warning, told=told, steps=choices)
 
 
 def unaccepted(project: str, snapshot: Snapshot) -> list[Loss]:

@@ -10,6 +10,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.workloadpolicy import PolicyRollback
 from edgek.api.machinery import times
 from edgek.api.podspec import references
+from edgek.api.steps import Step
 from edgek.api.stored import digests
 from edgek.api.stored.restarts import STAMP, restarts_of
 from edgek.api.stored.update_record import PASSED, ROLLED_BACK, Update, as_run
@@ -23,7 +24,8 @@ from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import rewind_limits
 from edgek.projects.updates.records import saved_config
-from edgek.status.explain import open_updates, rewinds
+from edgek.status.explain import group_updates, open_updates, rewinds
+from edgek.status.words import rollbacks
 
 
 def verdict(
@@ -39,33 +41,50 @@ def verdict(
     waiting = None if running.state == SETTLED else _not_restored(workload, snapshot)
     if waiting is not None:
         return evolve(waiting, since_s=since_s, warnings=running.warnings)
-    if restored := rewinds.of_workload(workload, update, running):
+    if restored := rewinds.of_workload(workload, update, running, snapshot):
         return restored
     if update.state == ROLLED_BACK:
         if not probation.is_current(update, workload):
             waits = Settled(SETTLING, "the controller has not processed the change yet")
             return waits if running.state == SETTLED else running
-        retry = wording.retry(workload)
-        correction = _correction(workload, update, running, snapshot)
-        return Settled(
-            UNSETTLED,
-            f"its update was rolled back: {update.fault}",
-            since_s,
-            remedy=f"{correction}, or try this one again: {retry}",
-            warnings=running.warnings,
-            topic=f"rollback {update.number} of {workload.key}",
-            is_rolled_back=True,
-        )
+        return _rolled_back(workload, update, running, snapshot, since_s)
     own = running
     is_tried = update.is_open and update.good and probation.pods_to_update(workload)
     if attempt := rewind_limits.attempt_of(workload, snapshot):
-        own = open_updates.verdict(workload, attempt, running, snapshot, now)
+        own = open_updates.verdict(workload, update, attempt, running, snapshot, now)
         if open_updates.is_left_to_owner(attempt, snapshot, now):
             return own
     elif running.state == SETTLED and is_tried:
         reason = f"{running.reason}; the new template is on probation"
         own = evolve(running, state=SETTLING, reason=reason, since_s=since_s)
     return open_updates.with_outage_warning(workload, update, own, snapshot, now)
+
+
+def _rolled_back(
+    workload: Workload, update: Update, running: Settled, snapshot: Snapshot, since_s: float
+) -> Settled:
+    own = Settled(
+        UNSETTLED,
+        f"its update was rolled back: {update.fault}",
+        since_s,
+        warnings=running.warnings,
+        topic=f"rollback {update.number} of {workload.key}",
+        is_rolled_back=True,
+    )
+    if not wording.service_of(workload, snapshot):
+        corrections = (
+            *_corrections(workload, update, running, snapshot),
+            "apply a corrected template",
+        )
+        retry = Step("try this one again:", wording.retry(workload))
+        return evolve(own, remedy=(*map(Step, corrections), retry))
+    project = workload.key.namespace
+    members = group_updates.rolled_back(project, update, snapshot) if update.group else []
+    if not members or members[0].key != workload.key:  # The first one tells of them all.
+        members = [workload]
+    gaps = rewinds.unaccepted(project, snapshot)
+    told, steps = rollbacks.of_failed(workload, update, members, gaps, snapshot)
+    return evolve(own, remedy=steps, told=told)
 
 
 def _not_restored(workload: Workload, snapshot: Snapshot) -> Settled | None:
@@ -78,23 +97,23 @@ def _not_restored(workload: Workload, snapshot: Snapshot) -> Settled | None:
     return None
 
 
-def _correction(workload: Workload, update: Update, running: Settled, snapshot: Snapshot) -> str:
-    """Return what a person can do about a rollback, other than to retry."""
-    is_service = bool(wording.service_of(workload, snapshot))
-    correct = wording.EDIT_FILE if is_service else "apply a corrected template"
+def _corrections(
+    workload: Workload, update: Update, running: Settled, snapshot: Snapshot
+) -> tuple[str, ...]:
+    """Return what a person can do about a rollback, other than to retry or change the template."""
     before = update.good.metadata.annotations.get(STAMP, "") if update.good else ""
     if restarts_of(workload).stamp != before:
-        return f"correct the changed ConfigMap or Secret, {correct}"
+        return ("correct the changed ConfigMap or Secret",)
     good = probation.pods_of(as_run(workload), snapshot)[0] if running.state == UNSETTLED else ()
     fails = any(not (podstate.is_ready(p) or away_since(p, snapshot.presence)) for p in good)
     if fails and (names := _unsaved(workload, snapshot)):
-        return f"put back {names} if it changed too, {correct}"
+        return (f"put back {names} if it changed too",)
     if digests.has_record(workload):
         from edgek.status.explain import offers
 
         if failed := offers.undone(workload, snapshot):
-            return f"wait for a newer image than {failed}, {correct}"
-    return correct
+            return (f"wait for a newer image than {failed}",)
+    return ()
 
 
 def _unsaved(workload: Workload, snapshot: Snapshot) -> str:

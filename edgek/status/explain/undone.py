@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from edgek.api.steps import Step, Steps, edgek
 from edgek.api.stored.group_record import REVERTING
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
@@ -11,6 +12,7 @@ from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.records import good_template, undone
 from edgek.status.explain import rewinds
+from edgek.status.words import rollbacks
 from edgek.util.classes import evolve
 
 
@@ -18,7 +20,8 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     """Return the verdict `own`, or that the workload's file names an undone version."""
     if snapshot.presence.away and good_template.awaits_history(workload, snapshot):
         reason = "only the hosts with its project's data know its version, and they are unreachable"
-        return Settled(UNSETTLED, reason, remedy="bring one back; `edgek members` lists them")
+        step = Step("bring one back;", edgek("members"), " lists them")
+        return Settled(UNSETTLED, reason, remedy=step)
     update = update_of(workload)
     edited = [n for n in undone.named_by(workload, snapshot) if n.image.image != n.running.image]
     if not (update and edited):
@@ -29,17 +32,25 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     runs = " and ".join(named.running.image for named in edited)
     reason = f"its file names {names}, which was undone, so it runs {runs}"
     put_back = f"put {runs} back into the file and apply it"
+    retry = wording.retry(workload)
+    steps: Steps = Step(put_back), Step(f"try {names} again:", retry)
+    told = None
     if wording.service_of(workload, snapshot):
         put_back += " (edgek compose up -d)"
+        told, steps = rollbacks.of_held_back(workload, snapshot)
     is_rolled_back = update.state == ROLLED_BACK and probation.is_current(update, workload)
     if own.state == UNSETTLED and is_rolled_back:
-        return evolve(own, reason=f"{reason}; {own.reason}", remedy=f"{put_back}; or {own.remedy}")
+        steps = own.steps if told and own.is_rolled_back else (steps[0], *own.steps)
+        return evolve(own, reason=f"{reason}; {own.reason}", remedy=steps)
     if own.state != SETTLED:
         return own
-    remedy = f"{put_back}, or try {names} again: {wording.retry(workload)}"
     if not is_rolled_back:
         reason += " with the file's other settings"
     if rewinds.is_by_hand(update):  # It runs what a person asked for.
-        others = (warning for warning in own.warnings if warning != rewinds.caution(workload))
-        return evolve(own, warnings=(*others, Caution(reason, remedy)))
-    return Settled(UNSETTLED, reason, remedy=remedy, warnings=own.warnings, is_rolled_back=True)
+        others = (it for it in own.warnings if it != rewinds.caution(workload, snapshot))
+        remedy = f"{put_back}, or try {names} again: {retry}"
+        return evolve(own, warnings=(*others, Caution(reason, remedy, steps=steps, told=told)))
+    warnings = own.warnings
+    return Settled(
+        UNSETTLED, reason, remedy=steps, told=told, warnings=warnings, is_rolled_back=True
+    )

@@ -28,7 +28,6 @@ from edgek.projects.updates.attempts import group_state, migrations
 from edgek.projects.updates.triggers import start_update
 from edgek.status.behaviours.registry import settled
 from edgek.status.printers.ages import human
-from edgek.status.words.terms import reworded
 from edgek.util.humanize import binary_size
 
 RETURN_S = 120.0  # For this long, a rollback counts as under way until an old pod is ready.
@@ -52,8 +51,6 @@ def item(
     if not state:
         state, message, more = _at_rest(workload, snapshot, named=named)
         notes += more
-    if service:
-        notes = [reworded(note, key.namespace, snapshot) for note in notes]
     return {
         "namespace": key.namespace,
         "kind": key.kind,
@@ -201,12 +198,15 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
         yield f"{unless}it has no health check, so an update is judged only by its exits{ports}"
     for job in snapshot.list(Job, workload.key.namespace):
         if migrations.is_awaited(job, template) and not migrations.shared_tags(job, template):
-            yield f"the Job {job.key.name} has another image, so an update does not run it again"
+            is_service = wording.service_of(job, snapshot)
+            title = wording.title(job, snapshot) if is_service else f"the Job {job.key.name}"
+            yield f"{title} has another image, so an update does not run it again"
     for place in places.of(snapshot, workload):
+        title = wording.place_title(place, snapshot)
         if place.claim is not None and place.waived:
-            yield f"{place.title()} is waived, so a rollback does not restore it"
+            yield f"{title} is waived, so a rollback does not restore it"
         elif place.claim is None and not place.waived:
-            yield f"a rollback cannot restore {place.title()}; see `edgek help data`"
+            yield f"a rollback cannot restore {title}; see `edgek help data`"
 
 
 def _short(digest: str) -> str:

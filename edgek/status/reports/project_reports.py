@@ -50,7 +50,6 @@ from edgek.projects.updates.points.point_requests import RequestState, state_of
 from edgek.projects.updates.records import saved_config, versions
 from edgek.status.behaviours.registry import behaviour_of, settled
 from edgek.status.reports import starts
-from edgek.status.words.terms import reworded
 
 DOWN = "Down"  # the state of a project that has data or a history, and no workload
 UNREACHABLE = "Unreachable"  # the state of one that is meant to run, while all its hosts are away
@@ -142,7 +141,9 @@ def _newer_images(project: Project) -> Iterator[answers.WorkloadImage]:
 def activity(project: Project) -> answers.Activity:
     """Say which hosts of the project's pods are unreachable, and what is replacing its data."""
     hosts = {pod.spec.node_name or "" for pod in project.snapshot.list(Pod, project.name)}
-    wait = min(_data_changes(project), key=lambda wait: not wait.remedy, default=Wait("", ""))
+    wait = min(
+        _data_changes(project), key=lambda wait: not wait.remedy, default=group_waits.NOTHING
+    )
     return {
         "unreachable": sorted(host for host in hosts if host in project.snapshot.presence.away),
         "agentStopped": sorted(hosts & project.snapshot.presence.restarting),
@@ -163,23 +164,23 @@ def _data_changes(project: Project) -> Iterator[Wait]:
         waits = list(project_attempts.waits(attempt, snapshot))
         if attempt.group.phase != group_record.REVERTING and any(wait.remedy for wait in waits):
             return  # The data is untouched until a person acts, who may first stop and copy it.
-        yield Wait("a restore is under way", "")
+        yield Wait("a restore is under way")
         yield from waits
     elif request := open_request(project, group_record.RESTORE):
         queued = state_of(project.name, request.id, snapshot)
         if queued and not queued.remedy:
-            yield Wait("a restore is about to begin", "")
+            yield Wait("a restore is about to begin")
     for update in project_attempts.open_updates(project.name, snapshot):
         if update.group.phase == group_record.REVERTING and update.group.claims:
-            yield Wait("a rollback is under way", "")
+            yield Wait("a rollback is under way")
             yield from group_waits.waits(update, snapshot)
     for claim in snapshot.list(PersistentVolumeClaim, project.name):
         name = claim.key.name
         volume = update_marks.volume_named(project.name, name, snapshot.find)
         if volume and FROM_COPY in volume.metadata.annotations:
             progress, is_stalled = move.state(volume, snapshot)
-            remedy = f"see `edgek why pvc/{name} -n {project.name}`" if is_stalled else ""
-            yield Wait(f"{wording.claim_title(project.name, name, snapshot)}: {progress}", remedy)
+            steps = [group_waits.claim_step(project.name, name)] * is_stalled
+            yield Wait(f"{wording.claim_title(project.name, name, snapshot)}: {progress}", steps)
 
 
 def points_of(project: Project) -> list[RestorePoint]:
@@ -456,10 +457,14 @@ def unready(project: Project, now: float) -> Iterator[answers.Unready]:
         if len(serving) < workload.desired():
             service = wording.service_of(workload, project.snapshot)
             reason = "its pods are starting" if verdict.state == SETTLED else verdict.reason
+            if service and verdict.state != UNSETTLED:
+                reason = "its containers are starting"
+            elif service and verdict.told:
+                reason = " ".join((verdict.told.happened, *verdict.told.log[-1:]))
             yield {
                 "workload": _title(workload.key),
                 "service": service,
-                "reason": reworded(reason, project.name, project.snapshot) if service else reason,
+                "reason": reason,
                 "failing": verdict.state == UNSETTLED,
             }
 

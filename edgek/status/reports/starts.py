@@ -38,6 +38,7 @@ from edgek.projects.updates.records import empty_points, versions
 from edgek.status.behaviours.pod import all_ready_s, awaited_images
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import open_updates, remedies
+from edgek.status.words import rollbacks
 
 _CHECK_HOOK = "check its `post_start`"
 # By the condition of `depends_on`, the stages in which a dependency does not come to meet it.
@@ -125,12 +126,10 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
             point_taken_at=times.epoch_to_wire(new_points.taken_at(point)),
             returns_to=_returns_to(workload, snapshot, now),
         )
-        return report._replace(point=point.key.name, point_age_s=age_s, way_back=restore)
-    from edgek.status.words import rollbacks  # An agent without updates does not need its memory.
-
+        return report._replace(point=point.key.name, point_age_s=age_s, way_back=str(restore))
     has_snapshots = group.claims if group else update.data
     if not has_snapshots and (tags := rollbacks.replaced_tags([workload])):
-        return report._replace(way_back=rollbacks.put_back(tags.values(), workload))
+        return report._replace(way_back=rollbacks.put_back(tags.values(), workload).text())
     undo = command("rollout undo", workload.key)
     return report._replace(way_back=f"{undo} --with-data" if has_snapshots else str(undo))
 
@@ -213,7 +212,7 @@ def _of_update(workload: Workload, own: Start, snapshot: Snapshot, now: float) -
     if state is None or (state.phase == PROBATION and not is_pending):
         return _on_probation(workload, own, snapshot, now)
     if group_state.stuck_in_s(workload, snapshot, now) == 0:
-        return Start(Stage.FAILED, *group_state.STUCK)
+        return Start(Stage.FAILED, group_state.STUCK.awaited, group_state.STUCK.remedy)
     if not state.remedy:
         return Start(Stage.UPDATING, state.awaited)
     if not is_pending:

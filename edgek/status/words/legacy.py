@@ -10,7 +10,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.steps import Command, Expanded, Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Cause, Told
-from edgek.status.words import backups, data, general, renames, services, terms, upgrades
+from edgek.status.words import backups, data, general, renames, services, terms
 from edgek.status.words.concerns import source_of
 from edgek.status.words.draft import Draft
 from edgek.util.classes import evolve
@@ -18,7 +18,6 @@ from edgek.util.classes import evolve
 # For a cause in a project, the first that returns a draft counts.
 _WRITERS: tuple[Callable[[Cause, Snapshot, float], Draft | None], ...] = (
     renames.draft,
-    upgrades.draft,
     services.draft,
     data.draft,
 )

@@ -1,100 +1,94 @@
-"""The messages about a project that runs an earlier version than it asks for. Pure."""
+"""The words about a version and writes that a rollback or a restore has taken back. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import datetime
 
 from edgek.api import released_texts
 from edgek.api.kinds import pod_state as podstate
+from edgek.api.steps import Step, Steps, edgek
 from edgek.api.stored import digests
-from edgek.api.stored.update_record import ROLLED_BACK, Update, as_run, update_of
+from edgek.api.stored.update_record import Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import Told
+from edgek.controllers.storage import losses
+from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
 from edgek.projects.updates import probation
-from edgek.projects.updates.attempts import groups
 from edgek.projects.updates.records import undone
-from edgek.status.explain import group_updates
-from edgek.status.explain.rewinds import unaccepted
-from edgek.status.words import rewinds
-from edgek.status.words.draft import Draft
-from edgek.status.words.terms import reworded
 from edgek.util.classes import evolve
+from edgek.util.humanize import counted
 
+_UNITS_S = {"day": 86400, "hour": 3600, "minute": 60}
 _EXITS = {"ExitedTwice": "exited twice", "KeptExiting": "kept exiting", "Exited": "exited"}
 
 
-def draft(workload: Workload, snapshot: Snapshot, now: float) -> Draft:
-    """Return the message for a service whose update has been rolled back."""
+def of_failed(
+    workload: Workload,
+    update: Update,
+    members: list[Workload],
+    gaps: list[Loss],
+    snapshot: Snapshot,
+) -> tuple[Told, Steps]:
+    """Tell of a service whose update has been rolled back, with that of the other `members`."""
     project = workload.key.namespace
-    update = update_of(workload)
-    if not (update and update.state == ROLLED_BACK):
-        return held_back(workload, snapshot)
-    keys = {workload.key, *group_updates.rolled_back(project, update, snapshot)}
-    members = [it for it in groups.workloads(project, snapshot) if it.key in keys]
-    told = failure(workload, update.fault, snapshot)
     state = _what_runs(members, snapshot)
-    choices = (*told.choices, _retry(workload))
     has_rewound = update.group.claims if update.group else update.data
-    if has_rewound and (gaps := unaccepted(project, snapshot)):
-        state += f", on its data of {rewinds.moment(gaps[-1].since, now)}. "
-        state += rewinds.taken_back(gaps, now)
-        choices += rewinds.ways_forward(project, gaps[-1], snapshot)
+    if has_rewound and gaps:
+        state += f", on its data of {moment(gaps[-1].since)}. {taken_back(gaps)}"
     elif has_rewound:
         state += ", on its data from before the upgrade."
     else:
         state += ". No data was taken back."
-    told = evolve(told, now=state + _kept_data(project, update, snapshot), choices=choices)
+    state += _kept_data(project, update, snapshot)
     if tags := replaced_tags(members):
-        return evolve(told, step=put_back(tags.values(), workload))
-    if edited := [it for it in members if undone.good_stamp(it) is None]:
+        step = put_back(tags.values(), workload)
+    elif edited := [it for it in members if undone.good_stamp(it) is None]:
         names = _joined(wording.title(it, snapshot) for it in edited)
-        step = f"take back the last change of {names} in the Compose file"
-        return evolve(told, step=f"{step}, and {applying(workload)}")
-    step = f"stay on this version until a newer one appears, with `edgek project dismiss {project}`"
-    return evolve(told, step=step, action="dismiss")
+        step = wording.edit(f"take back the last change of {names}", workload)
+    else:
+        dismiss = edgek("project", "dismiss", project)
+        step = Step("stay on this version until a newer one appears, with", dismiss)
+    return evolve(failure(workload, update.fault, snapshot), now=state), (step, _retry(workload))
 
 
-def held_back(workload: Workload, snapshot: Snapshot) -> Draft:
-    """Return the message for a service that a person has restored, or edited since its rollback."""
+def of_held_back(workload: Workload, snapshot: Snapshot) -> tuple[Told, Steps]:
+    """Tell of a service that a person has restored, or edited since its rollback."""
     project = workload.key.namespace
     service = wording.service_of(workload, snapshot)
-    tags = replaced_tags([workload])
-    if not tags:
-        return Draft(
-            f"Service {service} of {project} has the version and settings of a restore point.",
-            "They stay until you edit the service or upgrade to a newer image.",
-            choices=(_retry(workload),),
-            service=service,
-        )
-    return Draft(
-        f"The Compose file of {project} names {_joined(tags)}, which was undone.",
-        f"Service {service} stays on {_joined(tags.values())}.",
-        put_back(tags.values(), workload),
-        (_retry(workload),),
-        service=service,
-    )
+    if tags := replaced_tags([workload]):
+        happened = f"The Compose file of {project} names {_joined(tags)}, which was undone."
+        now = f"Service {service} stays on {_joined(tags.values())}."
+        steps = put_back(tags.values(), workload), _retry(workload)
+        return Told(happened, now, service=service), steps
+    happened = f"Service {service} of {project} has the version and settings of a restore point."
+    now = "They stay until you edit the service or upgrade to a newer image."
+    return Told(happened, now, service=service), (_retry(workload),)
 
 
-def failure(workload: Workload, fault: str, snapshot: Snapshot) -> Draft:
+def failure(workload: Workload, fault: str, snapshot: Snapshot) -> Told:
     """Say why an update is rolled back, with the end of the log. `fault` is as in its record."""
     project = workload.key.namespace
     facts, log = released_texts.facts_of_fault(fault)
     service = facts.get("service") or wording.service_of(workload, snapshot)
     cause = facts["cause"]
     if cause == "Undone":
-        return Draft(f"The upgrade of {project} was undone.", service=service)
+        return Told(f"The upgrade of {project} was undone.", service=service)
     if facts.get("reason") == "OOMKilled":
         why = f"service {service} ran out of memory"
     elif cause in _EXITS:
         why = f"service {service} {_EXITS[cause]} with code {facts['code']}"
     elif cause == "Migration":
         why = f"service {service} ended with {facts['text']}"
+    elif cause == "Stuck":
+        why = f"it cannot start: {facts['text']}"
     else:
-        why = reworded(facts["text"], project, snapshot)
-    if cause == "Deadline":
+        why = "it runs, but is not ready" if cause == "Unready" else facts["text"]
+    if "seconds" in facts:
         why = f"service {service} did not come up within {facts['seconds']} seconds: {why}"
-    return Draft(f"The upgrade of {project} failed: {why}.", log=log, service=service)
+    return Told(f"The upgrade of {project} failed: {why}.", log=log, service=service)
 
 
 def replaced_tags(workloads: Iterable[Workload]) -> dict[str, str]:
@@ -111,18 +105,38 @@ def replaced_tags(workloads: Iterable[Workload]) -> dict[str, str]:
     return tags
 
 
-def put_back(images: Iterable[str], workload: Workload) -> str:
+def put_back(images: Iterable[str], workload: Workload, risk: str = "") -> Step:
     """Return the step that makes the file name these images again."""
-    return f"put {_joined(images)} back into the Compose file, and {applying(workload)}"
+    change = f"put {_joined(images)} back into the Compose file"
+    if wording.has_up(workload):
+        return Step(f"{change}, and run", edgek("compose", "up", "-d"), risk)
+    return Step(f"{change}, and push that to git{risk}")
 
 
-def applying(workload: Workload) -> str:
-    """Say how an edit of the file reaches the service."""
-    return "run `edgek compose up -d`" if wording.has_up(workload) else "push that to git"
+def taken_back(gaps: list[Loss]) -> str:
+    """Say which writes are missing. It follows a sentence with the time of the last gap's start."""
+    *earlier, (since, until) = dict.fromkeys((gap.since, gap.until) for gap in gaps)
+    text = f"Writes of the {_length(until - since)} since then were taken back."
+    spans = [f"from {moment(start)} to {moment(end)}" for start, end in earlier]
+    if len(spans) > losses.SHOWN_MAX:
+        spans = [*spans[-losses.SHOWN_MAX :], "of earlier periods"]
+    return f"{text} So were those {' and '.join(spans)}." if spans else text
 
 
-def _retry(workload: Workload) -> str:
-    return f"Try the newer version again with `{wording.retry(workload)}`."
+def moment(at: float) -> str:
+    """Return a time in this host's zone."""
+    return f"{datetime.fromtimestamp(at).astimezone():%Y-%m-%d %H:%M:%S %Z}"
+
+
+def _length(seconds: float) -> str:
+    for unit, length_s in _UNITS_S.items():
+        if seconds >= 2 * length_s:
+            return counted(round(seconds / length_s), unit)
+    return counted(max(1, round(seconds)), "second")
+
+
+def _retry(workload: Workload) -> Step:
+    return Step("try the newer version again with", wording.retry(workload), is_choice=True)
 
 
 def _what_runs(members: list[Workload], snapshot: Snapshot) -> str:

@@ -286,6 +286,7 @@ def test_a_project_without_a_majority_is_told_to_switch_hosts_on(world):
     world.net.run(40)
     (wait,) = group_waits.majority_waits("default", n1.snapshot)
     assert wait.remedy == "switch on enough of n3, n4, n5 for a majority of all hosts"
-    assert group_waits.unreachable_remedy("n3", n1.snapshot) == "switch on the part-time host n3"
+    wait = group_waits.unreachable("n3", "default", n1.snapshot)
+    assert wait.remedy == "switch on the part-time host n3"
     switch_on(world, ["n4"])
     assert world._within(60, lambda: not list(group_waits.majority_waits("default", n1.snapshot)))

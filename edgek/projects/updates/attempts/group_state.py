@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Step, edgek
 from edgek.api.stored.group_record import (
     FETCHING,
     PASSED,
@@ -18,13 +19,17 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import groups, project_attempts
-from edgek.projects.updates.attempts.group_waits import Wait, waits
+from edgek.projects.updates.attempts.group_waits import NOTHING, Wait, waits
 from edgek.util.classes import evolve, frozen
 
 SPLIT_S = 60.0  # The records of one commit have reached every node after this long.
 STUCK = Wait(
     "its update is stuck, because the services' records of it disagree",
-    "in the project's folder, run `edgek compose down` and `edgek compose up -d`",
+    Step(
+        "in the project's folder, run",
+        edgek("compose", "down"),
+        then=Step("run", edgek("compose", "up", "-d")),
+    ),
 )
 
 
@@ -35,12 +40,20 @@ class GroupState:
     policy: str
     members: tuple[ObjectKey, ...]
     phase: str  # It is Waiting also while something keeps the update from going beyond Fetching.
-    awaited: str = ""
-    remedy: str = ""  # if a person must act
+    wait: Wait
     cause: ObjectKey | None = None  # the member whose fault undid the group
     fault: str = ""
     number: int = 0
     since: float = 0.0
+
+    @property
+    def awaited(self) -> str:
+        return self.wait.awaited
+
+    @property
+    def remedy(self) -> str:
+        """It is "" unless a person must act."""
+        return self.wait.remedy
 
     @property
     def is_over(self) -> bool:
@@ -71,10 +84,10 @@ def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
     if attempt is None:
         return None
     group = attempt.group
-    awaited, remedy = next(waits(attempt, snapshot), Wait("", ""))
+    wait = next(waits(attempt, snapshot), NOTHING)
     restore = project_attempts.under_way(namespace, snapshot)
     if restore and restore.group.purpose == RESTORE and group.is_led:
-        awaited, remedy = project_attempts.most_urgent_wait(restore, snapshot) or Wait("", "")
+        wait = project_attempts.most_urgent_wait(restore, snapshot) or NOTHING
         if group.phase == PROBATION and restore.group.cause in group.members:
             group = evolve(
                 group, phase=REVERTING, cause=restore.group.cause, fault=restore.group.fault
@@ -83,9 +96,8 @@ def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
     return GroupState(
         policy=group.policy,
         members=tuple(part.workload.key for part in attempt.parts),
-        phase=WAITING if remedy and group.phase == FETCHING else group.phase,
-        awaited=awaited,
-        remedy=remedy,
+        phase=WAITING if wait.steps and group.phase == FETCHING else group.phase,
+        wait=wait,
         cause=cause if group.fault else None,
         fault=group.fault,
         number=attempt.number,

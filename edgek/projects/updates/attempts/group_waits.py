@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from shlex import quote
-from typing import NamedTuple
 
+from edgek.api import released_texts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
@@ -17,26 +16,39 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.steps import Step, Steps, edgek, remedy_of, steps_of
 from edgek.api.stored.group_record import FETCHING, PROBATION, REVERTING, STOPPING, WAITING
 from edgek.cluster.cache import part_time, update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.policies import rollback_of
+from edgek.controllers.settled import Told
 from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
 from edgek.projects import wording
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import coverage, data_kinds, groups, partial_points
 from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.util.classes import evolve, field, frozen
 
-_MOVE_FIRST = "apply this change with the images that run now first"
+_MOVE_FIRST = Step("apply this change with the images that run now first")
+_HELP = edgek("help", "data")
 
 
-class Wait(NamedTuple):
-    """Something that an attempt waits for."""
+@frozen
+class Wait:
+    """Something that an attempt waits for, in the nouns of the project's owner."""
 
     awaited: str
-    remedy: str  # It is "" unless a person must act.
+    steps: Steps = field(default=(), converter=steps_of)  # none unless a person must act
+    told: Told | None = None  # Its `happened` is a clause, which takes the place of `awaited`.
+
+    @property
+    def remedy(self) -> str:
+        return remedy_of(self.steps)
+
+
+NOTHING = Wait("")
 
 
 def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
@@ -52,14 +64,12 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for name in (group.leader, *hosts):
         is_away = name in snapshot.presence.away and snapshot.get(Node, "", name)
         if is_away and not attempt.can_skip_node(name, snapshot):
-            yield Wait(f"node {name} is unreachable", unreachable_remedy(name, snapshot))
+            yield unreachable(name, attempt.namespace, snapshot)
     yield from majority_waits(attempt.namespace, snapshot)
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
-            yield Wait(
-                f"{part.title(snapshot)} is paused",
-                f"run `{command('rollout resume', part.workload.key)}`",
-            )
+            resume = Step("run", command("rollout resume", part.workload.key))
+            yield Wait(f"{part.title(snapshot)} is paused", resume)
         if group.phase == PROBATION and part.uid in group.judged and not part.workload.desired():
             yield _stopped_wait(part, snapshot)
     if group.phase in (WAITING, FETCHING):
@@ -70,27 +80,25 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         claim = wording.claim_title(attempt.namespace, name, snapshot)
         taken = groups.snapshot_record(volume, group)
         if group.phase == STOPPING and not groups.is_saved(volume, group):
-            yield Wait(f"the snapshot of {claim} is being taken", "")
+            yield Wait(f"the snapshot of {claim} is being taken")
         elif group.phase == PROBATION or (group.phase == REVERTING and taken and not group.purpose):
             why = update_marks.why_not_restorable(name, volume, taken) or groups.problem_of(
                 volume, group
             )
             why = why or snapshots.why_fixed(volume, snapshot)
             if why:
-                risk = "a rollback then starts the older version on the newer data"
-                yield Wait(
-                    f"it cannot be rolled back: {why}", f"{_waiver_hint(attempt, name)}; {risk}"
-                )
+                risk = "; a rollback then starts the older version on the newer data"
+                yield Wait(f"it cannot be rolled back: {why}", _waiver(attempt, name, risk))
             elif group.phase == REVERTING:
-                yield Wait(f"{claim} is being restored", "")
+                yield Wait(f"{claim} is being restored")
         elif group.phase == REVERTING and pv.FROM_COPY in volume.metadata.annotations:
             state, is_stalled = move.state(volume, snapshot)
-            remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`" if is_stalled else ""
-            yield Wait(f"{claim} is being restored: {state}", remedy)
+            steps = [claim_step(attempt.namespace, name)] * is_stalled
+            yield Wait(f"{claim} is being restored: {state}", steps)
     if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
         for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or groups.has_run(pod):
-                yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
+                yield Wait(f"{wording.title(pod, snapshot)} is stopping")
 
 
 def _is_rewind_forbidden(attempt: Attempt, snapshot: Snapshot) -> bool:
@@ -122,18 +130,24 @@ def majority_waits(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
             remedy = f"switch on enough of {', '.join(sorted(absent))} for a majority of all hosts"
             yield Wait("part-time hosts are off, and too few hosts are left to decide", remedy)
             return
-        awaited = f"node {node} is unreachable, and too few hosts are left to decide"
-        yield Wait(awaited, unreachable_remedy(node, snapshot))
+        wait = unreachable(node, namespace, snapshot)
+        yield evolve(wait, awaited=f"{wait.awaited}, and too few hosts are left to decide")
 
 
-def unreachable_remedy(node: str, snapshot: Snapshot) -> str:
-    """Return the remedy for a node that does not answer."""
+def unreachable(node: str, namespace: str, snapshot: Snapshot) -> Wait:
+    """Return the Wait for a node that does not answer."""
+    awaited = f"{wording.host_title(namespace, node, snapshot)} is unreachable"
     if node in part_time.absent(snapshot):
-        return f"switch on the part-time host {node}"
-    return (
-        f"bring it back, or go on without it: `edgek node failover {node}`; if it is gone for "
-        f"good, then run `edgek node remove {node}`"
-    )
+        return Wait(awaited, f"switch on the part-time host {node}")
+    name = node.lstrip("-")  # It may come from an edited record.
+    failover = Step("go on without it with", edgek("node", "failover", name))
+    remove = Step("then run", edgek("node", "remove", name), condition="if it is gone for good")
+    return Wait(awaited, (Step("bring it back"), failover, remove))
+
+
+def claim_step(namespace: str, name: str) -> Step:
+    """Return the step that shows why the restore of a claim has stalled."""
+    return Step("see", edgek("why", f"pvc/{name}", "-n", namespace))
 
 
 def _job_pods(attempt: Attempt, snapshot: Snapshot) -> Iterator[Pod]:
@@ -162,23 +176,35 @@ def _obstacles(
     for name, volume in volumes.items():
         claim = wording.claim_title(attempt.namespace, name, snapshot)
         if why := snapshots.why_fixed(volume, snapshot):
-            yield Wait(
-                f"edgek could not restore {claim}, because {why}", _waiver_hint(attempt, name)
-            )
+            yield Wait(f"edgek could not restore {claim}, because {why}", _waiver(attempt, name))
         elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
-            yield Wait(f"{claim} is being moved or restored", "")
+            yield Wait(f"{claim} is being moved or restored")
         elif partial_points.awaits_space(attempt, volume, snapshot):
             problem = groups.marks_of(volume, attempt.group).problem.partition(": ")[2]
-            remedy = partial_points.no_space_remedy(attempt, volume)
-            yield Wait(problem, f"it goes on by itself once there is room; {remedy}")
+            leave_out = partial_points.no_space_step(attempt, volume)
+            yield Wait(problem, (Step("it goes on by itself once there is room"), leave_out))
     for part in changed:
         for pod in part.pods(snapshot):
-            error = next_images.unanswered(pod)
-            fetching = f"the images of {part.title(snapshot)} are being fetched"
-            if error:
-                yield Wait(f"{fetching}: {error}", "correct the image, or wait for its registry")
-            elif error is not None:
-                yield Wait(fetching, "")
+            if (error := next_images.unanswered(pod)) is not None:
+                yield _image_wait(part, error, snapshot)
+
+
+def _image_wait(part: Part, error: str, snapshot: Snapshot) -> Wait:
+    """Return the Wait for a member's new images. `error` is that of the last pull, or ""."""
+    fetching = f"the images of {part.title(snapshot)} are being fetched"
+    if not error:
+        return Wait(fetching)
+    service = wording.service_of(part.workload, snapshot)
+    if not service:
+        return Wait(
+            f"{fetching}: {error}", map(Step, ("correct the image", "wait for its registry"))
+        )
+    said, hint = released_texts.split_hint(error)
+    wait = Step(hint or "wait for its registry", condition="if the name is right")
+    failed = f"the image of service {service} could not be pulled"
+    told = Told(failed, "The earlier version stays, and edgek keeps trying.", (said,), service)
+    correct = wording.edit("correct the image", part.workload)
+    return Wait(f"{fetching}: {error}", (correct, wait), told)
 
 
 def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
@@ -187,16 +213,11 @@ def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     jobs = attempt.jobs(snapshot)
     due = _container_names(job for job in jobs if not job.status.conditions)  # They run in it.
     for part in attempt.parts:
-        key = part.workload.key
+        edit = command("edit", part.workload.key)
         if part.changes and probation.pods_to_update(part.workload) < part.workload.desired():
-            yield Wait(
-                f"{part.title(snapshot)} has a partition",
-                f"remove it with `{command('edit', key)}`",
-            )
+            yield Wait(f"{part.title(snapshot)} has a partition", Step("remove it with", edit))
         if part.changes and probation.uses_on_delete(part.workload):
-            yield Wait(
-                f"{part.title(snapshot)} has the strategy OnDelete", f"run `{command('edit', key)}`"
-            )
+            yield Wait(f"{part.title(snapshot)} has the strategy OnDelete", Step("run", edit))
         if _data_mode(attempt, part, snapshot) is None and probation.has_claims(part.workload):
             remedy = "set its policy's rollback.data to Restore or Keep"
             yield Wait(f"{part.title(snapshot)} has a claim", remedy)
@@ -205,7 +226,8 @@ def _unfit_members(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     if changed and not any(part.workload.desired() for part in changed):
         yield _stopped_wait(changed[0], snapshot)
     for name in sorted(attempt.awaited_jobs() - _container_names(jobs)):
-        awaited = f"the Job {name}, which must run first, does not exist"
+        noun = "service" if wording.has_compose(snapshot, attempt.namespace) else "the Job"
+        awaited = f"{noun} {name}, which must run first, does not exist"
         yield Wait(awaited, "apply the project again")
 
 
@@ -231,7 +253,7 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     if restored:
         specs |= {job.key: job.template().spec for job in attempt.jobs(snapshot)}
     lacks = []
-    how = "see `edgek help data`"
+    how = Step("see", _HELP)
     for lack in coverage.of(attempt.namespace, snapshot).unanswered():
         users = [specs[key] for key in lack.place.users if key in specs]
         if not all(data_kinds.is_media(lack.place, spec) for spec in users):
@@ -240,21 +262,20 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
                 how = _MOVE_FIRST
     if lacks:
         leave_out = partial_points.leave_out_command(attempt.namespace, [it.name for it in lacks])
-        yield Wait(
-            f"its restore point would lack {'; and '.join(it.sentence() for it in lacks)}",
-            f"{how}; or, to go on without that, run `{leave_out}`",
-        )
+        named = (f"{wording.place_title(it.place, snapshot)}, because {it.why}" for it in lacks)
+        steps = how, Step("run", leave_out, condition="to go on without that")
+        yield Wait(f"its restore point would lack {'; and '.join(named)}", steps)
 
 
 def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield a Wait for each place that a rollback without restore points could not restore."""
     for place in places.of(snapshot, part.workload):
         if place.claim is None and not (place.waived or data_kinds.is_media(place, part.new.spec)):
-            how = "make it a claim (see `edgek help data`)"
+            how = Step("make it a claim; see", _HELP)
             if places.is_left(place, part.new.spec):
                 how = _MOVE_FIRST
-            remedy = f"{how}; or, {_waiver_hint(attempt, place.name)}"
-            yield Wait(f"edgek could not restore {place.title()}", remedy)
+            title = wording.place_title(place, snapshot)
+            yield Wait(f"edgek could not restore {title}", (how, _waiver(attempt, place.name)))
 
 
 def _unready_dependencies(
@@ -268,19 +289,17 @@ def _unready_dependencies(
         may_be_up = other.changes or other.is_up(snapshot) or other.awaits("completed") & due_jobs
         if not may_be_up and other in attempt.dependencies(part, "healthy"):
             logs = wording.compose_command("logs", other.workload, snapshot)
-            remedy = f"see `{logs or command('why', other.workload.key)}`"
-            yield Wait(
-                f"{part.title(snapshot)} needs {other.title(snapshot)}, which is not ready", remedy
-            )
+            awaited = f"{part.title(snapshot)} needs {other.title(snapshot)}, which is not ready"
+            yield Wait(awaited, Step("see", logs or command("why", other.workload.key)))
 
 
 def _stopped_wait(part: Part, snapshot: Snapshot) -> Wait:
     """Return the Wait for a stopped member, with the command that starts it."""
-    return Wait(
-        f"{part.title(snapshot)} is stopped", f"run `{wording.start(part.workload, snapshot)}`"
-    )
+    start = Step("run", wording.start(part.workload, snapshot))
+    return Wait(f"{part.title(snapshot)} is stopped", start)
 
 
-def _waiver_hint(attempt: Attempt, place: str) -> str:
-    """Return the advice on how to update without protecting this place."""
-    return f"to go on without it, run `edgek data -n {attempt.namespace} --waive {quote(place)}`"
+def _waiver(attempt: Attempt, place: str, risk: str = "") -> Step:
+    """Return the step that updates without protecting this place."""
+    waive = edgek("data", "-n", attempt.namespace, "--waive", place)
+    return Step("run", waive, risk, condition="to go on without it")

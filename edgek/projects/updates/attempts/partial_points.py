@@ -13,10 +13,10 @@ service's data.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from shlex import quote
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.steps import Command, Step, edgek
 from edgek.api.stored.group_record import Group
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import short_hash
@@ -87,13 +87,14 @@ def awaits_space(attempt: Attempt, volume: PersistentVolume, snapshot: Snapshot)
     return marks.scope == coverage_id(attempt.namespace, snapshot)
 
 
-def no_space_remedy(attempt: Attempt, volume: PersistentVolume) -> str:
+def no_space_step(attempt: Attempt, volume: PersistentVolume) -> Step:
     """Return the advice for an update that lacks space. Only a sub-folder is left out for good."""
     names = groups.marks_of(volume, attempt.group).fits_without or attempt.group.claims
     command = leave_out_command(attempt.namespace, names)
     if all("/" in name for name in names):
-        return f"or, to leave the largest folder out of restore points, run `{command}`"
-    return f"or, to go on once with no way back for that data, run `{command} --once`"
+        return Step("run", command, condition="to leave the largest folder out of restore points")
+    once = command.plus("--once")
+    return Step("run", once, condition="to go on once with no way back for that data")
 
 
 def unaccepted_omissions(namespace: str, group: Group, snapshot: Snapshot) -> list[str]:
@@ -105,6 +106,6 @@ def unaccepted_omissions(namespace: str, group: Group, snapshot: Snapshot) -> li
     return [name for name in group.lacks if name not in accepted]
 
 
-def leave_out_command(namespace: str, names: Iterable[str]) -> str:
+def leave_out_command(namespace: str, names: Iterable[str]) -> Command:
     """Return the command that leaves these places out of the project's points."""
-    return " ".join([f"edgek data -n {namespace}", *(f"--leave-out {quote(n)}" for n in names)])
+    return edgek("data", "-n", namespace, *(w for name in names for w in ("--leave-out", name)))

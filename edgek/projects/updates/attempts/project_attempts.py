@@ -15,6 +15,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.machinery import times
+from edgek.api.steps import Step, Steps, edgek
 from edgek.api.stored import point_requests, update_record
 from edgek.api.stored.group_record import PROJECT, RESTORE, REVERTING, STOPPING, Group
 from edgek.cluster.cache.snapshot import Snapshot
@@ -23,10 +24,11 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move
 from edgek.projects import wording
-from edgek.projects.updates.attempts import coverage, group_waits, groups
-from edgek.projects.updates.attempts.group_waits import Wait
+from edgek.projects.updates.attempts import coverage, group_waits, groups, partial_points
+from edgek.projects.updates.attempts.group_waits import Wait, unreachable
 from edgek.projects.updates.attempts.groups import Attempt
 from edgek.projects.updates.history import gaps_in
+from edgek.projects.updates.records.empty_points import restore_command
 from edgek.util.classes import evolve
 
 POINT_PREFIX = "point-"
@@ -99,26 +101,26 @@ def is_restored(volume: PersistentVolume, group: Group) -> bool:
 
 def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     """Yield what keeps the attempt from its next phase."""
-    group = attempt.group
+    group, namespace = attempt.group, attempt.namespace
     is_away = group.leader in snapshot.presence.away and snapshot.get(Node, "", group.leader)
     if is_away and not attempt.can_skip_node(group.leader, snapshot):
-        yield unreachable(group.leader, snapshot)
+        yield unreachable(group.leader, namespace, snapshot)
     yield from group_waits.majority_waits(attempt.namespace, snapshot)
     for name, volume in attempt.volumes(snapshot).items():
         awaited = _volume_wait(name, volume, attempt, snapshot)
         if awaited and snapshot.get(Node, "", volume.node()) is None:
             claim = wording.claim_title(attempt.namespace, name, snapshot)
-            yield Wait(f"the node of {claim} has been removed", _leave_out_advice(name, attempt))
+            yield Wait(f"the host of {claim} has been removed", _leave_out(name, attempt))
         elif awaited and volume.node() in snapshot.presence.away:
-            yield unreachable(volume.node(), snapshot)
+            yield unreachable(volume.node(), namespace, snapshot)
         elif awaited:
             yield awaited
     if group.phase == REVERTING:
         for update in open_updates(attempt.namespace, snapshot):
             for pod in filter(podstate.is_deleting, update.pods(snapshot)):
                 if pod.spec.node_name in snapshot.presence.away:
-                    yield unreachable(pod.spec.node_name or "", snapshot)
-                yield Wait(f"{wording.title(pod, snapshot)} is stopping", "")
+                    yield unreachable(pod.spec.node_name or "", namespace, snapshot)
+                yield Wait(f"{wording.title(pod, snapshot)} is stopping")
 
 
 def most_urgent_wait(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
@@ -139,13 +141,8 @@ def data_host_wait(namespace: str, snapshot: Snapshot) -> Wait | None:
     for claim in coverage.of(namespace, snapshot).claims:
         node = claim.volume.node()
         if node in snapshot.presence.away and snapshot.get(Node, "", node):
-            return unreachable(node, snapshot)
+            return unreachable(node, namespace, snapshot)
     return None
-
-
-def unreachable(node: str, snapshot: Snapshot) -> Wait:
-    """Return the Wait for a node that does not answer."""
-    return Wait(f"node {node} is unreachable", group_waits.unreachable_remedy(node, snapshot))
 
 
 def _volume_wait(
@@ -156,55 +153,60 @@ def _volume_wait(
     if group.phase == REVERTING and name not in group.rewound:
         return None
     if problem := groups.problem_of(volume, group):
-        step = advice.past_damage(f"edgek project restore {attempt.namespace} {group.target}")
-        if problem.endswith(f" ({step})"):  # Releases cannot read marks with another field.
-            return Wait(problem.removesuffix(f" ({step})"), step)
-        return Wait(problem, _remedy(name, volume, attempt))
+        restore = restore_command(attempt.namespace, group.target)
+        suffix = f" ({advice.past_damage(str(restore))})"
+        if problem.endswith(suffix):  # Releases cannot read marks with another field.
+            how = " in a terminal, and answer its question"
+            step = Step("run", restore, how, condition="to go on with it all the same")
+            return Wait(problem.removesuffix(suffix), step)
+        return Wait(problem, _steps(name, volume, attempt))
     claim = wording.claim_title(attempt.namespace, name, snapshot)
     if group.phase == STOPPING:
         doing = "prepared for the restore" if group.discards else "saved"
-        return None if groups.is_saved(volume, group) else Wait(f"{claim} is being {doing}", "")
+        return None if groups.is_saved(volume, group) else Wait(f"{claim} is being {doing}")
     state, is_stalled = move.state(volume, snapshot)
     if is_stalled:
-        remedy = f"see `edgek why pvc/{name} -n {attempt.namespace}`"
+        steps = [group_waits.claim_step(attempt.namespace, name)]
         if group.phase == REVERTING and not group.discards and group.target != group.snapshot:
-            undo = f"edgek project restore {attempt.namespace} {group.snapshot}"
-            remedy += f"; or, to return to the state before this restore, run `{undo}`"
-        return Wait(f"{claim}: {state}", remedy)
+            undo = restore_command(attempt.namespace, group.snapshot)
+            steps.append(Step("run", undo, condition="to return to the state before this restore"))
+        return Wait(f"{claim}: {state}", steps)
     is_busy = bool(volume.metadata.annotations.keys() & _IN_TRANSIT)
     if group.phase == REVERTING and (is_busy or not is_restored(volume, group)):
-        return Wait(f"{claim} is being restored", "")
-    return Wait(f"{claim} is being moved or restored", "") if is_busy else None
+        return Wait(f"{claim} is being restored")
+    return Wait(f"{claim} is being moved or restored") if is_busy else None
 
 
-def _remedy(name: str, volume: PersistentVolume, attempt: Attempt) -> str:
+def _steps(name: str, volume: PersistentVolume, attempt: Attempt) -> Steps:
     """Return what a person can do about the problem that the volume's node has reported."""
     group = attempt.group
     goes_on = group.phase == REVERTING or not group.request
-    remedy = "remove that cause, and " + ("edgek goes on" if goes_on else "try again")
+    mend = Step("remove that cause, and " + ("edgek goes on" if goes_on else "try again"))
     if group.purpose != RESTORE:
-        return remedy
+        return (mend,)
     if groups.marks_of(volume, group).is_unsaved:
-        return f"{remedy}; or, {_discard_advice(attempt)}"
-    return f"{remedy}; or restore another point; or, {_leave_out_advice(name, attempt)}"
+        return mend, *_discards(attempt)
+    return mend, Step("restore another point"), _leave_out(name, attempt)
 
 
-def _discard_advice(attempt: Attempt) -> str:
-    """Return the advice on how to discard the present data, or to keep it on another disk."""
-    project = attempt.namespace
-    group = attempt.group
-    discard = f"edgek project restore {project} {group.target} --discard-present"
-    copies = (f"`edgek volume cp -n {project} {claim}:/ {claim}`" for claim in group.rewound)
+def _discards(attempt: Attempt) -> Steps:
+    """Return the steps that discard the present data, and that first copy it to another disk."""
+    project, group = attempt.namespace, attempt.group
+    discard = restore_command(project, group.target).plus("--discard-present")
+    rest = Step("run that restore, and", edgek("start", "-n", project, "--all"))
+    for claim in (name.lstrip("-") for name in reversed(group.rewound)):
+        rest = Step("run", edgek("volume", "cp", "-n", project, f"{claim}:/", claim), then=rest)
+    stop = edgek("stop", "-n", project, "--all")
+    aim = "to keep its files on another disk"
     return (
-        f"to lose the present data for good, run `{discard}`. To keep its files on another disk, "
-        f"go to an empty folder there and run `edgek stop -n {project} --all`, "
-        f"{', '.join(copies)}, then that restore, and `edgek start -n {project} --all`"
+        Step("run", discard, condition="to lose the present data for good"),
+        Step("go to an empty folder there and run", stop, condition=aim, then=rest),
     )
 
 
-def _leave_out_advice(name: str, attempt: Attempt) -> str:
-    """Return the advice on how to go on without one claim."""
-    leave_out = f"`edgek data -n {attempt.namespace} --leave-out {name}`"
+def _leave_out(name: str, attempt: Attempt) -> Step:
+    """Return the step that goes on without one claim."""
+    leave_out = partial_points.leave_out_command(attempt.namespace, [name])
     if attempt.group.purpose != RESTORE:
-        return f"to go on without it, run {leave_out} and try again"
-    return f"to run the earlier versions on that claim as it is, run {leave_out}"
+        return Step("run", leave_out, " and try again", condition="to go on without it")
+    return Step("run", leave_out, condition="to run the earlier versions on that data as it is")

@@ -19,6 +19,7 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.policies import policy_for
+from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import groups
 from edgek.projects.updates.attempts.groups import Attempt, Part
@@ -60,7 +61,8 @@ def why_forbidden(attempt: Attempt, snapshot: Snapshot, now: float) -> str:
     """Return why a failure of this attempt may no longer roll the data back, or ""."""
     history = snapshot.get(ProjectHistory, attempt.namespace, HISTORY)
     if attempt.group.lacks:
-        return f"no restore point from before the update has {', '.join(attempt.group.lacks)}"
+        names = (wording.place_name(attempt.namespace, it, snapshot) for it in attempt.group.lacks)
+        return f"no restore point from before the update has {', '.join(names)}"
     if history is None or not attempt.group.claims:
         return ""
     before = snapshot.get(RestorePoint, attempt.namespace, attempt.group.snapshot)

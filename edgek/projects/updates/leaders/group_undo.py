@@ -51,7 +51,7 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     on_probation = evolve(attempt, parts=parts, group=evolve(group, phase=PROBATION, judged=()))
     if not on_probation.changed():
         return "no member that the update changed is left"
-    return next((awaited for awaited, _ in group_waits.waits(on_probation, snapshot)), on_probation)
+    return next((wait.awaited for wait in group_waits.waits(on_probation, snapshot)), on_probation)
 
 
 def ask_restore(attempt: Attempt, part: Part, snapshot: Snapshot, now: float) -> tuple[Write, ...]:

@@ -26,7 +26,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.updates.attempts import group_waits, project_attempts
-from edgek.projects.updates.attempts.group_waits import Wait
+from edgek.projects.updates.attempts.group_waits import NOTHING, Wait
 from edgek.projects.updates.attempts.groups import Attempt
 from edgek.projects.updates.attempts.leader_choice import leading_node
 from edgek.projects.updates.history import overtaken
@@ -41,9 +41,17 @@ class RequestState:
 
     request: PointRequest
     phase: str = ""  # of its attempt; Waiting before that, and "" afterwards
-    awaited: str = ""
-    remedy: str = ""  # if a person must act
+    wait: Wait = NOTHING
     copied_bytes: int = 0
+
+    @property
+    def awaited(self) -> str:
+        return self.wait.awaited
+
+    @property
+    def remedy(self) -> str:
+        """It is "" unless a person must act."""
+        return self.wait.remedy
 
 
 def ask_snapshot(
@@ -105,14 +113,13 @@ def state_of(namespace: str, id: str, snapshot: Snapshot) -> RequestState | None
         return RequestState(request)
     attempt = project_attempts.under_way(namespace, snapshot)
     if attempt is None:
-        return RequestState(request, WAITING, *_wait_before_attempt(request, namespace, snapshot))
-    wait = project_attempts.most_urgent_wait(attempt, snapshot) or Wait("", "")
+        return RequestState(request, WAITING, _wait_before_attempt(request, namespace, snapshot))
+    wait = project_attempts.most_urgent_wait(attempt, snapshot) or NOTHING
     if attempt.group.request != id:
-        return RequestState(
-            request, WAITING, f"an earlier {attempt.group.purpose.lower()} is under way"
-        )
+        earlier = Wait(f"an earlier {attempt.group.purpose.lower()} is under way")
+        return RequestState(request, WAITING, earlier)
     copied_bytes = _copied_bytes(history, attempt)
-    return RequestState(request, attempt.group.phase, wait.awaited, wait.remedy, copied_bytes)
+    return RequestState(request, attempt.group.phase, wait, copied_bytes)
 
 
 def points_in_use(namespace: str, snapshot: Snapshot) -> set[str]:
@@ -153,10 +160,10 @@ def _wait_before_attempt(request: PointRequest, namespace: str, snapshot: Snapsh
     """Return what keeps the attempt for a request from beginning."""
     leader = leader_for(request, namespace, snapshot, "")
     if leader in snapshot.presence.away:
-        return project_attempts.unreachable(leader, snapshot)
+        return group_waits.unreachable(leader, namespace, snapshot)
     if update := blocking_update(namespace, snapshot):
-        return next(group_waits.waits(update, snapshot), Wait("an update is under way", ""))
-    return next(group_waits.majority_waits(namespace, snapshot), Wait("", ""))
+        return next(group_waits.waits(update, snapshot), Wait("an update is under way"))
+    return next(group_waits.majority_waits(namespace, snapshot), NOTHING)
 
 
 def _copied_bytes(history: ProjectHistory, attempt: Attempt) -> int:

@@ -8,9 +8,11 @@ that is half restored. This holds for the projects that have a history.
 from __future__ import annotations
 
 from edgek.api.advice import command
+from edgek.api.steps import Step, edgek
 from edgek.api.stored.group_record import PROBATION, REVERTING, SWITCHING
 from edgek.api.stored.update_record import group_of
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.projects import wording
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import groups, project_attempts
 from edgek.projects.updates.records import overtaken
@@ -25,7 +27,7 @@ class Hold:
     """Why the replicas are not refreshed."""
 
     until: str  # a clause, such as "the restore has ended"
-    remedy: str  # for a hold that lasts too long
+    remedy: Step  # for a hold that lasts too long
 
 
 def of(namespace: str, snapshot: Snapshot) -> Hold | None:
@@ -33,7 +35,7 @@ def of(namespace: str, snapshot: Snapshot) -> Hold | None:
     own = history.of(namespace, snapshot)
     if own is None:
         return None
-    look = f"see what it waits for: edgek status -n {namespace}"
+    look = Step("see what it waits for:", edgek("status", "-n", namespace))
     restore = project_attempts.under_way(namespace, snapshot)
     if restore and restore.group.phase == REVERTING:
         return Hold("the restore has ended", look)
@@ -45,8 +47,10 @@ def of(namespace: str, snapshot: Snapshot) -> Hold | None:
             return Hold("the rollback has ended", look)
         if group.phase in (SWITCHING, PROBATION):
             accept = command("rollout accept", workload.key)
-            return Hold("the update has passed", f"if the new version works, run: {accept}")
+            if wording.service_of(workload, snapshot):
+                accept = wording.update(workload).plus("--accept")
+            return Hold("the update has passed", Step("if the new version works, run:", accept))
     if overtaken.pending(own, snapshot):
-        finish = "finish the update in the project's folder: edgek compose up -d"
+        finish = Step("finish the update in the project's folder:", edgek("compose", "up", "-d"))
         return Hold("the update that `run` began has passed", finish)
     return None

@@ -21,7 +21,7 @@ from edgek.controllers.storage import move_checks
 from edgek.controllers.workloads import snapshots
 from edgek.projects import wording
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.attempts import coverage, group_waits, groups, project_attempts
+from edgek.projects.updates.attempts import coverage, group_waits, groups
 from edgek.projects.updates.attempts.group_waits import Wait
 from edgek.projects.updates.records import overtaken
 from edgek.util.classes import frozen
@@ -78,7 +78,7 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
         title = wording.claim_title(namespace, name, snapshot)
         notes.append(f"{title} is not in the point, and keeps its present data")
     notes += (f"at this point, {overtaken.problem(mark)}" for mark in history.overtaken(point))
-    refusal = next(_refusals(namespace, rewound, snapshot), Wait("", ""))
+    refusal = next(_refusals(namespace, rewound, snapshot), group_waits.NOTHING)
     return Plan(
         claims=tuple(claim.name for claim in rewound),
         workloads=tuple(_changed_workloads(point, snapshot)),
@@ -135,7 +135,7 @@ def _refusals(namespace: str, rewound: list[ClaimSnapshot], snapshot: Snapshot) 
             )
         for node in sorted(pod.spec.node_name or "" for pod in part.pods(snapshot)):
             if node in snapshot.presence.away and snapshot.get(Node, "", node):
-                yield project_attempts.unreachable(node, snapshot)
+                yield group_waits.unreachable(node, namespace, snapshot)
     yield from group_waits.majority_waits(namespace, snapshot)
 
 
@@ -168,6 +168,6 @@ def _claim_refusals(
         else:
             yield Wait(apart, f"first run `{move}`, or {another}")
     elif claim.node in snapshot.presence.away:
-        yield project_attempts.unreachable(claim.node, snapshot)
+        yield group_waits.unreachable(claim.node, namespace, snapshot)
     elif why := snapshots.why_fixed(volume, snapshot):
         yield Wait(f"edgek cannot restore {subject}, because {why}", without)

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from edgek.api.answers.projects import Standing
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint, WorkloadVersion
+from edgek.api.steps import Command, edgek
 from edgek.api.stored.point_requests import REFUSED, requests_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
@@ -99,11 +100,11 @@ def before_update(project: str, snapshot: Snapshot) -> RestorePoint | None:
     return before_change(project, snapshot, also=(*asked[-1:], *updating))
 
 
-def undo_command(project: str, point: str, snapshot: Snapshot) -> str:
+def undo_command(project: str, point: str, snapshot: Snapshot) -> Command:
     """Return the command that undoes an open update, which has taken this point."""
     taken = snapshot.get(RestorePoint, project, point)
     by_name = taken and not versions.has_other_images(taken, snapshot)
-    return f"edgek project restore {project} {point if by_name else '--before-update'}"
+    return edgek("project", "restore", project, point if by_name else "--before-update")
 
 
 def before_change(

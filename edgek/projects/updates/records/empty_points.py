@@ -1,10 +1,16 @@
-"""Warns of a restore point that was taken while a claim was empty. The function is pure."""
+"""The command that restores a point, and the warning if a claim was empty then. It is pure."""
 
 from __future__ import annotations
 
 from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.steps import Command, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects import wording
+
+
+def restore_command(namespace: str, name: str) -> Command:
+    """The name may come from an edited record, and must not become an option."""
+    return edgek("project", "restore", namespace, name.lstrip("-"))
 
 
 def restore_warning(namespace: str, name: str, snapshot: Snapshot) -> str:

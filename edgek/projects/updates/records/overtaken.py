@@ -11,6 +11,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_RUN
+from edgek.api.steps import Step, Steps, edgek, remedy_of
 from edgek.api.stored import digests
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -91,13 +92,18 @@ def problem(mark: Overtaken) -> str:
 
 
 def remedy(mark: Overtaken, namespace: str, snapshot: Snapshot) -> str:
-    """Return the advice to finish the update, or to restore the data from before the new image."""
-    forward = "finish the update with `edgek compose up -d`"
+    """It is part of a warning's id, so it stays as it was released."""
+    return remedy_of(steps(mark, namespace, snapshot))
+
+
+def steps(mark: Overtaken, namespace: str, snapshot: Snapshot) -> Steps:
+    """Return the steps to finish the update, or to restore the data from before the new image."""
+    forward = Step("finish the update with", edgek("compose", "up", "-d"))
     if snapshot.get(RestorePoint, namespace, mark.point) is None:
-        return forward
-    restore = f"edgek project restore {namespace} {mark.point}"
+        return (forward,)
+    restore = empty_points.restore_command(namespace, mark.point)
     caveat = empty_points.restore_warning(namespace, mark.point, snapshot)
-    return f"{forward}, or take back all writes since that run with `{restore}`{caveat}"
+    return forward, Step("take back all writes since that run with", restore, caveat)
 
 
 def _has_old_image(version: WorkloadVersion, mark: Overtaken) -> bool:

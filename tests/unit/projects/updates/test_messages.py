@@ -17,7 +17,6 @@ from edgek.projects.project import Project
 from edgek.projects.updates.triggers import followed_tags
 from edgek.server.dashboard import dismissal
 from edgek.status.dismissal import steps
-from edgek.status.words import upgrades
 from edgek.status.words.translate import message_of
 from tests.support.benches.controllerkit import NODE
 from tests.support.benches.groupkit import group_policy
@@ -91,6 +90,8 @@ def test_a_version_that_does_not_listen_has_one_way_back(monkeypatch):
     site.advance(700)
     assert CLOSED in told(site)
     assert "Next: go back with `edgek project restore default --before-update`" in told(site)
+    (cause,) = (it for it in site.summary().causes if it.state == "Unsettled")
+    assert [step.command.words[1] for step in cause.steps] == ["project", "compose", "update"]
 
 
 @pytest.mark.parametrize(
@@ -130,4 +131,4 @@ def test_an_offer_names_the_service_to_upgrade():
     offer = Offer(digest=MOVED, over=site.digest(), is_new=True)
     site.commit(*followed_tags.record(site.deployment("web"), {"web:1": offer}, "n1"))
     (cause,) = (it for it in site.summary().causes if it.key.kind == "WorkloadPolicy")
-    assert "`edgek update -n default web`" in upgrades.draft(cause, site.snapshot, site.now).step
+    assert "`edgek update -n default web`" in message_of(cause, site.snapshot, site.now)["next"]

@@ -71,10 +71,10 @@ def test_a_rewind_is_to_be_accepted_only_after_it_has_finished():
     bench = WithHistory()
     bench.fails_in = REVERTING
     bench.restore(bench.take())
-    assert rewinds.remedy("default", bench.snapshot).startswith("let the restore finish")
+    assert rewinds.steps("default", bench.snapshot)[0].text().startswith("let the restore finish")
     bench.fails_in = ""
     bench.work()
-    assert rewinds.remedy("default", bench.snapshot).startswith("accept the rewind")
+    assert rewinds.steps("default", bench.snapshot)[0].text().startswith("accept the rewind")
 
 
 def test_the_age_of_a_rewind_does_not_pass_for_its_length():

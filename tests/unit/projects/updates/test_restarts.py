@@ -247,7 +247,7 @@ def test_a_bad_configuration_is_one_attempt_and_its_correction_the_next():
     assert "does not undo a change of ConfigMap settings or Secret tls" in why(bench)[1]
     assert why(bench)[-1] == "a change of one of those tries the template in the spec again"
     assert verdict(bench).state == "Unsettled"
-    assert verdict(bench).remedy.startswith("correct the changed ConfigMap or Secret, apply")
+    assert verdict(bench).remedy.startswith("correct the changed ConfigMap or Secret, or apply")
     bench.apply(settings("good"))
     assert verdict(bench).state == "Settling"  # `apply --wait` must not see the old failure.
     assert restarts(bench)
@@ -262,7 +262,9 @@ def test_a_rollback_names_the_values_when_the_good_template_fails_too():
     assert verdict(bench).remedy.startswith("apply a corrected template")
     assert "a rollback does not undo a change of ConfigMap settings" in why(bench)[1]
     bench.crash(bench.first_pod(1))
-    assert verdict(bench).remedy.startswith("put back ConfigMap settings if it changed too, apply")
+    assert verdict(bench).remedy.startswith(
+        "put back ConfigMap settings if it changed too, or apply"
+    )
 
 
 def test_why_says_that_a_pod_runs_on_older_values():

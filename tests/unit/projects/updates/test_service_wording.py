@@ -36,7 +36,7 @@ def test_a_rollback_names_the_service_and_its_file():
     site.work()
     verdict = site.verdict(site.deployment("my-app"))
     assert "service my_app exited" in verdict.reason
-    assert "edit the Compose file" in verdict.remedy
+    assert "put my-app:1 back into the Compose file" in verdict.remedy
 
 
 def test_a_folder_is_named_by_its_path():
