@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
-from edgek.api.steps import Command, Expanded, edgek
+from edgek.api.steps import Command, Expanded, Step, edgek
 
 LOGIN = (
     "if it is private, run `edgek create secret docker-registry NAME --docker-server {} "
@@ -41,6 +41,20 @@ def login_for(text: str, meta: ObjectMeta, secrets: Sequence[str]) -> str:
     new = f"{name} {where}", f"` and `edgek patch sa/default {where} -p '{refs}'`"
     old = r"NAME( --docker-server \S+ \S+ USER)` and name it in imagePullSecrets"
     return re.sub(old, lambda found: found[1].join(new), text)
+
+
+def login(registry: str, meta: ObjectMeta, secrets: Sequence[str]) -> Step:
+    """Return the step that stores a registry's login. A Compose service has no imagePullSecrets,
+    so its account gets them. The patch replaces that list, so it repeats the present `secrets`."""
+    name, where = f"login-{len(secrets) + 1}", meta.namespace or "default"
+    create = edgek("create", "secret", "docker-registry", name, "-n", where).plus(
+        "--docker-server", registry, "--docker-username", "USER"
+    )
+    if COMPOSE_SERVICE not in meta.labels:
+        return Step("run", create, " and name it in imagePullSecrets")
+    refs = json.dumps({"imagePullSecrets": [{"name": each} for each in (*secrets, name)]})
+    patch = edgek("patch", "sa/default", "-n", where, "-p", refs)
+    return Step("run", create, then=Step("run", patch))
 
 
 def namespace_words(key: ObjectKey) -> tuple[str, ...]:

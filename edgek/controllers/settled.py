@@ -152,7 +152,8 @@ def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) ->
     if not found:
         return verdict
     remembered = oscillating((*verdict.findings, *found), now)
-    remembered = evolve(remembered, warnings=verdict.warnings)
+    told = verdict.told if verdict.findings else None
+    remembered = evolve(remembered, warnings=verdict.warnings, told=told)
     if verdict.state == UNSETTLED and not verdict.findings:
         remedy = dict.fromkeys((*remembered.steps, *verdict.steps))
         reason = f"{remembered.reason}; {verdict.reason}"

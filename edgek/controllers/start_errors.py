@@ -6,12 +6,14 @@ import re
 from typing import NamedTuple
 
 from edgek.api.pod import ContainerStateTerminated, ContainerStateWaiting, ContainerStatus
+from edgek.api.steps import Command, Step
 
 
 class _Limit(NamedTuple):
     pattern: str  # the words of Podman, conmon or the OCI runtime
     title: str
-    remedy: str
+    remedy: str = ""
+    sysctls: tuple[str, ...] = ()
 
 
 NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
@@ -27,13 +29,12 @@ _LASTING = (
 )
 MESSAGE_CHARS_MAX = 300  # of a termination message or a waiting message
 CDI_REJECTED = "CdiRejected"
-_SYSCTL = "run `sudo sysctl -w {}` there, and keep that in /etc/sysctl.d"
 # By the cause in a container's facts. The first match counts.
 _LIMITS = {
     "KeyLimit": _Limit(
         "(keyring|session key).*quota exceeded",
         "kernel keys",
-        _SYSCTL.format("kernel.keys.maxkeys=20000 kernel.keys.maxbytes=2000000"),
+        sysctls=("kernel.keys.maxkeys=20000", "kernel.keys.maxbytes=2000000"),
     ),
     "LockLimit": _Limit(
         "exceeded num_locks", "Podman's locks", "raise num_locks; see podman-system-renumber(1)"
@@ -41,7 +42,7 @@ _LIMITS = {
     "InotifyLimit": _Limit(
         "create inotify|inotify_init",
         "inotify instances",
-        _SYSCTL.format("fs.inotify.max_user_instances=8192"),
+        sysctls=("fs.inotify.max_user_instances=8192",),
     ),
     "FileLimit": _Limit(
         "too many open files", "open files", "raise fs.file-max, or LimitNOFILE of user@.service"
@@ -49,7 +50,7 @@ _LIMITS = {
     "ProcessLimit": _Limit(
         "(fork|clone|pthread_create).*resource temporarily unavailable",
         "processes",
-        "stop other pods, or raise TasksMax of user edgek's slice and LimitNPROC of user@.service",
+        "stop others, or raise TasksMax of user edgek's slice and LimitNPROC of user@.service",
     ),
 }
 
@@ -67,16 +68,20 @@ def cause_of(state: ContainerStateWaiting | ContainerStateTerminated) -> str:
     return state.facts.get("cause") or classify(state.message or "")
 
 
-def limit_remedy(cause: str, node: str | None = None) -> str:
-    """Return the remedy, or "" unless the cause is a limit of the host."""
-    limit = _LIMITS.get(cause)
-    return f"node {node} has reached its limit on {limit.title}: {limit.remedy}" if limit else ""
+def limit_remedy(cause: str, node: str) -> Step | None:
+    """Return None unless the cause is a limit of the host."""
+    if (limit := _LIMITS.get(cause)) is None:
+        return None
+    reached = f"the limit on {limit.title} is reached:"
+    if not limit.sysctls:
+        return Step(f"{reached} {limit.remedy}", host=node)
+    raising = Command(("sudo", "sysctl", "-w", *limit.sysctls))
+    return Step(f"{reached} run", raising, ", and keep that in /etc/sysctl.d", host=node)
 
 
 def waits_for_a_person(state: ContainerStateWaiting) -> bool:
     """Return whether a container waits for something that only a person can provide."""
-    is_limited = bool(limit_remedy(cause_of(state)))
-    return is_limited or state.fact("cause") in _LASTING
+    return cause_of(state) in _LIMITS or state.fact("cause") in _LASTING
 
 
 def last_exit(container: ContainerStatus) -> str:

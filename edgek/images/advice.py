@@ -1,4 +1,4 @@
-"""Classifies the error of a failed pull and suggests a remedy.
+"""Classifies the error of a failed pull, and makes the steps from those facts.
 
 Podman passes on a registry's response only as text, so the text is matched against patterns.
 """
@@ -6,10 +6,11 @@ Podman passes on a registry's response only as text, so the text is matched agai
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
 
-from edgek.api.advice import LOGIN
+from edgek.api.steps import Step, Steps, edgek, remedy_of
 from edgek.host.runtime import image_names
+from edgek.util.classes import evolve
 
 _DENIED = re.compile(
     r"unauthorized|authentication required|invalid username/password|(?<!permission )denied"
@@ -30,7 +31,17 @@ HIGH_IDS = (
     "a file in the image has an owner above 65535, which containers here cannot have; "
     "to give such files to root, see High ids in `edgek help images`"
 )
+CORRECT_NAME = "correct the image's name"
+STORE_LOGIN = Step("store a login as", edgek("help", "images"), " shows")
 _RESTART = "to /etc/edgek/agent.toml and restart the agent"
+_OF_HOST = {  # the problems that are mended on the host that pulls
+    "Proxy": "check http_proxy with its user and password, since the proxy gave no connection; "
+    "the registry may belong in no_proxy",
+    "PlainHttp": f'add registries_insecure = ["{{}}"] {_RESTART}',
+    "UnknownCa": f'add registry_cas = ["{{}}=/path/of/ca.crt"] {_RESTART}',
+    "Unreachable": "check that the host can resolve and reach {}; if its network needs a proxy, "
+    "set http_proxy",
+}
 
 
 def is_refusal(reference: str, error: str) -> bool:
@@ -55,50 +66,82 @@ def facts_of(reference: str, error: str) -> dict[str, str]:
     return {"cause": "RateLimited"} if LIMITED.search(error) else {}
 
 
-def advice(reference: str, error: str, stored: Iterable[str]) -> str:
-    """Return a hint. `error` is "" if no pull was tried, and `stored` names the local images."""
-    name = image_names.full(reference)
-    registry, stored = name.partition("/")[0], tuple(stored)
+def diagnosis(reference: str, error: str, stored: Iterable[str] = ()) -> dict[str, str]:
+    """Return the facts for `steps`. `error` is "" if no pull was tried, and `stored` names the
+    local images."""
+    name, stored = image_names.full(reference), tuple(stored)
     error = _without_name(reference, error)
     if lacks_ids(error):
-        return HIGH_IDS
-    bring = f"run `edgek image push {reference}` or `edgek image import FILE` on this host"
+        return {"problem": "HighIds"}
     ending = image_names.full(image_names.LOCAL + reference).removeprefix("localhost")
     similar = next((n for n in stored if n != name and n.endswith(ending)), None)
     if image_names.is_short(reference) and similar and name not in stored:
-        return (
-            f"a name without a registry means Docker Hub's; this host has {similar}: write that in "
-            f"the manifest, or run `edgek set image KIND/NAME CONTAINER={similar}`"
-        )
+        return {"problem": "ShortName", "similar": similar}
     if name.startswith(image_names.LOCAL):
-        return bring
-    no_connection = _NO_TUNNEL.search(error)
-    if no_connection and _uses_proxy(reference):
-        return (
-            "the proxy gave no connection; check http_proxy with its user and password on the "
-            "host that pulls, or add the registry to no_proxy"
-        )
-    if "HTTP response to HTTPS client" in error:
-        return f'if you trust the network, add registries_insecure = ["{registry}"] {_RESTART}'
-    if "unknown authority" in error:
-        return f'add registry_cas = ["{registry}=/path/of/ca.crt"] {_RESTART}'
-    if "@" in name:
-        bring = "import it under a tag with `edgek image import FILE`, and use that name"
-    if name in stored:
-        bring = "set imagePullPolicy: IfNotPresent, which runs the copy that is here"
-    if LIMITED.search(error):
-        login = LOGIN.format(registry).replace("it is private", "an account has a higher limit")
-        return f"wait for the rate limit to end; {login}; or {bring}"
-    if _DENIED.search(error):
+        return {"problem": "Missing"}
+    no_connection, has_proxy = _NO_TUNNEL.search(error), _uses_proxy(reference)
+    problems = {
+        "Proxy": no_connection and has_proxy,
+        "PlainHttp": "HTTP response to HTTPS client" in error,
+        "UnknownCa": "unknown authority" in error,
+        "RateLimited": LIMITED.search(error),
         # Without TLS, a proxy's refusal cannot be told from the registry's.
-        proxy = "; if it is public, check http_proxy" if _uses_proxy(reference) else ""
-        return f"{LOGIN.format(registry)}{proxy}; if it is your own, {bring}"
-    if no_connection:
-        return (
-            f"check that the host can resolve and reach {registry}; "
-            f"if its network needs a proxy, set http_proxy; or {bring}"
-        )
-    return f"check the name, or {bring}"
+        "DeniedWithProxy" if has_proxy else "Denied": _DENIED.search(error),
+        "Unreachable": no_connection,
+    }
+    problem = next((code for code, is_met in problems.items() if is_met), "Missing")
+    return {"problem": problem} | ({"stored": "true"} if name in stored else {})
+
+
+def is_of_host(reference: str, error: str) -> bool:
+    """Return whether the error is mended on the host that has pulled."""
+    return diagnosis(reference, error)["problem"] in _OF_HOST
+
+
+def hint(reference: str, facts: Mapping[str, str]) -> str:
+    """Return the steps as the text that events and older members show."""
+    return remedy_of(steps(reference, facts, Step))
+
+
+def steps(
+    reference: str,
+    facts: Mapping[str, str],
+    edit: Callable[[str], Step],
+    *,
+    host: str = "",
+    login: Step = STORE_LOGIN,
+    keep: str = "set imagePullPolicy: IfNotPresent",
+) -> Steps:
+    """Return what helps. `edit` makes the step for a change of what names the image."""
+    code, correct = facts["problem"], edit(CORRECT_NAME)
+    ways = _without_registry(reference)
+    if "stored" in facts:
+        ways = (evolve(edit(keep), condition="to run the copy that the host has"),)
+    if code in _OF_HOST:
+        sentence = _OF_HOST[code].format(image_names.full(reference).partition("/")[0])
+        trust = "if you trust the network" * (code == "PlainHttp")
+        return Step(sentence, host=host, condition=trust), *ways, correct
+    match code:
+        case "HighIds":
+            return (Step(HIGH_IDS),)
+        case "ShortName":
+            why = "a name without a registry means Docker Hub's"
+            return (edit(f"{why}; this host has {facts.get('similar')}, so write that"),)
+        case "RateLimited":
+            higher = evolve(login, condition="if an account has a higher limit")
+            return Step("wait for the rate limit to end"), higher, *ways
+        case "Denied" | "DeniedWithProxy":
+            proxy = [Step("check http_proxy", host=host, condition="if it is public")]
+            private = evolve(login, condition="if it is private")
+            return correct, private, *proxy * (code == "DeniedWithProxy"), *ways
+    return correct, *ways
+
+
+def _without_registry(reference: str) -> Steps:
+    own, load = "if it is your own", edgek("image", "import", "FILE")
+    if "@" in reference or not reference[:1].isalnum():
+        return (Step("import it under a tag with", load, ", and use that name", condition=own),)
+    return Step("run", edgek("image", "push", reference), condition=own), Step("run", load)
 
 
 def _uses_proxy(reference: str) -> bool:

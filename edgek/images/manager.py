@@ -214,8 +214,7 @@ class Images:
             if policy == "Never":
                 message = f'Container image "{reference}" is not present with pull policy of Never'
                 event("Warning", "ErrImageNeverPull", message)
-                hint = _PRIVATE if before else await self._advice(reference, "")
-                raise ImageUnavailable("ErrImageNeverPull", f"{message} (hint: {hint})")
+                raise await self._advised("ErrImageNeverPull", reference, message, bool(before))
         offer = sharing.offer(reference, known) if sharing and found is None else None
         if sharing and offer and policy != "Always":
             if copied := await sharing.take(offer, event):
@@ -238,11 +237,10 @@ class Images:
             if sharing and offer and not refused and (copied := await sharing.take(offer, event)):
                 event("Warning", "PullFailed", f"{error.message}; using another host's image")
                 return copied
-            facts = advice.facts_of(reference, message)
-            closed = before and found is None and not refused
-            message += f" (hint: {_PRIVATE if closed else await self._advice(reference, message)})"
-            event("Warning", "Failed", f'Failed to pull image "{reference}": {message}')
-            raise ImageUnavailable("ErrImagePull", message).with_facts(**facts) from error
+            closed = bool(before) and found is None and not refused
+            failure = await self._advised("ErrImagePull", reference, message, closed)
+            event("Warning", "Failed", f'Failed to pull image "{reference}": {failure.message}')
+            raise failure from error
         waited_s = trio.current_time() - asked_at
         if not self.imported.importing.locked():  # drop a name left by an interrupted import
             await self.imported.change(remove=[image_names.full(reference)])
@@ -257,12 +255,18 @@ class Images:
         sharing = self.sharing()
         return sharing is not None and sharing.allows(image.id, reference, known)
 
-    async def _advice(self, reference: str, message: str) -> str:
+    async def _advised(self, reason: str, reference: str, error: str, closed: bool) -> EdgekError:
+        """Return the error with its facts. With `closed`, the pod may not use the local copy."""
+        facts = advice.facts_of(reference, error)
+        if closed:
+            return ImageUnavailable(reason, f"{error} (hint: {_PRIVATE})").with_facts(**facts)
         names: list[str] = []
         with suppress(RuntimeFailed):
             stored = await self._once("list", "", lambda _: self._runtime.images())
             names = [name for image in stored for name in image.names]
-        return advice.advice(reference, message, names)
+        facts |= advice.diagnosis(reference, error, names)
+        message = f"{error} (hint: {advice.hint(reference, facts)})"
+        return ImageUnavailable(reason, message).with_facts(**facts)
 
     async def _pull(
         self, reference: str, known: Sequence[Credentials], before: str, *, renews: bool

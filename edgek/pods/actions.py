@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import trio
 
-from edgek.api.advice import login_for
 from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
 from edgek.api.grant import HOST_NETWORK, PRIVILEGED
@@ -171,7 +170,7 @@ class ActionRunner:
             return
         failures = state.failures[target] = state.failures.get(target, 0) + 1
         if isinstance(error, ImageUnavailable):
-            retry_at, message = now + self._pull_delay_s(failures), self._advised(error.message)
+            retry_at, message = now + self._pull_delay_s(failures), error.message
             state.blocked[target] = WaitingReason(error.waiting_reason, message, retry_at, facts)
             self._context.event("Warning", "Failed", f"Error: {error.waiting_reason}")
             if error.waiting_reason == "ErrImagePull":
@@ -329,7 +328,7 @@ class ActionRunner:
 
         def event(type_: str, reason: str, message: str) -> None:
             """The container's status also shows where the image comes from, except on a retry."""
-            self._context.event(type_, reason, self._advised(message))
+            self._context.event(type_, reason, message)
             if reason == COPYING or (reason == "Pulling" and first):
                 now = trio.current_time()
                 state.blocked[action.target] = WaitingReason("ContainerCreating", message, now)
@@ -371,11 +370,6 @@ class ActionRunner:
     def _has_history(self) -> bool:
         """Return whether the pod's project takes restore points."""
         return self._deps.snapshot.has(ProjectHistory, self._state.key.namespace)
-
-    def _advised(self, message: str) -> str:
-        pod = self._state.pod
-        names = accounts.pull_secret_names(pod, self._deps.snapshot)
-        return login_for(message, pod.metadata, names)
 
     def _pull_secrets(self) -> list[Secret]:
         """Return the pull secrets that exist. Missing ones only cause an Event, as in kubelet."""

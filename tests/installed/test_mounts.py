@@ -283,7 +283,7 @@ def test_services_wait_for_their_disks_and_start_when_those_come(host):
     host.reboot()
     for point in (f"{APPS}/db/data", "/mnt/nas", "/mnt/usb"):
         said = told(host, f"needs the disk at {point}, which is not mounted")
-    told(host, "make its disk available on host mounts")
+    told(host, "on host mounts, make its disk available")
     assert not any(running(host, name) for name in ("db", "films", "stick"))
     assert host.attempt("edgek project snapshot db --timeout 30s").returncode != 0
     assert "/etc/fstab" in host.attempt("edgek host forget-disk /mnt/nas").stderr

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 CONFIRM_S = 2.0  # A failure that the agent retries counts once it has lasted this long.
 STEADY_S = 0.5  # Without a health check, even a program that exits at once is healthy at first.
+WATCH_S = 1.0  # A restarted service that exits within this time has not started.
 ROUNDING_S = 1.0  # Stored times have whole seconds.
 SLOW_S = 10.0  # What a service has waited for this long is printed.
 
@@ -69,10 +70,11 @@ class StartWait:
         running: Collection[str] = (),
         earlier: Collection[str] = (),
         no_deps: bool = False,
+        watches: bool = False,
     ) -> None:
         """Those in `healthy` must also become healthy, or complete if they are Jobs. Those in
         `running` have started earlier. With `no_deps`, they start even if a dependency that is not
-        among them is stopped or has failed.
+        among them is stopped or has failed. With `watches`, one that crashes at once is told.
 
         The containers in `earlier` are meant to run an earlier image than the file names."""
         self._context = context
@@ -80,6 +82,7 @@ class StartWait:
         self._healthy = healthy
         self._earlier = earlier
         self._no_deps = no_deps
+        self._watches = watches
         self._printed = {f"{name} Started" for name in running}
         self._reports: dict[str, Report] = {}  # by the service's name in the file
         self._since: dict[str, float] = {}  # when each service reached its stage
@@ -179,6 +182,8 @@ class StartWait:
     def _is_done(self, name: str) -> bool:
         report = self._reports[name]
         stage = report.start.stage
+        if self._watches and stage in (Stage.STARTED, Stage.HEALTHY):
+            return bool(report.start.exit_code) or self._lasted_s(name) >= WATCH_S
         if name not in self._healthy or stage == Stage.STOPPED:
             return stage not in (Stage.FAILED, Stage.UPDATING, Stage.STARTING)
         if report.kind == "Job":
@@ -203,8 +208,12 @@ class StartWait:
             self._warn_of_earlier_point(report)
         if report.phase == "Reverting":
             self._print_once(self._context.name, "Undoing the update", kind="Project")
-        if stage in (Stage.STARTED, Stage.HEALTHY, Stage.UNHEALTHY, Stage.EXITED):
-            self._print_once(name, "Started")
+        if self._watches and (code := report.start.exit_code):
+            logs = f"edgek compose -p {self._context.name} logs {name}"
+            self._print_once(name, f"Exited ({code}); to read why: {logs}")
+        elif stage in (Stage.STARTED, Stage.HEALTHY, Stage.UNHEALTHY, Stage.EXITED):
+            if not self._watches or all(map(self._is_done, self._reports)):
+                self._print_once(name, "Started")
             if name in self._healthy and self._is_done(name):
                 self._print_once(name, stage)
         elif reason := printable(report.start.reason):

@@ -5,15 +5,14 @@ Only the pod's own node decides this, so a partition never moves a pod that has 
 
 from __future__ import annotations
 
-from edgek.api.advice import command
 from edgek.api.core import Node
-from edgek.api.grant import DEVICE, host_command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod import DEVICES_ACCESSIBLE
 from edgek.api.machinery import times
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import closed_in, host_paths
+from edgek.api.steps import Command, Step, edgek, sudo_edgek
 from edgek.api.workload import OnNodeLost, on_node_lost
 from edgek.cluster.cache.claims import keeps_data_on_node
 from edgek.cluster.cache.snapshot import Snapshot
@@ -42,22 +41,22 @@ def reconcile(pod: Pod, lacks: Condition, snapshot: Snapshot, now: float) -> Res
     return Result(disrupt(pod, "DeviceMoved"), (Notice(pod, "Normal", "DeviceMoved", message),))
 
 
-def remedy(pod: Pod, lacks: Condition, snapshot: Snapshot) -> str:
-    node = pod.spec.node_name
+def remedy(pod: Pod, lacks: Condition, restart: Command, snapshot: Snapshot) -> Step:
+    node, again = pod.spec.node_name or "", Step("run:", restart)
     if lacks.type == DEVICES_ACCESSIBLE:
         closed = closed_in(lacks)
         if refused := [path for path, grantable in closed.items() if not grantable]:
-            return f"no grant opens {' or '.join(refused)}: remove it from the pod, or use another"
+            return Step(f"no grant opens {' or '.join(refused)}: do without it, or use another")
         path = next(iter(closed), "")
-        grant = f"on node {node}, run `{host_command(DEVICE, path or 'DEVICE')}`"
         if path and not path.startswith("/"):  # A grant does not open the nodes of a CDI spec.
-            again = command("delete", pod.key)
-            return f"on node {node}, give its nodes mode 0666 with a udev rule; then run: {again}"
+            return Step("give its device files mode 0666 with a udev rule", host=node, then=again)
         is_last = pod.spec.restart_policy == "Never" or podstate.is_terminal(pod)
-        return grant + f"; then run: {command('delete', pod.key)}" * is_last
+        grant = sudo_edgek("host", "device", path or "DEVICE")
+        return Step("run", grant, host=node, then=again if is_last else None)
     stays = why_it_stays(pod, snapshot)
-    where = f" (the pod stays there because {stays})" if stays else " or to another granted node"
-    return f"attach the device to node {node}{where}; `edgek get devices` shows what each has"
+    where = f" (it stays there because {stays})" if stays else " or to another granted host"
+    shows = edgek("get", "devices")
+    return Step(f"attach the device to host {node}{where};", shows, " shows what each has")
 
 
 def why_it_stays(pod: Pod, snapshot: Snapshot) -> str:

@@ -13,6 +13,7 @@ from edgek.api.kinds.runtimeclass import RuntimeClass
 from edgek.api.kinds.workloadpolicy import LAN_COMMAND
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import classes, host_paths
+from edgek.api.steps import Command, Expanded, Step
 from edgek.cluster.cache.claims import pinned_node
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import lan_policy
@@ -104,6 +105,12 @@ class Lack:
         commands = dict.fromkeys(f"`{need.command}`" for need in self.needs)
         run = f"on node {' or '.join(self.nodes[:NODES_NAMED_MAX])}, run {' and '.join(commands)}"
         return ", ".join((run, *dict.fromkeys(need.then for need in self.needs if need.then)))
+
+    def step(self, condition: str = "") -> Step:
+        """Return the step for the first node. `edgek why` names the others that would do."""
+        afterwards = "".join(dict.fromkeys(f", {need.then}" for need in self.needs if need.then))
+        line = Command((Expanded(" && ".join(dict.fromkeys(n.command for n in self.needs))),))
+        return Step("run", line, afterwards, host=self.nodes[0], condition=condition)
 
 
 def lacking(pod: Pod, snapshot: Snapshot) -> Lack | None:

@@ -9,8 +9,10 @@ from attrs import evolve
 
 from edgek.api.advice import command, namespace_flag
 from edgek.api.kinds.cronjob import CronJob
+from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.jobs import cronjob as controller
@@ -18,7 +20,7 @@ from edgek.controllers.jobs.records import CronRecord
 from edgek.controllers.partition import home
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, judge, seconds_since
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.job import JOB, describe_settings
+from edgek.status.behaviours.job import JOB, after_failure, describe_settings
 from edgek.status.behaviours.pod import because_of, refused
 from edgek.status.explain import absences
 from edgek.status.explain.loops import ControlLoop
@@ -45,9 +47,10 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
         reason = f"its last Job {last.job} failed: {last.failure}"
         name, namespace = cron.key.name, cron.key.namespace
         failed = ObjectKey("Job", namespace, last.job)
-        why_job = command("why", failed)
-        again = command(f"create job {name}-{last.at:.0f} --from", cron.key)
-        remedy = f"see the cause with `{why_job}`; once it is fixed, run it again: {again}"
+        create = command(f"create job {name}-{last.at:.0f} --from", cron.key)
+        remedy = Step("run it again:", create)
+        if job := snapshot.get(Job, namespace, last.job):
+            remedy = after_failure(job, remedy, snapshot)
         return Settled(UNSETTLED, reason, max(0.0, now - last.at), remedy=remedy, quotes=(failed,))
     waiting = _undecided(cron, snapshot, now)
     if waiting is not None and waiting.state == UNSETTLED:

@@ -9,6 +9,7 @@ from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod
+from edgek.api.steps import Step
 from edgek.api.stored import running_images
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -23,6 +24,7 @@ from edgek.controllers.workloads.deployment import (
     overlapping,
     revision_of,
 )
+from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import (
     all_ready_s,
@@ -34,6 +36,7 @@ from edgek.status.behaviours.pod import (
     worst_pod,
 )
 from edgek.status.behaviours.replicaset import READY, plan_pods
+from edgek.status.explain import owners
 from edgek.status.explain.dry_run import PodSet, active_pods, uid_of
 from edgek.status.explain.remedies import exceeded_quota
 from edgek.status.printers.describe import Reader, created
@@ -69,12 +72,16 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
             if type_ == progress.REPLICA_FAILURE:
                 refusal = refused(d.key, reason, exceeded_quota(condition), since_s)
                 return evolve(refusal, quotes=quotes)
-            remedy = found[1].remedy if found else ""
             back = "go back to the last template"
             if any(volume.persistent_volume_claim for volume in d.template().spec.volumes):
                 back += ", which then runs on the data as the newer one has left it"
-            remedy = remedy or f"{back}: {command('rollout undo', d.key)}"
-            return Settled(UNSETTLED, reason, since_s, remedy=remedy, quotes=quotes)
+            undo = Step(f"{back}:", command("rollout undo", d.key))
+            if late := owners.told(d, snapshot, " has not become ready in time"):
+                undo = Step("read", wording.compose_command("logs", d, snapshot))
+            steps, told = (found[1].steps, found[1].told) if found else ((), None)
+            return Settled(
+                UNSETTLED, reason, since_s, remedy=steps or undo, told=told or late, quotes=quotes
+            )
     pods = [p for p in _pods_of(d, snapshot) if not is_lost(p, snapshot, now)]
     bad_pod = worst_pod(pods, snapshot, now)
     if bad_pod is not None and bad_pod[1].state == UNSETTLED:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduling.images import holders
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
@@ -29,8 +30,8 @@ def _settled(image: Image, snapshot: Snapshot, now: float) -> Settled:
         return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=causes)
     if age_s < REPORT_S:
         return Settled(SETTLING, "no host has reported it yet", age_s, (), REPORT_S - age_s)
-    remedy = f"import it again, or run `edgek image rm {image.spec.name}`"
-    return Settled(UNSETTLED, f"no host has {image.spec.name}", age_s, remedy=remedy)
+    steps = Step("import it again"), Step("run", edgek("image", "rm", image.spec.name))
+    return Settled(UNSETTLED, f"no host has {image.spec.name}", age_s, remedy=steps)
 
 
 def _why(image: Image, _snapshot: Snapshot, _now: float) -> Iterator[str]:

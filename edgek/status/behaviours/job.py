@@ -10,6 +10,7 @@ from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
+from edgek.api.steps import Step
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -19,9 +20,11 @@ from edgek.controllers.partition import home
 from edgek.controllers.policies import is_lost
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
 from edgek.controllers.start_errors import last_exit
+from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import refused, waited_for, worst_pod
 from edgek.status.behaviours.registry import settled
+from edgek.status.explain import owners
 from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import human, seconds_of
@@ -51,9 +54,12 @@ def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
             last = CronRecord.of(cron).last if cron is not None else None
             if record.finished_at is not None and last is not None and not last.failure:
                 return Settled(SETTLED, f"{reason}; a later run succeeded", since_s)
-            look, delete = command("why", job.key), command("delete", job.key)
-            remedy = f"see the cause with `{look}`; then run: {delete}"
-            return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+            told = owners.told(job, snapshot, " has failed", owners.STAYS_DOWN)
+            step = Step("read why:", wording.compose_command("logs", job, snapshot))
+            if told is None:
+                again = Step("run:", command("delete", job.key), ", and apply it again")
+                step = after_failure(job, again, snapshot)
+            return Settled(UNSETTLED, reason, since_s, remedy=step, told=told)
         if record.finished_at is None:
             return Settled(SETTLING, "succeeded; waiting for its other pods to stop", since_s)
         return Settled(SETTLED, "completed", since_s)
@@ -71,6 +77,17 @@ def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
         return refused(job.key, why.message, why.quota, since_s)
     reason = home.waiting(job, snapshot) or _retry(record, now) or "waiting to create pods"
     return Settled(SETTLING, reason, since_s)
+
+
+def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
+    """Return the step that finds out why a Job has failed, and then takes the step `again`."""
+    failed = [p for p in controller.pods_of(job, snapshot) if p.status.phase == podstate.FAILED]
+    if failed:
+        logs = command("logs", max(failed, key=podstate.ended_at).key)
+        return Step("read why with", logs, ", and correct that", then=again)
+    if job.template().spec.restart_policy == "OnFailure":
+        return Step("its log is gone, so set restartPolicy: Never, which keeps one", then=again)
+    return Step("correct what has made it fail", then=again)
 
 
 def _progress(job: Job) -> str:

@@ -41,6 +41,7 @@ from edgek.api.pod import (
 from edgek.api.podspec.devices import views_of_dev
 from edgek.api.podspec.options import HEALTHCHECK, RESTART
 from edgek.api.selectors import matches
+from edgek.api.steps import Step, remedy_of, sudo_edgek
 from edgek.api.stored.group_record import REVERTING, SWITCHING
 from edgek.api.stored.update_record import ROLLED_BACK, group_of, update_of
 from edgek.api.workload import NEXT_IMAGES, Workload
@@ -74,10 +75,11 @@ from edgek.controllers.start_errors import (
     waits_for_a_person,
 )
 from edgek.controllers.workloads.replicaset import REPLACES, SLOT
+from edgek.images.advice import CORRECT_NAME
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.registry import settled
-from edgek.status.explain import remedies
+from edgek.status.explain import owners, remedies
 from edgek.status.explain.dry_run import PodSet, pod_set
 from edgek.status.explain.remedies import GRACE_S, LOCAL_IMAGE
 from edgek.status.explain.why import PODS_SHOWN_MAX, ago
@@ -126,7 +128,7 @@ def _settled(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     if not podstate.is_one_off(pod):
         return verdict
     is_stuck = verdict.state == UNSETTLED and not podstate.is_terminal(pod)
-    remedy = verdict.remedy or "see `edgek status`"
+    remedy = verdict.steps or "see `edgek status`"
     return Settled(SETTLED, verdict.reason, verdict.since_s, remedy=remedy if is_stuck else "")
 
 
@@ -136,29 +138,32 @@ def _with_grants(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     conditions = pod.status.conditions
     if late := get_condition(conditions, DEVICES_CURRENT):
         again = f"if it needs that, run: {command('delete', pod.key)}"
-        verdict = evolve(verdict, warnings=(*verdict.warnings, Caution(late.message or "", again)))
+        step = Step("run:", remedies.restart(pod, snapshot), condition="if it needs that")
+        stale = Caution(late.message or "", again, steps=step)
+        verdict = evolve(verdict, warnings=(*verdict.warnings, stale))
     if not podstate.is_terminal(pod) and (lost := get_condition(conditions, VOLUMES_KEPT)):
         unkept = Caution(lost.message or "", "if the data need not last, list the path under tmpfs")
         verdict = evolve(verdict, warnings=(*verdict.warnings, unkept))
     if lack is None or podstate.is_deleting(pod) or _out_of_reach(pod, snapshot, now):
         return verdict
     if lack.required and not podstate.is_terminal(pod):
-        statuses = podstate.container_statuses(pod)
+        lacks = f"its host lacks {lack.what}"
         if verdict.state == SETTLED:
             text = f"it could not start again, because its node lacks {lack.what}"
-            return evolve(verdict, warnings=(*verdict.warnings, Caution(text, lack.remedy)))
+            told = owners.told(pod, snapshot, f" could not start again, because {lacks}")
+            caution = Caution(text, lack.remedy, steps=lack.step(), told=told)
+            return evolve(verdict, warnings=(*verdict.warnings, caution))
+        told = owners.told(pod, snapshot, f" cannot start: {lacks}", owners.IS_DOWN)
         if not pod.spec.node_name and verdict.state == UNSETTLED:
             claims_ = tuple(key for key in verdict.causes if key.kind != Node.KIND)
-            return evolve(verdict, remedy=lack.remedy, causes=claims_)
-        if any(container.state.waiting for container in statuses):
+            return evolve(verdict, remedy=lack.step(), told=told, causes=claims_)
+        if any(container.state.waiting for container in podstate.container_statuses(pod)):
             reason = f"{verdict.reason}; its node lacks {lack.what}"
-            return Settled(UNSETTLED, reason, verdict.since_s, remedy=lack.remedy)
-    if verdict.state != UNSETTLED or not pod.spec.node_name:
+            return Settled(UNSETTLED, reason, verdict.since_s, remedy=lack.step(), told=told)
+    is_known = any(get_condition(conditions, it) for it in (DEVICES_ACCESSIBLE, FOLDERS_WRITABLE))
+    if verdict.state != UNSETTLED or not pod.spec.node_name or is_known:
         return verdict
-    other = verdict.remedy or "".join(finding.remedy for finding in verdict.findings[:1])
-    if any(need.command in other for need in lack.needs):
-        return verdict
-    return evolve(verdict, remedy=f"it may need {lack.what}: {lack.remedy}; otherwise {other}")
+    return evolve(verdict, remedy=(lack.step(f"it may need {lack.what}"), *verdict.steps))
 
 
 def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
@@ -179,24 +184,30 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             from edgek.controllers.nodes.device_moves import remedy
 
             since_s = seconds_since(lacks.last_transition_time, now)
-            reason = lacks.message or ""
-            return Settled(UNSETTLED, reason, since_s, remedy=remedy(pod, lacks, snapshot))
+            step = remedy(pod, lacks, remedies.restart(pod, snapshot), snapshot)
+            return Settled(UNSETTLED, lacks.message or "", since_s, remedy=step)
     if pod.status.phase == podstate.FAILED:
         in_use = remedies.taken_port(pod, snapshot) if pod.status.reason == "NodePorts" else None
         if in_use:
             return evolve(in_use, since_s=ended_s)
         why = ": ".join(t for t in (pod.status.reason, pod.status.message) if t)
         reason = f"failed: {why or _last_exits(pod)}"
-        return Settled(UNSETTLED, reason, ended_s, remedy=remedies.of_failure(pod, snapshot))
+        told = owners.told(pod, snapshot, " has failed", owners.IS_DOWN, why or _last_exits(pod))
+        step = remedies.of_failure(pod, snapshot)
+        return Settled(UNSETTLED, reason, ended_s, remedy=step, told=told)
     if taken := get_condition(pod.status.conditions, PORTS_FREE):
         reason, hint = released_texts.split_hint(taken.message or "")
         since_s = seconds_since(taken.last_transition_time, now)
-        return Settled(UNSETTLED, reason, since_s, remedy=hint, topic=reason)
+        told = owners.told(pod, snapshot, f": {reason}", owners.IS_DOWN)
+        steps = (remedies.change("publish another port", pod, snapshot), Step(hint))
+        return Settled(
+            UNSETTLED, reason, since_s, remedy=steps if told else hint, told=told, topic=reason
+        )
     closed = get_condition(pod.status.conditions, FOLDERS_WRITABLE)
     if closed is not None and not podstate.is_deleting(pod):
         reason, hint = released_texts.split_hint(closed.message or "")
         since_s = seconds_since(closed.last_transition_time, now)
-        restart = f"{hint}: {command('delete', pod.key)}"
+        restart = Step(f"{hint}:", remedies.restart(pod, snapshot))
         return Settled(UNSETTLED, reason, since_s, remedy=restart, causes=_removed(pod, snapshot))
     if (on_lan := get_condition(pod.status.conditions, LAN_ADDRESS)) and on_lan.status == "False":
         from edgek.status.behaviours import lan
@@ -230,7 +241,9 @@ def _share_away(pod: Pod, snapshot: Snapshot) -> Settled | None:
     used = (share.name_at(share.path_of(v, node.grants(share.TYPE))) for v in pod.spec.volumes)
     for name in (name for name in used if name in node.status.share_problems):
         reason = f"node {node.key.name} cannot use the share {name}"
-        return Settled(UNSETTLED, reason, remedy=node.status.share_problems[name], topic=reason)
+        told = owners.told(pod, snapshot, f" cannot use the share {name} on host {node.key.name}")
+        problem = node.status.share_problems[name]
+        return Settled(UNSETTLED, reason, remedy=problem, told=told, topic=reason)
     return None
 
 
@@ -257,7 +270,8 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     condition = podstate.ready_condition(pod)
     moved = condition.last_transition_time if condition is not None else None
     since_s = seconds_since(moved or pod.metadata.creation_timestamp, now)
-    loops = tuple(_crash_loops(pod, snapshot, now))
+    crashes = list(_crash_loops(pod, snapshot, now))
+    loops = tuple(finding for _, finding in crashes)
     for container in podstate.container_statuses(pod):
         if (waiting := container.state.waiting) is None:
             continue
@@ -269,7 +283,7 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             left_s = GRACE_S - since_s
             return Settled(SETTLING, _waiting_reason(container), since_s, changes_in_s=left_s)
     if loops:
-        return oscillating(loops, now)
+        return evolve(oscillating(loops, now), told=owners.of_exit(pod, crashes[0][0], snapshot))
     if unchecked := _unchecked(pod, snapshot, now):
         return unchecked
     if podstate.is_ready(pod):
@@ -294,13 +308,13 @@ def _unchecked(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     probes = get_condition(pod.status.conditions, PROBES_PASSING)
     if probes is None or probes.reason != PROBE_NOT_RUN:
         return None
-    restart = wording.compose_command("restart", pod, snapshot) or command("delete", pod.key)
-    remedy = f"restart it with `{restart}`; if that does not help, run `sudo edgek doctor` on"
+    host, in_vain = pod.spec.node_name or "", "if that does not help"
+    doctor = Step("run", sudo_edgek("doctor"), host=host, condition=in_vain)
     return Settled(
         UNSETTLED,
         f"its health is not checked: {probes.message}",
         seconds_since(probes.last_transition_time, now),
-        remedy=f"{remedy} {pod.spec.node_name}",
+        remedy=(Step("restart it with", remedies.restart(pod, snapshot)), doctor),
     )
 
 
@@ -309,18 +323,24 @@ def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settle
     probes = get_condition(pod.status.conditions, PROBES_PASSING)
     answer = f": {probes.message}" if probes is not None else ""
     reason = _not_ready(pod, podstate.ready_condition(pod)) + answer
+    waits = (c.state.waiting.message for c in podstate.container_statuses(pod) if c.state.waiting)
+    said = (probes and probes.message) or next(filter(None, waits), "")
+    told = owners.told(pod, snapshot, " is not ready", log=said)
     if failing := _no_longer_ready(pod, since_s, now):
         reason = f"{named('container', failing)} stopped passing the readiness probe{answer}"
         if since_s < GRACE_S:
             return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
-        return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_unready(pod, snapshot))
+        return Settled(
+            UNSETTLED, reason, since_s, remedy=remedies.of_unready(pod, snapshot), told=told
+        )
     if probes is not None and probes.reason == PROBE_REJECTED:
-        remedy = f"{remedies.of_unready(pod, snapshot)}; a slow start needs a startupProbe"
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
-    if remedy := remedies.of_stopped_dependency(pod, snapshot):
+        slow = Step("add a startupProbe", condition="if it only starts slowly")
+        steps = (*remedies.of_unready(pod, snapshot), slow)
+        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
+    if start := remedies.of_stopped_dependency(pod, snapshot):
         if since_s < GRACE_S:
             return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        return Settled(UNSETTLED, reason, since_s, remedy=start, told=told)
     if (first := unready_since(pod, snapshot)) < podstate.created_at(pod):
         since_s = max(since_s, now - first)
         group = group_of(top_workload(pod, snapshot))  # Its update replaces pods that never ran.
@@ -333,7 +353,7 @@ def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settle
     if podstate.is_one_off(pod) and not causes:  # Its client waits for a pull of any length.
         return Settled(SETTLING, reason, since_s)
     remedy = remedies.of_unready(pod, snapshot)
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=causes)
+    return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=told, causes=causes)
 
 
 def _no_longer_ready(pod: Pod, unready_s: float, now: float) -> list[str]:
@@ -353,7 +373,10 @@ def _warnings(pod: Pod, snapshot: Snapshot) -> tuple[Caution, ...]:
     if not is_missing(pod, snapshot):
         return ()
     text = f"PriorityClass {pod.spec.priority_class_name} does not exist, so the priority is 0"
-    return (Caution(text, f"create it, or correct the name: {remedies.change(pod, snapshot)}"),)
+    steps = Step("create it"), remedies.change("correct the name", pod, snapshot)
+    released = f"create it, or correct the name: {wording.EDIT_FILE}"
+    is_service = wording.service_of(pod, snapshot)
+    return (Caution(text, released if is_service else remedy_of(steps), steps=steps),)
 
 
 def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
@@ -392,7 +415,9 @@ def _waiting_reason(container: ContainerStatus) -> str:
     return f"container {container.name} is in {waiting.reason or 'waiting'}{detail}"
 
 
-def _crash_loops(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[Finding]:
+def _crash_loops(
+    pod: Pod, snapshot: Snapshot, now: float
+) -> Iterator[tuple[ContainerStatus, Finding]]:
     """Find the containers whose last run began with a restart and soon ended.
 
     The status says enough, so an agent that has just started finds them too.
@@ -426,7 +451,8 @@ def _crash_loops(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[Finding]:
         title = wording.container_title(pod, container.name, snapshot)
         what = f"{title} {how}, {last_exit(container)}: counting any reboots, it restarted"
         since = podstate.created_at(pod)
-        yield Finding("CrashLoop", what, restarts, since, now + quiet_s - up_s, quiet_s, remedy)
+        until = now + quiet_s - up_s
+        yield container, Finding("CrashLoop", what, restarts, since, until, quiet_s, remedy)
 
 
 def _is_done(container: ContainerStatus, pod: Pod) -> bool:
@@ -512,12 +538,14 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
     reason = f"{old} keeps running until node {pod.spec.node_name} has the new images"
     if not error:
         return Settled(SETTLING, reason, quotes=(pod.key,))
-    error, hint = released_texts.split_hint(error)
-    remedy = hint or remedies.of_failed_pull(pod, snapshot)
-    edit = wording.EDIT_FILE if wording.service_of(pod, snapshot) else command("edit", workload.key)
-    remedy += f", or correct its name: {edit}"
-    reason += f": {error[:MESSAGE_CHARS_MAX]}"
-    return Settled(UNSETTLED, reason, remedy=remedy, quotes=(pod.key,))
+    running = {spec.image for spec in pod.spec.every_container}
+    wanted = (spec.image for spec in workload.template().spec.every_container)
+    image = next((name for name in wanted if name and name not in running), "")
+    steps = remedies.of_failed_pull(pod, image, error, wording.edit(CORRECT_NAME, workload))
+    reason += f": {released_texts.split_hint(error)[0][:MESSAGE_CHARS_MAX]}"
+    now, said = "The old version keeps running.", released_texts.pull_error(error)
+    told = owners.told(workload, snapshot, " cannot get its new image", now, said)
+    return Settled(UNSETTLED, reason, remedy=steps, told=told, quotes=(pod.key,))
 
 
 def if_placed(

@@ -3,25 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from attrs import evolve
 
 from edgek.api import released_texts
-from edgek.api.advice import command, namespace_flag
+from edgek.api.advice import command, login, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
 from edgek.api.core import ConfigMap, Node
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.hostports import taken
+from edgek.api.kinds.hostports import host_ports, taken
 from edgek.api.kinds.image import Image
 from edgek.api.kinds.pod_state import AWAITS
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStateWaiting, ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
+from edgek.api.steps import Command, Step, Steps, edgek, sudo_edgek
 from edgek.api.stored import digests
 from edgek.api.stored.failovers import REPLACEMENT_PREFIX
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
+from edgek.cluster.accounts import pull_secret_names
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import start_errors
@@ -36,29 +39,29 @@ from edgek.controllers.scheduling.images import architecture, suits
 from edgek.controllers.scheduling.topology import Topology
 from edgek.controllers.settled import UNSETTLED, Settled
 from edgek.controllers.workloads.moves import by_hand
+from edgek.host.runtime import image_names
+from edgek.images import advice
 from edgek.projects import wording
+from edgek.status.explain import owners
 from edgek.util.humanize import binary_size, cores
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
 LOCAL_IMAGE = "localhost/"  # Podman's prefix for images that are not in a registry
-# What helps, by the code of the scheduler's refusal. The first that applies counts.
+# By the code of the scheduler's refusal: what a service lacks, what to change in it, and what else
+# helps. The first that applies counts.
 _UNSCHEDULABLE = {
-    "Architecture": "name another image: {edit}; or see why no host takes this one: {why}",
-    "VolumeNode": "bring that host back, or follow the claim's line of `edgek status`",
-    "Claim": "create its claim, or correct claimName: {edit}",
-    "Requests": "stop other pods, add a host, or lower its requests: {edit}",
-    "Device": "attach the device, or stop the pod that has it; see `edgek get devices`",
-    "Port": "publish another port, stop the pod that has it, or add a host",
-    "Spread": "add a host, run fewer replicas, or relax the rule: {edit}",
-    "Cordon": "let a node take pods again: edgek uncordon NODE",
-    "Selector": "run `edgek label node NODE KEY=VALUE`, or change it: {edit}",
-    "Other": "see why each node rejects it: {why}",
+    "Architecture": ("no host has its image's architecture", "name another image", ""),
+    "VolumeNode": ("the host with its data cannot take it", "", "bring that host back"),
+    "Claim": ("one of its volumes is missing", "correct claimName", "create its claim"),
+    "Requests": ("no host has room for it", "lower its requests", "stop other {}, or add a host"),
+    "Device": ("no host has its device free", "", "attach the device, or stop what has it"),
+    "Port": ("its port is in use", "publish another port", "stop what has this one, or add a host"),
+    "Spread": ("no host is left for another replica", "relax the rule", "add a host"),
+    "Cordon": ("its host is cordoned", "", ""),
+    "Selector": ("no host has the labels that it asks for", "change its selector", ""),
+    "Other": ("no host accepts it", "change what it asks of a host", ""),
 }
-_UNSCHEDULABLE_SERVICE = _UNSCHEDULABLE | {
-    "Architecture": "name another image in the Compose file, or see why no host takes it: {why}",
-    "Requests": "reserve less for it in the Compose file, stop other services, or add a host",
-    "Port": "publish another port in the Compose file, or stop what has this one",
-}
+_CHANGE_OF_SERVICE = {"Claim": "correct its volumes", "Requests": "reserve less for it"}
 
 
 def obstacles_of(scheduled: Condition) -> list[str]:
@@ -79,14 +82,26 @@ def taken_port(pod: Pod, snapshot: Snapshot) -> Settled | None:
     in_use = _port_in_use(pod, snapshot) if wording.service_of(pod, snapshot) else ""
     if not in_use:
         return None
-    return Settled(UNSETTLED, f"port {in_use}", remedy=_UNSCHEDULABLE_SERVICE["Port"])
+    told = owners.told(pod, snapshot, f": port {in_use}", owners.IS_DOWN)
+    steps = change("publish another port", pod, snapshot), Step("stop what has this one")
+    return Settled(UNSETTLED, f"port {in_use}", remedy=steps, told=told)
+
+
+def _by_port(snapshot: Snapshot) -> dict[int, list[Pod]]:
+    """Return the pods that hold each port of any host."""
+    holders: dict[int, list[Pod]] = {}
+    for pod in snapshot.list(Pod):
+        if pod.spec.node_name and not podstate.is_terminal(pod):
+            for held in host_ports(pod):
+                holders.setdefault(held.port, []).append(pod)
+    return holders
 
 
 def _port_in_use(pod: Pod, snapshot: Snapshot) -> str:
     """Return a text such as "80/TCP of attic is in use by pod shop/web", or ""."""
-    node = pod.spec.node_name
-    every = (p for p in snapshot.list(Pod) if not node or p.spec.node_name == node)
-    bound = (p for p in every if p.spec.node_name and not podstate.is_terminal(p))
+    node, holders = pod.spec.node_name, snapshot.derived(_by_port)
+    every = (p for wanted in host_ports(pod) for p in holders.get(wanted.port, ()))
+    bound = (p for p in every if not node or p.spec.node_name == node)
     # The pods of its own service come last, since they may be the ones that it replaces.
     found = taken(pod, sorted(bound, key=lambda p: _service(p) == _service(pod)))
     if found is None:
@@ -102,20 +117,24 @@ def _service(pod: Pod) -> object:
     return pod.key.namespace, pod.metadata.labels.get(COMPOSE_SERVICE)
 
 
-def change(pod: Pod, snapshot: Snapshot) -> str:
-    """Return how to change the pod's spec."""
+def change(what: str, pod: Pod, snapshot: Snapshot) -> Step:
+    """Return the step that changes the pod's spec. `what` is such as "raise its limit"."""
     if podstate.is_one_off(pod):
-        return "edit the Compose file or the flags, and repeat the command"
-    if wording.service_of(pod, snapshot):
-        return wording.EDIT_FILE
+        return Step(f"{what} in the Compose file or the flags, and repeat the command")
     top = top_workload(pod, snapshot)
+    if top is not None and wording.service_of(pod, snapshot):
+        return wording.edit(what, top)
     ref = top.metadata.controller_ref() if top is not None else None
     if ref is not None and ref.kind == "CronJob":  # The Job keeps the template that it has.
         edit = command("edit", ObjectKey(ref.kind, pod.key.namespace, ref.name))
-        return f"{edit}, then delete its running Job"
+        return Step(f"{what}:", edit, ", then delete its running Job")
     if top is None or top.KIND == "Job":  # Their specs are immutable.
-        return f"{command('delete', (top or pod).key)}, then apply it again"
-    return str(command("edit", top.key))
+        return Step(f"{what}:", command("delete", (top or pod).key), ", then apply it again")
+    return wording.edit(what, top)
+
+
+def restart(pod: Pod, snapshot: Snapshot) -> Command:
+    return wording.compose_command("restart", pod, snapshot) or command("delete", pod.key)
 
 
 def exceeded_quota(failure: Condition) -> str:
@@ -125,12 +144,12 @@ def exceeded_quota(failure: Condition) -> str:
     return released_texts.exceeded_quota(failure.message or "")
 
 
-def of_refusal(quota: str, key: ObjectKey) -> str:
+def of_refusal(quota: str, key: ObjectKey) -> Step:
     """Return the remedy for a workload whose pods or other parts admission refuses."""
     if quota:
         edit = command("edit", ObjectKey("ResourceQuota", key.namespace, quota))
-        return f"ask for less, or raise the quota: {edit}"
-    return f"change it so that the namespace's rules accept it: {command('edit', key)}"
+        return Step("ask for less, or raise the quota:", edit)
+    return Step("change it so that the namespace's rules accept it:", command("edit", key))
 
 
 def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled:
@@ -141,18 +160,25 @@ def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled
     in_use = taken_port(pod, snapshot) if lacks_only_port else None
     if in_use:
         return in_use
-    advice = _UNSCHEDULABLE_SERVICE if wording.service_of(pod, snapshot) else _UNSCHEDULABLE
     reason = f"{scheduled.reason}: {scheduled.message or ''}{port_holder(pod, obstacles, snapshot)}"
-    obstacle = next((code for code in advice if code in obstacles), "Other")
-    remedy = advice[obstacle].format(edit=change(pod, snapshot), why=command("why", pod.key))
+    obstacle = next((code for code in _UNSCHEDULABLE if code in obstacles), "Other")
+    lack, what, other = _UNSCHEDULABLE[obstacle]
+    if service := wording.service_of(pod, snapshot):
+        what = _CHANGE_OF_SERVICE.get(obstacle, what)
     if obstacle == "Requests" and (excess := _excess(pod, snapshot)):
-        lower = f"lower its requests: {change(pod, snapshot)}"
-        if wording.service_of(pod, snapshot):
-            lower = "reserve less for it in the Compose file"
-        remedy = f"{excess}, so add a larger host, or {lower}"
-    if obstacle != "Cordon" and "Cordon" in obstacles:
-        remedy = f"if a cordoned node suits it, run `edgek uncordon NODE`; otherwise {remedy}"
-    return Settled(UNSETTLED, reason, remedy=remedy, causes=causes)
+        what, other = f"{excess}, so {what}", "add a larger host"
+    steps = [change(what, pod, snapshot)] * bool(what)
+    steps += [Step(other.format("services" if service else "pods"))] * bool(other)
+    if obstacle == "Selector":
+        steps.append(Step("label a host:", edgek("label", "node", "NODE", "KEY=VALUE")))
+    if "Cordon" in obstacles:
+        names = [node.key.name for node in snapshot.list(Node) if node.spec.unschedulable]
+        uncordon = edgek("uncordon", names[0] if len(names) == 1 else "NODE")
+        suitable = "if a cordoned host suits it" * (obstacle != "Cordon")
+        steps.insert(0, Step("run", uncordon, condition=suitable))
+    log = (scheduled.message or "") * (obstacle == "Other")
+    told = owners.told(pod, snapshot, f" cannot be placed: {lack}", owners.IS_DOWN, log)
+    return Settled(UNSETTLED, reason, remedy=steps, told=told, causes=causes)
 
 
 def _excess(pod: Pod, snapshot: Snapshot) -> str:
@@ -199,111 +225,145 @@ def unmountable(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
 def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled:
     """Return the verdict, without its reason, for a container that cannot start."""
     state = container.state.waiting or ContainerStateWaiting()
-    reason, message = state.reason, state.message or ""
-    edit, namespace = change(pod, snapshot), pod.key.namespace
-    if reason in (podstate.NO_POINT, podstate.IMAGE_UNDONE, podstate.OVERTAKEN):
-        return Settled(UNSETTLED, remedy=state.fact("remedy"))
-    if reason in start_errors.NO_IMAGE:
-        specs = (*pod.spec.init_containers, *pod.spec.containers)
+    if state.reason == "CrashLoopBackOff":
+        told = owners.of_exit(pod, container, snapshot)
+        return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot), told=told)
+    if state.reason in start_errors.NO_IMAGE:
+        specs = pod.spec.every_container
         image = next((c.image for c in specs if c.name == container.name), None) or container.image
-        remedy = of_failed_pull(pod, snapshot)
-        if image.startswith(LOCAL_IMAGE) or reason == "ErrImageNeverPull":
-            remedy = "bring the image with `edgek image push` or `edgek image import`"
-        known = tuple(found.key for found in snapshot.indexed(Image, "reference", image))
-        if hint := released_texts.split_hint(message)[1]:  # Its node knows more.
-            remedy = hint
-        node, built = snapshot.get(Node, "", pod.spec.node_name or ""), built_for(image, snapshot)
-        if node is not None and not suits(architecture(node), built):
-            move = f"{by_hand(pod, snapshot)}, or " * claims.keeps_data_on_node(pod, snapshot)
-            remedy = f"it is only for {' and '.join(sorted(built))}, so {move}{remedy}"
-        if state.fact("cause") == "UnknownManifest" and (way := _later_image(pod, image, snapshot)):
-            remedy = f"bring that earlier image back, or {way}"
-        elif state.fact("cause") != "RateLimited":
-            remedy += f", or correct its name: {edit}"
-        return Settled(UNSETTLED, remedy=remedy, causes=known, topic=f"image {image}")
-    if limit := start_errors.limit_remedy(start_errors.cause_of(state), pod.spec.node_name):
-        return Settled(UNSETTLED, remedy=limit)
-    cause, kind, name = map(state.fact, ("cause", "kind", "name"))
-    if cause == "MissingObject":
-        where = "" if kind == "RuntimeClass" else f" in the namespace {namespace}"
-        remedy = f"create the {kind} {name}{where}, or correct the name: {edit}"
-        return Settled(UNSETTLED, remedy=remedy, topic=f'{kind} "{name}" not found')
-    if cause == "MissingKey":
-        source = ObjectKey(kind, namespace, name)
         return Settled(
-            UNSETTLED, remedy=f"add the key {state.fact('key')}: {command('edit', source)}"
+            UNSETTLED,
+            remedy=_of_image(pod, image, state, snapshot),
+            told=owners.of_start(pod, container, snapshot, image),
+            causes=tuple(found.key for found in snapshot.indexed(Image, "reference", image)),
+            topic=f"image {image}",
         )
-    if cause == "EmptyVariable":
-        remedy = f"set the label, annotation or key that {name} is read from, or define it: {edit}"
-        return Settled(UNSETTLED, remedy=remedy)
-    if reason == "CrashLoopBackOff":
-        return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot))
-    if cause == "Disk":
-        remedy = f"make its disk available on node {pod.spec.node_name}, and it starts by itself"
-        return Settled(UNSETTLED, remedy=remedy)
-    if cause == "Folder":
-        remedy = f"put the folder back as it was on node {pod.spec.node_name}"
-        if COMPOSE_SERVICE in pod.metadata.labels:
-            remedy += "; or run `edgek compose up -d` in a terminal, which offers another way"
-        return Settled(UNSETTLED, remedy=remedy)
-    host = f"prepare node {pod.spec.node_name} for it"
-    if cause == "CdiSpec":
-        host = f"generate the spec on node {pod.spec.node_name} (see `edgek help devices`)"
-    return Settled(UNSETTLED, remedy=f"{host}, or change what it asks for: {edit}")
+    cause, kind, name = map(state.fact, ("cause", "kind", "name"))
+    return Settled(
+        UNSETTLED,
+        remedy=_of_start(pod, state, snapshot),
+        told=owners.of_start(pod, container, snapshot, ""),
+        topic=f'{kind} "{name}" not found' if cause == "MissingObject" else "",
+    )
 
 
-def _later_image(pod: Pod, image: str, snapshot: Snapshot) -> str:
-    """Say how a pod gets a later image in place of one that has run before, or return ""."""
+def _of_start(pod: Pod, state: ContainerStateWaiting, snapshot: Snapshot) -> str | Step | Steps:
+    edit, host = partial(change, pod=pod, snapshot=snapshot), pod.spec.node_name or ""
+    if state.reason in (podstate.NO_POINT, podstate.IMAGE_UNDONE, podstate.OVERTAKEN):
+        return state.fact("remedy")
+    if limit := start_errors.limit_remedy(start_errors.cause_of(state), host):
+        return limit
+    kind, name, namespace = state.fact("kind"), state.fact("name"), pod.key.namespace
+    otherwise = edit("change what it asks for")
+    match state.fact("cause"):
+        case "MissingObject":
+            where = "" if kind == "RuntimeClass" else f" in the namespace {namespace}"
+            return Step(f"create the {kind} {name}{where}"), edit("correct the name")
+        case "MissingKey" if kind in ("ConfigMap", "Secret"):
+            source = command("edit", ObjectKey(kind, namespace, name))
+            return Step(f"add the key {state.fact('key')}:", source)
+        case "EmptyVariable":
+            source_of = Step(f"set the label, annotation or key that {name} is read from")
+            return source_of, edit("define it")
+        case "Disk":
+            return Step("make its disk available, and it starts by itself", host=host)
+        case "Folder":
+            up = Step(
+                "run", edgek("compose", "up", "-d"), " in a terminal, which offers another way"
+            )
+            back = Step("put the folder back as it was", host=host)
+            return (back, up) if COMPOSE_SERVICE in pod.metadata.labels else back
+        case "CdiSpec":
+            how = edgek("help", "devices")
+            return Step("generate the spec as", how, " shows", host=host), otherwise
+    return Step("provide what it lacks", host=host), otherwise
+
+
+def _of_image(pod: Pod, image: str, state: ContainerStateWaiting, snapshot: Snapshot) -> Steps:
+    edit, host = partial(change, pod=pod, snapshot=snapshot), pod.spec.node_name or ""
+    if state.fact("cause") == "UnknownManifest" and (later := _later_image(pod, image, snapshot)):
+        return Step("bring that earlier image back"), later
+    if "problem" not in state.facts:
+        steps = of_failed_pull(pod, image, state.message or "", edit(advice.CORRECT_NAME))
+        steps = steps[:1] if state.fact("cause") == "RateLimited" else steps
+    elif COMPOSE_SERVICE in pod.metadata.labels:
+        steps = advice.steps(image, state.facts, edit, host=host, keep="set `pull_policy: missing`")
+    else:
+        registry = image_names.full(image).partition("/")[0]
+        log_in = login(registry, pod.metadata, pull_secret_names(pod, snapshot))
+        steps = advice.steps(image, state.facts, edit, host=host, login=log_in)
+    node, built = snapshot.get(Node, "", host), built_for(image, snapshot)
+    if node is None or suits(architecture(node), built):
+        return steps
+    if claims.keeps_data_on_node(pod, snapshot):
+        steps = (Step(by_hand(pod, snapshot)), *steps)
+    only = f"it is only for {' and '.join(sorted(built))}, so"
+    return evolve(steps[0], sentence=f"{only} {steps[0].sentence}"), *steps[1:]
+
+
+def of_failed_pull(pod: Pod, image: str, message: str, correct: Step) -> Steps:
+    """Return the steps for an error that has no facts. Its node's hint is one plain step."""
+    error, hint = released_texts.split_hint(message)
+    if not hint and image.startswith(LOCAL_IMAGE):
+        hint = "bring the image with `edgek image push` or `edgek image import`"
+    host = (pod.spec.node_name or "") * advice.is_of_host(image, error)
+    own = Step(hint or "check the registry and its login", host=host)
+    is_service = COMPOSE_SERVICE in pod.metadata.labels
+    return (correct, own) if is_service and advice.is_refusal(image, error) else (own, correct)
+
+
+def _later_image(pod: Pod, image: str, snapshot: Snapshot) -> Step | None:
+    """Say how a pod gets a later image in place of one that has run before."""
     from edgek.projects.updates.records import undone  # An idle agent does not load it.
 
     workload = top_workload(pod, snapshot)
     if not isinstance(workload, Workload):
-        return ""
+        return None
     update = update_of(workload)
     if (update and update.state == ROLLED_BACK) or undone.named_by(workload, snapshot):
-        return f"run the later version again: {command('rollout retry', workload.key)}"
+        return Step("run the later version again:", wording.retry(workload))
     if image in digests.every(workload):
-        return f"take the newest image of its tag: {command('update', workload.key)}"
-    return ""
+        return Step("take the newest image of its tag:", wording.update(workload))
+    return None
 
 
-def of_failed_pull(pod: Pod, snapshot: Snapshot) -> str:
-    """Return what to check after a pull has failed, if the node has no advice."""
-    login = "its login" if wording.service_of(pod, snapshot) else "imagePullSecrets"
-    return f"check the registry and {login}"
-
-
-def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot, *, last: bool = False) -> str:
+def of_exit(
+    pod: Pod, container: ContainerStatus, snapshot: Snapshot, *, last: bool = False
+) -> Step:
     """Return the remedy for a container that ended badly. With `last`, it is not restarted."""
-    ended = container.state.terminated or container.last_state.terminated
+    ended, host = container.state.terminated or container.last_state.terminated, pod.spec.node_name
     if ended is not None and ended.reason == "OOMKilled":
-        return f"raise its memory limit: {change(pod, snapshot)}"
+        return change("raise its memory limit", pod, snapshot)
     cause = start_errors.cause_of(ended) if ended is not None and ended.started_at is None else ""
     if cause == start_errors.CDI_REJECTED:
-        return f"Podman on node {pod.spec.node_name} rejects the CDI spec: see `edgek help devices`"
+        return Step("Podman rejects the CDI spec: see", edgek("help", "devices"), host=host or "")
     if cause:
-        own = f"it cannot start, so check its command and its mounts: {change(pod, snapshot)}"
-        return start_errors.limit_remedy(cause, pod.spec.node_name) or own
-    return f"read why it exits: {wording.logs(pod, container.name, snapshot, previous=not last)}"
+        own = change("it cannot start, so check its command and its mounts", pod, snapshot)
+        return start_errors.limit_remedy(cause, host or "") or own
+    return Step(
+        "read why it exits:", wording.logs(pod, container.name, snapshot, previous=not last)
+    )
 
 
-def _of_eviction(pod: Pod, snapshot: Snapshot) -> str:
-    edit = change(pod, snapshot)
+def _of_eviction(pod: Pod, snapshot: Snapshot) -> Step:
+    host = pod.spec.node_name or ""
     if limit := released_texts.exceeded_storage(pod.status.message or ""):
-        return f"have it write less, keep its files in a claim, or raise its {limit}: {edit}"
+        what = f"have it write less, keep its files in a volume, or raise its {limit}"
+        return change(what, pod, snapshot)
     if pod.metadata.controller_ref() is None:
-        return f"end the shortage on node {pod.spec.node_name}; then {edit}"
-    return f"it is replaced by itself; if that repeats, see `edgek why node/{pod.spec.node_name}`"
+        return Step("end the shortage", host=host, then=change("run it anew", pod, snapshot))
+    return Step("it is replaced by itself; if that repeats, see", edgek("why", f"node/{host}"))
 
 
-def of_failure(pod: Pod, snapshot: Snapshot) -> str:
+def of_failure(pod: Pod, snapshot: Snapshot) -> Step:
     if podstate.is_evicted(pod):
         return _of_eviction(pod, snapshot)
-    ended = (
-        c for c in podstate.container_statuses(pod) if (t := c.state.terminated) and t.exit_code
-    )
-    first = [f"{of_exit(pod, c, snapshot, last=True)}; then " for c in ended][:1]
-    return f"{''.join(first)}remove the failed pod: {command('delete', pod.key)}"
+    what = "start it anew:" if wording.service_of(pod, snapshot) else "remove the failed pod:"
+    remove = Step(what, restart(pod, snapshot))
+    for container in podstate.container_statuses(pod):
+        if container.state.terminated and container.state.terminated.exit_code:
+            return evolve(of_exit(pod, container, snapshot, last=True), then=remove)
+    return remove
 
 
 def of_absence(node: str, snapshot: Snapshot) -> str:
@@ -327,18 +387,18 @@ def being_replaced(snapshot: Snapshot) -> list[str]:
     return sorted(node for node in nodes if is_removed(node, snapshot))
 
 
-def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> str:
-    """Return "" unless the pod waits for a Compose service that is stopped."""
+def of_stopped_dependency(pod: Pod, snapshot: Snapshot) -> Step | None:
+    """Return None unless the pod waits for a Compose service that is stopped."""
     statuses = pod.status.container_statuses
     if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in statuses):
         for _, name, _ in entries(pod.metadata.annotations, DEPENDS_ON):
             if (peer := snapshot.get(Deployment, pod.key.namespace, name)) and not peer.desired():
-                return f"{name} is stopped; start it: {wording.start(peer, snapshot)}"
-    return ""
+                return Step(f"{name} is stopped; start it:", wording.start(peer, snapshot))
+    return None
 
 
-def of_unready(pod: Pod, snapshot: Snapshot) -> str:
-    statuses = pod.status.container_statuses
+def of_unready(pod: Pod, snapshot: Snapshot) -> Steps:
+    is_service = bool(wording.service_of(pod, snapshot))
     every = podstate.container_statuses(pod)
     unready = {c.name: c for c in every if c.state.running and not c.ready}
     for spec in (*pod.spec.init_containers, *pod.spec.containers):
@@ -346,13 +406,16 @@ def of_unready(pod: Pod, snapshot: Snapshot) -> str:
             starts = spec.startup_probe if not unready[spec.name].started else None
             if probe := starts or spec.readiness_probe:
                 logs = wording.logs(pod, spec.name, snapshot)
-                return (
-                    f"it is ready when {probe_condition(probe)}; read `{logs}`, or correct the "
-                    f"probe: {change(pod, snapshot)}"
-                )
-    if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in statuses):
-        return f"find what keeps the other container: edgek get pods{namespace_flag(pod.key)}"
-    return f"see what it waits for: {command('why', pod.key)}"
+                read = Step(f"it is ready when {probe_condition(probe)}; read", logs)
+                check = "health check" if is_service else "probe"
+                return read, change(f"correct the {check}", pod, snapshot)
+    if any(c.state.waiting and c.state.waiting.reason == AWAITS for c in every):
+        pods = edgek("get", "pods", *namespace_words(pod.key))
+        listing = edgek("compose", "-p", pod.key.namespace, "ps") if is_service else pods
+        return (Step("find what keeps the other container:", listing),)
+    doctor = Step("check the host with", sudo_edgek("doctor"), host=pod.spec.node_name or "")
+    events = Step("see what it waits for:", command("events --for", pod.key))
+    return (doctor,) if is_service else (events, doctor)
 
 
 def probe_condition(probe: Probe) -> str:

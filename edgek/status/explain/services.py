@@ -10,12 +10,13 @@ from edgek.api.kinds.pod import HEALTHY
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.steps import Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.findings import top_workload
 from edgek.controllers.settled import SETTLED, UNSETTLED, Settled, seconds_since
 from edgek.projects import wording
-from edgek.status.explain import remedies
+from edgek.status.explain import owners, remedies
 
 
 def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
@@ -34,19 +35,24 @@ def failure(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     for c in pod.status.container_statuses:
         if (end := c.state.terminated) and end.exit_code and podstate.has_ended(pod, c):
             title = wording.container_title(pod, c.name, snapshot)
+            told, age_s = owners.of_exit(pod, c, snapshot), seconds_since(end.finished_at, now)
             if end.reason == podstate.SIGNALLED:
                 name = wording.service_of(pod, snapshot, c.name) or c.name
-                start = f"to run it again: edgek compose -p {pod.key.namespace} start {name}"
-                age_s = seconds_since(end.finished_at, now)
-                return Settled(UNSETTLED, f"{title} was killed", age_s, remedy=start)
+                start = edgek("compose", "-p", pod.key.namespace, "start", name)
+                again = Step("to run it again:", start)
+                return Settled(UNSETTLED, f"{title} was killed", age_s, remedy=again, told=told)
             how = " (OOMKilled)" if end.reason == "OOMKilled" else ""
             reason = f"{title} ended with exit code {end.exit_code}{how}"
             reason += ", and its `restart` setting does not start it again"
-            remedy, top = remedies.of_exit(pod, c, snapshot, last=True), top_workload(pod, snapshot)
+            steps, top = (
+                [remedies.of_exit(pod, c, snapshot, last=True)],
+                top_workload(pod, snapshot),
+            )
             if isinstance(top, Workload) and top.REVISIONED:
                 restart = wording.compose_command("restart", pod, snapshot, c.name)
-                remedy += f"; to run it again: {restart or command('rollout restart', top.key)}"
-            return Settled(UNSETTLED, reason, seconds_since(end.finished_at, now), remedy=remedy)
+                restart = restart or command("rollout restart", top.key)
+                steps.append(Step("run it again:", restart))
+            return Settled(UNSETTLED, reason, age_s, remedy=steps, told=told)
     return None
 
 
@@ -55,10 +61,24 @@ def _unhealthy(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     sick = [c.name for c in pod.status.container_statuses if c.state.running and not c.ready]
     if found is None or not sick:
         return None
-    logs = wording.logs(pod, sick[0], snapshot)
-    remedy = f"read `{logs}`, or correct its `healthcheck`; a slow start needs a `start_period`"
+    remedy = (
+        Step("read", wording.logs(pod, sick[0], snapshot)),
+        Step("correct its `healthcheck`; a slow start needs a `start_period`"),
+    )
     since_s = seconds_since(found.last_transition_time, now)
-    return Settled(UNSETTLED, found.message or "", since_s, remedy=remedy)
+    told = owners.told(
+        pod, snapshot, " is unhealthy", "It keeps running.", found.message or "", sick[0]
+    )
+    return Settled(UNSETTLED, found.message or "", since_s, remedy=remedy, told=told)
+
+
+def _by_container(snapshot: Snapshot) -> dict[tuple[str, str], list[Pod]]:
+    """Return the active pods by their namespace and the name of each container."""
+    found: dict[tuple[str, str], list[Pod]] = {}
+    for pod in filter(podstate.is_active, snapshot.list(Pod)):
+        for spec in pod.spec.containers:
+            found.setdefault((pod.key.namespace, spec.name), []).append(pod)
+    return found
 
 
 def _held_up(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
@@ -67,12 +87,9 @@ def _held_up(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     waiting = {name for name, it in states.items() if it and it.reason == podstate.AWAITS}
     needs = entries(pod.metadata.annotations, DEPENDS_ON)
     awaited = {other for name, other, goal in needs if name in waiting and goal == "healthy"}
-    for peer in snapshot.list(Pod, pod.key.namespace) if awaited else ():
-        names = podstate.is_active(peer) and awaited & {c.name for c in peer.spec.containers}
-        if not names:
-            continue
-        verdict = failure(peer, snapshot, now) or _unhealthy(peer, snapshot, now)
-        if verdict:
-            reason = f"it waits for {min(names)} to become healthy: {verdict.reason}"
-            return evolve(verdict, reason=reason, causes=(peer.key,))
+    for name in sorted(awaited):
+        for peer in snapshot.derived(_by_container).get((pod.key.namespace, name), ()):
+            if verdict := failure(peer, snapshot, now) or _unhealthy(peer, snapshot, now):
+                reason = f"it waits for {name} to become healthy: {verdict.reason}"
+                return evolve(verdict, reason=reason, causes=(peer.key,))
     return None

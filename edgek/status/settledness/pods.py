@@ -12,6 +12,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import HOLD
 from edgek.api.pod import Pod
+from edgek.api.steps import Step
 from edgek.api.stored.update_record import group_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache import claims
@@ -19,6 +20,7 @@ from edgek.cluster.cache.history import CYCLES
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.findings import CRASHES, HANDOVER_S, NOT_A_CRASH, top_workload, unready_since
 from edgek.controllers.workloads.replicaset import SLOT
+from edgek.projects import wording
 
 READINESS_WINDOW_S = 600.0
 CRASH_WINDOW_S = 1800.0
@@ -94,6 +96,8 @@ def _lost_readiness(pod: Pod, prev: Pod, snapshot: Snapshot, at: float) -> None:
             "find out why its readiness probe fails, or raise the probe's failureThreshold or "
             "timeoutSeconds"
         )
+        if logs := wording.compose_command("logs", pod, snapshot, failing[0]):
+            series.remedy = Step("read", logs), Step("raise the `retries` of its `healthcheck`")
         series.add(at)
 
 
@@ -133,7 +137,7 @@ def _ended(pod: Pod, before: Pod, by: Deleter, snapshot: Snapshot, at: float) ->
     where = f"on {pod.spec.node_name}" if pod.spec.node_name else "without a node"
     if podstate.is_terminal(pod):
         cause = ": ".join(filter(None, (pod.status.reason or "Failed", pod.status.message)))
-        series.remedy = "give the pods the resources that they use, or make room on the node"
+        series.remedy = "give it the resources that it uses, or make room on its host"
     else:
         cause = "deleted"
         series.remedy = "stop what deletes them; `edgek events` shows preemptions and taints"

@@ -10,7 +10,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.steps import Command, Expanded, Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Cause, Told
-from edgek.status.words import backups, data, general, renames, services, terms
+from edgek.status.words import backups, data, general, renames, terms
 from edgek.status.words.concerns import source_of
 from edgek.status.words.draft import Draft
 from edgek.util.classes import evolve
@@ -18,7 +18,6 @@ from edgek.util.classes import evolve
 # For a cause in a project, the first that returns a draft counts.
 _WRITERS: tuple[Callable[[Cause, Snapshot, float], Draft | None], ...] = (
     renames.draft,
-    services.draft,
     data.draft,
 )
 
@@ -28,7 +27,10 @@ def retold(cause: Cause, projects: list[str], snapshot: Snapshot, now: float) ->
         return cause
     if cause.source.namespace:
         drafts = (write(cause, snapshot, now) for write in _WRITERS)
-        draft = next(filter(None, drafts), None) or general.draft(cause, snapshot)
+        draft = next(filter(None, drafts), None)
+        if draft is None and cause.source.kind in ("Pod", "ReplicaSet", "Deployment", "Job"):
+            return cause
+        draft = draft or general.draft(cause, snapshot)
     else:
         draft = _of_site(cause, projects, snapshot)
     names = {"edgek", *terms.own_names(projects, snapshot)}

@@ -21,7 +21,7 @@ from tests.support.polling import until
 
 REGISTRY = "10.90.0.1:5000"  # on the first host
 IMAGE = f"{REGISTRY}/app:latest"
-RETRY = "edgek rollout retry deployment/app -n shop"
+RETRY = "edgek compose up -d --retry"
 COMPOSE = f"""\
 services:
   app: {{image: "{IMAGE}", restart: always, stop_grace_period: 0s, volumes: ["db:/db"]}}
@@ -126,6 +126,7 @@ def test_a_restore_stops_no_service_whose_image_is_gone(node: Node, tmp_path: Pa
     run("edgek compose up -d", 1)
     for _ in range(2):  # A retry may only release the image, and then names the update.
         (remedy,) = re.findall(r"earlier image back, or .*: (edgek .*)", status())
-        if node.run(*shlex.split(remedy), check=False, timeout=300).returncode == 0:
+        words = ("env", "-C", str(folder), *shlex.split(remedy))
+        if node.run(*words, check=False, timeout=300).returncode == 0:
             break
     until(lambda: state(node) == ["two", "monday"], "the later version runs again", 180)

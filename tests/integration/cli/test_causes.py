@@ -16,7 +16,9 @@ from tests.support.server.serverkit import serving
 
 HINT = "import it with `edgek image import FILE`"
 NOW = "The Deployment has 0 ready pods."
-NEXT = f"Next: {HINT}, or correct its name: edgek edit deployment/web."
+NEXT = f"Next: {HINT}."
+MORE = "`edgek why deployment.apps/web` has the other choices."
+AFFECTS = "affects: service/web"
 
 
 @pytest.fixture
@@ -40,7 +42,7 @@ async def test_one_missing_image_beside_21_rollouts(bench, tmp_path):
         assert page[1].endswith("Unsettled: 1 problem and 21 changes in progress, listed below")
         assert page[3].startswith("Unsettled  deployment.apps/web: pod web-")
         assert r"not found\nSettled  \x1b[2J" in page[3]
-        assert [line.strip() for line in page[4:7]] == [NOW, NEXT, "affects: service/web"]
+        assert [line.strip() for line in page[4:7]] == [NOW, f"{NEXT} {MORE}", AFFECTS]
         assert len([line for line in page[7:] if line]) == 21
         assert (await edgek("status", "--all")).count("replicaset.apps/") == 22
 

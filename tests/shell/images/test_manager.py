@@ -133,10 +133,8 @@ async def test_a_pull_that_hears_nothing_is_given_up_and_says_so(world, autojump
     assert not world.got
     await trio.sleep(2)
     words = f"the registry sent nothing for {STALLED_S:g}s"
-    words += (
-        " (hint: check the name, or run `edgek image push reg/a:1` or `edgek image import FILE`"
-    )
-    words += " on this host)"
+    words += " (hint: correct the image's name; if it is your own, run `edgek image push reg/a:1`"
+    words += ", or run `edgek image import FILE`)"
     assert world.got == {"reg/a:1": f"ErrImagePull: {words}"}
     assert world.told[-1] == ("Failed", f'Failed to pull image "reg/a:1": {words}')
 

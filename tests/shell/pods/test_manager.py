@@ -424,8 +424,8 @@ async def test_a_compose_service_is_told_how_to_log_in(tmp_path, autojump_clock)
         rig.create(doc)
         await rig.until(lambda: "ErrImagePull" in str(rig.status("web")))
         for said in (str(rig.status("web")), str(rig.events("Failed"))):
-            assert "docker-registry login-1 -n default --docker-server example.org" in said
-            assert "`edgek patch sa/default -n default -p " in said
+            assert "if it is private, store a login as `edgek help images` shows" in said
+        assert "'problem': 'Denied'" in str(rig.status("web"))
 
 
 async def test_image_policies(tmp_path, autojump_clock):

@@ -10,7 +10,7 @@ from edgek.agent.configload import load
 from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.host.runtime.podman import registry_config
-from edgek.images.advice import advice
+from edgek.images.advice import diagnosis, hint
 from edgek.util import outbound
 from edgek.util.http_client import Client, HTTPError
 
@@ -77,11 +77,13 @@ def test_podmans_file_is_private_and_goes_with_the_setting(tmp_path, monkeypatch
 
 
 def test_a_failed_pull_names_the_setting(monkeypatch):
-    image = "far.test/app:1"
-    assert "set http_proxy" in advice(image, "connect: network is unreachable", ())
-    assert "proxy" not in advice(image, "manifest unknown", ())
+    def advice(error):
+        return hint("far.test/app:1", diagnosis("far.test/app:1", error))
+
+    assert "set http_proxy" in advice("connect: network is unreachable")
+    assert "proxy" not in advice("manifest unknown")
     monkeypatch.setattr(outbound, "_current", CONFIG.proxy())
-    assert "user and password" in advice(image, "Unauthorized", ())
+    assert "user and password" in advice("Unauthorized")
 
 
 async def test_a_proxy_that_hangs_up_is_named():

@@ -117,7 +117,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
         raise Failure("interrupted", hint, code=INTERRUPTED) from None
     finally:
         signal.signal(signal.SIGHUP, on_hangup)
-    _wait_started(context, started, no_deps=True)
+    _wait_started(context, started, is_restart=True)
 
 
 @click.command()
@@ -270,7 +270,7 @@ def _wait_started(
     names: Sequence[str],
     *,
     healthy: bool = False,
-    no_deps: bool = False,
+    is_restart: bool = False,
     timeout_s: int = 0,
 ) -> None:
     """Wait for the services to start, and report each. Raises Failure."""
@@ -280,7 +280,9 @@ def _wait_started(
         for name in names:
             progress.report(context, name, "Started")
     elif names:
-        wait = waiting.StartWait(context, names, healthy=names if healthy else (), no_deps=no_deps)
+        wait = waiting.StartWait(
+            context, names, healthy=names if healthy else (), no_deps=is_restart, watches=is_restart
+        )
         wait.run(timeout_s)
 
 

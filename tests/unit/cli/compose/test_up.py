@@ -55,6 +55,20 @@ def test_a_crash_after_the_start_fails_only_a_wait_for_health():
         wait(healthy=["my_app"]).step(reports(Stage.UNHEALTHY))
 
 
+def test_a_restart_does_not_say_started_of_a_service_that_crashes_at_once(capsys, monkeypatch):
+    monkeypatch.setattr(StartWait, "_lasted_s", lambda *_: 0.0)
+    waiting = wait(watches=True)
+    assert not waiting.step(reports(Stage.HEALTHY))
+    crashed = Report("Deployment", "my-app", ["my-app"], Start(Stage.UNHEALTHY, exit_code=3))
+    assert waiting.step([crashed])
+    said = capsys.readouterr().err
+    assert "Exited (3); to read why: edgek compose -p shop logs my_app" in said
+    assert "Started" not in said
+    monkeypatch.setattr(StartWait, "_lasted_s", lambda *_: 2.0)
+    assert wait(watches=True).step(reports(Stage.HEALTHY))
+    assert "my_app  Started" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize(("age_s", "is_named"), [(0, True), (3600, False)])
 def test_only_a_point_of_this_command_is_called_taken(capsys, age_s, is_named):
     wait().step(reports(Stage.UPDATING, point="point-1", point_age_s=age_s))

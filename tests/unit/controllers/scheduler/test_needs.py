@@ -66,8 +66,8 @@ def test_a_pod_waits_for_its_grant_and_is_warned_after_a_revocation(bench):
     apply(bench, PRIVILEGED)
     assert verdict(bench).state == "Unsettled"
     assert "3 node(s) lacked a grant for privileged containers" in verdict(bench).reason
-    assert verdict(bench).remedy == "on node n1 or n2 or n3, run `sudo edgek host privileged`"
-    assert verdict(bench).remedy in why(bench)
+    assert verdict(bench).remedy == "on host n1, run `sudo edgek host privileged`"
+    assert "on node n1 or n2 or n3, run `sudo edgek host privileged`" in why(bench)
 
     grant(bench, "n3", Grant(type="privileged"))
     assert bench.pods()[0].spec.node_name == "n3"
@@ -86,13 +86,13 @@ def test_a_pod_that_names_its_node_is_unsettled_while_it_waits(bench):
     statuses = (ContainerStatus(name="c", image="i", state=state),)
     bench.commit(*put_status(pod, attrs.evolve(pod.status, container_statuses=statuses)))
     assert verdict(bench).state == "Unsettled"
-    assert verdict(bench).remedy == "on node n2, run `sudo edgek host host-network`"
+    assert verdict(bench).remedy == "on host n2, run `sudo edgek host host-network`"
 
 
 def test_the_command_is_for_a_node_that_the_pod_selects(bench):
     grant(bench, "n3", Grant(type="privileged"))
     apply(bench, PRIVILEGED, nodeSelector={"kubernetes.io/hostname": "n2"})
-    assert verdict(bench).remedy == "on node n2, run `sudo edgek host privileged`"
+    assert verdict(bench).remedy == "on host n2, run `sudo edgek host privileged`"
 
 
 @pytest.mark.parametrize(("level", "placed"), [("2", "n2"), ("3", None)])
@@ -157,7 +157,7 @@ def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     status = ContainerStatus(name="c", state=waits, last_state=ContainerState(terminated=rejected))
     assert start_errors.waits_for_a_person(ContainerStateWaiting(message=stale))
     assert "edgek help devices" in remedies.waiting(pod, status, bench.snapshot).remedy
-    assert "rejects the CDI spec" in remedies.of_exit(pod, status, bench.snapshot)
+    assert "rejects the CDI spec" in remedies.of_exit(pod, status, bench.snapshot).text()
 
 
 @pytest.mark.parametrize(

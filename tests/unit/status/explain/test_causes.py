@@ -72,7 +72,7 @@ def test_a_missing_image_is_one_cause_with_its_whole_hint_as_the_remedy(bench):
     missing, rollout = bench.summary().causes
     assert (missing.state, missing.key, missing.source.kind) == (UNSETTLED, WEB, "Pod")
     assert missing.reason == "container c is in ErrImagePull: not found"
-    assert missing.remedy == f"{hint}, or correct its name: edgek edit deployment/web"
+    assert missing.remedy == f"{hint}, or correct the image's name: edgek edit deployment/web"
     assert missing.affects == (WEB._replace(name="web2"), ROUTE, SERVICE)
     assert (rollout.state, rollout.key.name) == (SETTLING, "other")
 

@@ -162,7 +162,7 @@ def test_a_cordoned_node_is_the_first_remedy_beside_other_refusals(bench, other)
     alone = remedy(other)
     both = remedy(f"Cordon {other}")
     assert "uncordon" not in alone
-    assert both.endswith(f"run `edgek uncordon NODE`; otherwise {alone}")
+    assert both.endswith(f"run `edgek uncordon NODE`, or {alone}")
 
 
 def test_surplus_pods_are_not_counted_as_updated(bench):

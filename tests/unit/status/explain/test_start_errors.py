@@ -42,12 +42,12 @@ def test_the_remedy_names_the_limit(message, words, is_released):
     (pod,) = bench.pods()
     ended = ContainerStateTerminated(exit_code=128, reason="StartError", **said)
     status = ContainerStatus(name="c", last_state=ContainerState(terminated=ended))
-    remedy = remedies.of_exit(pod, status, bench.snapshot)
+    remedy = remedies.of_exit(pod, status, bench.snapshot).text()
     assert start_errors.waits_for_a_person(ContainerStateWaiting(**said)) == bool(words)
     if not words:
         assert "check its command" in remedy
         return
-    assert remedy.startswith(f"node {pod.spec.node_name} has reached its limit on ")
+    assert remedy.startswith(f"on host {pod.spec.node_name}, the limit on ")
     assert words in remedy
     waits = ContainerStateWaiting(reason="ContainerCreating", **said)
     status = ContainerStatus(name="c", state=ContainerState(waiting=waits))

@@ -21,7 +21,7 @@ from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.client.causes import message_lines
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.storage import losses
-from edgek.images.advice import advice
+from edgek.images import advice
 from edgek.server.native import insight
 from edgek.status.behaviours.registry import summary
 from edgek.status.notifications import record
@@ -115,16 +115,18 @@ def test_a_crash_quotes_the_output_as_it_is():
         ("app:1", "manifest unknown", "correct the image's name in the Compose file, and run"),
         ("app:1", "access is denied", "correct the image's name in the Compose file, and run"),
         ("localhost/app:1", "refused", "correct the image's name in the Compose file, and run"),
-        ("app:1", "lookup r.io: connection refused", "check that the host can resolve and reach"),
-        ("app:1", "lookup r.io: server misbehaving", "check that the host can resolve and reach"),
+        ("app:1", "lookup r.io: connection refused", "on host n2, check that the host can"),
+        ("app:1", "lookup r.io: server misbehaving", "on host n2, check that the host can"),
         ("app:1", "toomanyrequests", "wait for the rate limit to end."),
-        ("app:1", "unknown authority", "add registry_cas"),
+        ("app:1", "unknown authority", "on host n2, add registry_cas"),
     ],
 )
 def test_the_step_for_a_missing_image_follows_from_the_error(image, error, step):
     cluster = site()
-    text = f'Back-off pulling image "{image}": {error} (hint: {advice(image, error, ())})'
-    report(cluster, state={"waiting": {"reason": "ImagePullBackOff", "message": text}})
+    facts = advice.diagnosis(image, error)
+    text = f'Back-off pulling image "{image}": {error} (hint: {advice.hint(image, facts)})'
+    waiting = {"reason": "ImagePullBackOff", "message": text, "facts": facts}
+    report(cluster, state={"waiting": waiting})
     message = told(cluster)
     assert message["happened"] == "Service my_db of default cannot get the image app:1."
     assert message["log"] == [error]
@@ -140,7 +142,7 @@ def test_a_taken_port_is_changed_in_the_file():
         "It does not run.",
         "Next: publish another port in the Compose file, and run `edgek compose up -d`.",
         "Other choices:",
-        "  - Stop it.",
+        "  - Publish another port, or stop it.",
     ]
 
 
@@ -367,13 +369,11 @@ def test_a_service_that_waits_for_the_one_at_fault_is_named():
     assert told(cluster)["now"] == "It does not start again by itself. Service web waits for it."
 
 
-def test_a_step_that_follows_every_choice_is_part_of_the_next_step():
+def test_a_hosts_hint_is_not_split_and_ends_with_the_restart():
     cluster = site()
     hint = "grant it, or mount it read-only; then restart it"
     text = f"container my-db cannot write to /mnt/pool (hint: {hint})"
     closed = {"type": FOLDERS_WRITABLE, "status": "False", "message": text}
     report(cluster, [closed], state={"running": {}})
-    message = told(cluster)
-    restart = "; then restart it: `edgek compose -p default restart my_db`"
-    assert f"grant it{restart}" in message["next"]
-    assert f"Mount it read-only{restart}" in message["choices"][0]
+    message = message_of(*causes(cluster), cluster.snapshot, cluster.now)
+    assert message["next"] == f"{hint}: `edgek compose -p default restart my_db`."

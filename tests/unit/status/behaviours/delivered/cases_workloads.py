@@ -245,7 +245,7 @@ CASES = (
            "to become ready", state="Settling"),
     of_pod("`resources`, `nodeSelector`", NO_NODE,
            steps(lambda c: c.away("n2"), applied(pod(resources={"requests": {"cpu": 99}}))),
-           "Insufficient cpu", "add a larger host, or lower its requests", healthy=applied()),
+           "Insufficient cpu", "so lower its requests", healthy=applied()),
     of_pod("`resources`, `nodeSelector`", NO_NODE,
            steps(lambda c: c.away("n2"), applied(pod(on("n2")))), "Unschedulable",
            healthy=applied(), causes=("Node",)),

@@ -1,0 +1,92 @@
+"""The steps for pods, Jobs and images name their host, and never lead back to their message."""
+
+import json
+
+import pytest
+
+from edgek.api.advice import login
+from edgek.api.core import Node
+from edgek.api.meta import ObjectMeta
+from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.cluster.store.api import PutStatus
+from edgek.images import advice
+from edgek.status.behaviours.registry import summary
+from edgek.status.words.translate import message_of
+from tests.support.objects import storagekit as kit
+
+IMAGE, PLAIN = "reg.lan:5000/app:1", "http: server gave HTTP response to HTTPS client"
+
+
+def advice_of(cluster):
+    (cause,) = summary(cluster.snapshot, cluster.now).causes
+    return message_of(cause, cluster.snapshot, cluster.now)
+
+
+def without_image(error, *, has_facts=True):
+    cluster = kit.three_nodes()
+    spec = {"nodeName": "n2", "containers": [{"name": "c", "image": IMAGE}]}
+    cluster.apply(kit.manifest("Pod", "web", spec=spec))
+    facts = advice.diagnosis(IMAGE, error)
+    waiting = {"reason": "ErrImagePull", "message": f"{error} (hint: do this, or do that)"}
+    status = {"name": "c", "state": {"waiting": waiting | {"facts": facts if has_facts else {}}}}
+    (pod,) = cluster.live()
+    cluster.commit(PutStatus(pod.key, {"phase": "Pending", "containerStatuses": [status]}))
+    return advice_of(cluster)["steps"]
+
+
+def test_a_registry_is_trusted_on_the_host_that_pulls():
+    first = without_image(PLAIN)[0]
+    assert first["host"] == "n2"
+    assert 'on host n2, add registries_insecure = ["reg.lan:5000"]' in first["text"]
+
+
+def test_an_older_members_hint_is_one_plain_step_on_its_host():
+    first = without_image(PLAIN, has_facts=False)[0]
+    assert first == {"text": "on host n2, do this, or do that", "command": [], "host": "n2"}
+    assert not without_image("manifest unknown", has_facts=False)[0]["host"]
+
+
+def test_a_login_is_made_for_the_pods_registry_and_namespace():
+    create = " ".join(without_image("unauthorized")[1]["command"])
+    assert "docker-registry login-1 -n default --docker-server reg.lan:5000" in create
+
+
+def test_a_services_login_keeps_those_of_its_account():
+    meta = ObjectMeta(name="web", namespace="shop", labels={COMPOSE_SERVICE: "web"})
+    refs = json.loads(login("reg.lan", meta, ["old"]).then.command.words[-1])
+    assert refs == {"imagePullSecrets": [{"name": "old"}, {"name": "login-2"}]}
+
+
+def test_an_images_name_does_not_become_an_option():
+    steps = advice.steps("--all", {"problem": "Missing"}, advice.Step)
+    assert not any("--all" in step.command.words for step in steps)
+
+
+@pytest.mark.parametrize("keeps_pod", [True, False])
+def test_a_failed_job_does_not_advise_its_own_explanation(keeps_pod):
+    cluster = kit.three_nodes()
+    template = {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "a"}]}}
+    spec = {"backoffLimit": 0, "template": template}
+    cluster.apply(kit.manifest("Job", "export", "batch/v1", spec=spec))
+    cluster.serve()
+    (pod,) = cluster.live()
+    cluster.fail_pod(pod)
+    cluster.advance(5)
+    if not keeps_pod:
+        cluster.delete(type(pod), pod.key.name)
+        cluster.serve()
+    message = advice_of(cluster)
+    assert "edgek why" not in str(message)
+    expected = f"edgek logs {pod.key.name}" if keeps_pod else "edgek delete job/export"
+    assert message["command"] == expected
+
+
+def test_a_cordon_is_lifted_by_the_hosts_name():
+    cluster = kit.three_nodes()
+    doc = cluster.doc(Node, "n2", "")
+    cluster.apply(json.dumps(doc | {"spec": {"unschedulable": True}}))
+    selector = {"kubernetes.io/hostname": "n2"}
+    spec = {"nodeSelector": selector, "containers": [{"name": "c", "image": "a"}]}
+    cluster.apply(kit.manifest("Pod", "web", spec=spec))
+    cluster.settle()
+    assert advice_of(cluster)["command"] == "edgek uncordon n2"
