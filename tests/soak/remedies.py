@@ -13,7 +13,7 @@ PLACEHOLDER = re.compile(r"\b[A-Z]{4,}\b")
 # These only show something, excuse an absence, or give up data, a host or a version.
 NOT_FOLLOWED = re.compile(
     "why|logs|describe|edit|delete|volume recover|node (remove|failover)|rollout (undo|accept)"
-    "|project (history|restore|delete-point)|compose -p [^ ]+ logs|label node"
+    "|project (history|restore|delete-point)|compose -p [^ ]+ logs|label node|update .* --accept"
 )
 DISMISSALS = ("dismiss", "project dismiss")
 
@@ -31,7 +31,8 @@ def commands_in(cause: dict[str, Any]) -> list[str]:
 def is_only_to_wait(status: Status) -> bool:
     """Return whether the one problem is a failed image, which only its publisher can mend."""
     problems = [cause for cause in status.causes if cause["state"] != "Warning"]
-    return len(problems) == 1 and problems[0]["remedy"].startswith("wait for a newer image")
+    waits = ("wait for a newer image", "stay on this version")
+    return len(problems) == 1 and problems[0]["remedy"].startswith(waits)
 
 
 def follow(owner: Owner, status: Status, *, has_waited: bool) -> bool:
