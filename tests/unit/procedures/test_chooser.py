@@ -58,6 +58,7 @@ def point(index, standing="Good", store="backup", **more):
         "sizeBytes": 4096 if standing == "Doubtful" else MIB,
         "foreign": False,
         "problem": "",
+        "reason": "",
         "partial": False,
         "lacks": [],
         **more,
