@@ -122,16 +122,14 @@ def _of_largest_user(facts: Mapping[str, str], node: str, snapshot: Snapshot) ->
         return (Step(FREE_SPACE),)
     namespace, _, name = facts.get(USER, "").partition("/")
     if facts.get(USED_BY) == USED_BY_PODS and (pod := snapshot.get(Pod, namespace, name)):
-        look = edgek("exec", *namespace_words(pod.key), name, "--", "du", "-xh", "-d", "2", "/")
+        remove = edgek("exec", *namespace_words(pod.key), name, "--", "rm", "FILE")
+        first = Step("remove that pod's files with", remove)
         if wording.service_of(pod, snapshot):
-            look = wording.compose_command("exec", pod, snapshot).plus("du", "-xh", "-d", "2", "/")
+            du = wording.compose_command("exec", pod, snapshot).plus("du", "-xh", "-d", "2", "/")
+            first = Step("find the service's files with", du, ", and remove some")
         anew = wording.compose_command("restart", pod, snapshot) or command("delete", pod.key)
-        return (
-            Step(
-                f"find the files of {wording.title(pod, snapshot)} with", look, ", and remove some"
-            ),
-            Step("run", anew, condition="to discard all that it wrote outside its volumes"),
-        )
+        discard = "to discard all that it wrote outside its volumes"
+        return first, Step("run", anew, condition=discard)
     claim = snapshot.get(PersistentVolumeClaim, namespace, name)
     # The owner of a folder removes its files like any others.
     if facts.get(USED_BY) == USED_BY_CLAIM and claim and not claim.folder():
