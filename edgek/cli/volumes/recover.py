@@ -254,7 +254,7 @@ def _report(done: Item, place: Place, form: str) -> None:
         for kept in done["kept"]:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")
             if folder := escaped(kept.get("folder", "")):
-                output.write(f"The folder {folder} there is now stale: pods do not use it.\n")
+                output.write(f"The folder {folder} there is now stale: nothing uses it.\n")
                 move = f"edgek project move {place.namespace} {kept['node']}"
                 output.write(f"To bring the recovered data into that folder, run: {move}\n")
         for other in done.get("elsewhere", ()):

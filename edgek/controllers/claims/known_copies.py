@@ -84,16 +84,22 @@ def is_covered(copy: KnownCopy, among: Iterable[KnownCopy]) -> bool:
 def advice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Return the end of a message about a lost, unusable or doubled volume."""
     command = f"`{recover_command(claim.key)}` lists its copies and goes on from one"
+    best = best_other(claim, snapshot)
+    return f"it has {best}; {command}" if best else command
+
+
+def best_other(claim: PersistentVolumeClaim, snapshot: Snapshot, noun: str = "node") -> str:
+    """Name the best copy apart from the claim's own volume, or return ""."""
     found = [copy for copy in of(claim, snapshot) if copy.kind != BOUND]
     others = [c for c in found if not c.problem] or [c for c in found if c.kind == REPLICA]
     if not others:
-        return command
+        return ""
     best = others[0]
-    where = f"on node {best.node}" + ("" if best.reachable else " (unreachable)")
+    where = f"on {noun} {best.node}" + ("" if best.reachable else " (unreachable)")
     when = "" if best.time is None else f", with the data of {times.epoch_to_wire(best.time)}"
     when += f", but {NO_DISK}" if best.problem else ""
     named = f"{_WORDS.get(best.kind, best.kind)} {best.name} {where}{when}"
-    return f"it has the {named}; a snapshot or the trash may have newer data; {command}"
+    return f"the {named}; a snapshot or the trash may have newer data"
 
 
 def recover_command(claim: ObjectKey) -> str:

@@ -15,7 +15,6 @@ from contextlib import suppress
 from edgek.api import released_texts
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
-from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
@@ -119,14 +118,6 @@ def _is_mended(loss: Loss, every: list[Loss]) -> bool:
     return False
 
 
-def restore_advice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
-    """Say how a project gets the files of its emptied claim back, or return "" for other claims."""
-    project = claim.key.namespace
-    if snapshot.has(ProjectHistory, project) and any(it.reason == EMPTIED for it in pending(claim)):
-        return f"go back to before the removal with `edgek project restore {project} --at now`"
-    return ""
-
-
 def failed_over_with(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[str]:
     """Return the names of the other claims that have lost writes in a failover of this one."""
 
@@ -156,8 +147,8 @@ def describe(claim: PersistentVolumeClaim, snapshot: Snapshot, said: str = "") -
     return "; ".join(told)
 
 
-def sentence(loss: Loss, snapshot: Snapshot) -> str:
-    return f"{loss.cause}, so it lacks any writes {span(loss)}, {_place(loss, snapshot)}"
+def sentence(loss: Loss, snapshot: Snapshot, noun: str = "node") -> str:
+    return f"{loss.cause}, so it lacks any writes {span(loss)}, {_place(loss, snapshot, noun)}"
 
 
 def span(loss: Gap) -> str:
@@ -166,10 +157,11 @@ def span(loss: Gap) -> str:
     return f"until {until}" if loss.since <= BEGINNING else f"from {since} to {until}"
 
 
-def _place(loss: Loss, snapshot: Snapshot) -> str:
+def _place(loss: Loss, snapshot: Snapshot, noun: str) -> str:
     volume = snapshot.get(PersistentVolume, "", loss.copy)
+    copy = f"pv/{loss.copy}" if noun == "node" else "its former volume"
     if loss.reason == EMPTIED:  # Restore points and backups may have the files too.
-        entry = f"the entry {loss.copy}, in the trash of node {loss.node}"
+        entry = f"the entry {loss.copy}, in the trash of {noun} {loss.node}"
         return f"which are kept in {f'the backup {loss.point}' if loss.point else entry}"
     if loss.point:
         return f"which are only in the restore point {loss.point}"
@@ -177,19 +169,19 @@ def _place(loss: Loss, snapshot: Snapshot) -> str:
         return "of which no copy is known"
     if volume is not None and volume.is_folder() and volume.node() != loss.node:
         choose = f"edgek annotate pv/{loss.copy} {NODE}={loss.node} --overwrite"
-        where = f"{volume.data_path()} on node {loss.node}"
+        where = f"{volume.data_path()} on {noun} {loss.node}"
         if claims.is_superseded(volume, snapshot):  # Its node no longer decides the claim's files.
             return f"which are only in {where}"
         return f"which are only in {where}; `{choose}` goes on from those files instead"
     if volume is not None and problem_of(volume, snapshot):
-        return f"which were only in pv/{loss.copy} on node {loss.node}, and that is unusable"
+        return f"which were only in {copy} on {noun} {loss.node}, and that is unusable"
     if volume is not None:
-        return f"which are only in pv/{loss.copy} on node {loss.node}"
+        return f"which are only in {copy} on {noun} {loss.node}"
     deleted = snapshot.is_deleted(ObjectKey(PersistentVolume.KIND, "", loss.copy))
     if deleted and loss.copy.startswith("folder-"):  # A folder never goes to the trash.
-        return f"which are only in the folder that it left on node {loss.node}"
+        return f"which are only in the folder that it left on {noun} {loss.node}"
     what = "the deleted volume" if deleted else "the entry"
-    return f"which are only in {what} {loss.copy}, in the trash of node {loss.node}"
+    return f"which are only in {what} {loss.copy}, in the trash of {noun} {loss.node}"
 
 
 def _read(claim: PersistentVolumeClaim) -> Iterator[tuple[str, Loss]]:

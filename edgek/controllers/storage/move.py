@@ -173,7 +173,7 @@ def give_up(move: Move, why: str, snapshot: Snapshot) -> tuple[Write, ...]:
     return *_mark(volumes, marks), *switch.release([*filter(is_held, volumes)], snapshot)
 
 
-def state(volume: PersistentVolume, snapshot: Snapshot) -> tuple[str, bool]:
+def state(volume: PersistentVolume, snapshot: Snapshot, noun: str = "node") -> tuple[str, bool]:
     """Describe the volume's move, or return "". The flag says whether it needs attention."""
     status, away = volume.status, snapshot.presence.away
     stalled = status.reason == PROBLEM
@@ -183,28 +183,28 @@ def state(volume: PersistentVolume, snapshot: Snapshot) -> tuple[str, bool]:
             if stalled:
                 return f"its data cannot be restored: {status.message}", True
             doing = status.message if status.reason == PROGRESS else "restoring"
-            return f"node {node} is {doing}", False
+            return f"{noun} {node} is {doing}", False
         if node not in away and pv.INTO_FOLDER in volume.metadata.annotations:
             path = folders.target_of(volume)
             if stalled:
                 return f"its data cannot be put into {path}: {status.message}", True
-            return f"its data is being put into {path} on node {node}", False
+            return f"its data is being put into {path} on {noun} {node}", False
         if node not in away and not stalled:
-            return f"switched to node {node}, which is putting the data in place", False
+            return f"switched to {noun} {node}, which is putting the data in place", False
         problem = "is unreachable" if node in away else f"cannot use its copy ({status.message})"
         claim = claims.claim_named_by(volume, snapshot)
         remedy = f"; if that lasts, {advice(claim, snapshot)}" if claim is not None else ""
-        return f"switched to node {node}, which {problem}{remedy}", True
+        return f"switched to {noun} {node}, which {problem}{remedy}", True
     if (move := move_of(volume)) is None:
         return "", False
-    what = f"moving from node {volume.node()} to node {move.node}"
+    what = f"moving from {noun} {volume.node()} to {noun} {move.node}"
     if move.path and move.node == volume.node():
-        what = f"moving to {move.path} on node {move.node}"
+        what = f"moving to {move.path} on {noun} {move.node}"
     if volume.metadata.annotations.get(pv.MOVE_CANCELLED) == move.id:
-        what = f"cancelling the move to node {move.node}"
+        what = f"cancelling the move to {noun} {move.node}"
     for node in (volume.node(), move.node):
         if node in away:
-            return f"{what}: waiting for node {node}, which is unreachable", True
+            return f"{what}: waiting for {noun} {node}, which is unreachable", True
     known = status.reason in (PROGRESS, PROBLEM)
     return f"{what}: {status.message if known else 'starting'}", stalled
 

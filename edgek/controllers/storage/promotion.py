@@ -108,7 +108,7 @@ def plan(
     outdated = rewinds.why_outdated(model, copy.epoch)
     risk = "" if final else "; ".join(filter(None, (*risks, outdated)))
     taken = times.to_epoch(copy.time)
-    cause = f"its replica on node {copy.node} was promoted{damage_clause([replica])}"
+    cause = f"its replica on host {copy.node} was promoted{damage_clause([replica])}"
     since = taken if final else complete_until(claim, taken, now)
     gap = Gap(cause, since, since if final else max(now, taken + 1))
     from_copy = replicas.copy_name(replica, snapshot)

@@ -154,7 +154,7 @@ def gap(claim: PersistentVolumeClaim, copy: KnownCopy, snapshot: Snapshot, now: 
     source = "an empty volume" if copy.kind == EMPTY else f"the copy {short_name(copy)}"
     source += " of another cluster" if copy.foreign else ""
     since = lost_since(claim, copy, snapshot, now)
-    return Gap(f"it was recovered from {source} on node {copy.node}", since or now, now)
+    return Gap(f"it was recovered from {source} on host {copy.node}", since or now, now)
 
 
 def promotable(

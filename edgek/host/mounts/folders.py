@@ -25,6 +25,7 @@ from edgek.api.kinds.persistentvolume import GRANT_AT, PersistentVolume
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, COMPOSE_UNGRANTED
+from edgek.api.steps import Step, sudo_edgek
 from edgek.host.mounts.model import Mount, PathRefused
 from edgek.host.mounts.table import Table
 from edgek.util.classes import evolve, frozen
@@ -113,13 +114,13 @@ class Folder:
         if self.path != Path(self.disk):
             return f"run `{self.command()}`"
         revoke = host_command("revoke", FOLDER, str(self.path))
-        return f"stop its pods, run `{revoke}`, and grant the folders in it instead"
+        return f"stop what uses it, run `{revoke}`, and grant the folders in it instead"
 
     def in_view(self, path: Path, uid: int) -> Path:
         if not self.is_mounted(uid):
             raise PathRefused(
                 f"hostPath {path} is in the granted folder {self.path}, which is not mounted for "
-                f"pods. Mount its disk, and run `{self.command()}`"
+                f"containers. Mount its disk, and run `{self.command()}`"
             ).with_facts(cause="HostPath")
         return self.view(uid) / path.relative_to(self.path)
 
@@ -216,18 +217,21 @@ def is_personal(path: Path) -> bool:
     return bool(rest) or top not in ("tmp", "opt")
 
 
-def remedy(volume: PersistentVolume, workloads: Iterable[Object | None] = ()) -> str:
-    """Return the grant that opens a static volume to which its node is denied access, or "".
+def grant_step(volume: PersistentVolume, workloads: Iterable[Object | None] = ()) -> Step | None:
+    """Return the grant that opens a static volume to which its node is denied access, if any.
 
     If one of its `workloads` is of a Compose project, that project's one grant is named."""
     source = volume.spec.host_path or volume.spec.local
     if source is None or volume.is_provisioned():
-        return ""
+        return None
     is_file = volume.spec.host_path and (volume.spec.host_path.type or "").startswith("File")
     path = to_grant(volume, Path(source.path).parent if is_file else Path(source.path))
     path = next(filter(None, (of_project(path, workload) for workload in workloads)), path)
-    grant = command(path, keep_owners=True)
-    return f"on node {volume.node()}, run `{grant}`" if is_personal(path) else ""
+    return keeping_owners(path, volume.node()) if is_personal(path) else None
+
+
+def keeping_owners(path: Path, node: str) -> Step:
+    return Step("run", sudo_edgek("host", FOLDER, str(path), "--keep-owners"), host=node)
 
 
 def to_grant(volume: PersistentVolume | None, path: Path) -> Path:

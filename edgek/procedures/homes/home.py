@@ -95,7 +95,8 @@ def reach(stack: ExitStack, client: Client, console: Console, node: str, login: 
     destinations = [login] if login else [node, member["address"]]
     host = ssh.reach(stack, member, destinations, console, console.note)
     if host is None:
-        hint = f"say how you log in to it, as in: --ssh pi@{member['address'] or node}"
+        login = f"--ssh pi@{member['address'] or node}"
+        hint = f"run this on {node}, which needs no ssh, or say how you log in to it: {login}"
         raise Failure(f"nothing was changed: ssh does not reach the node {node}", hint)
     return Target(node, host)
 

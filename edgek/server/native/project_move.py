@@ -42,7 +42,6 @@ from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.retries import with_retries
 from edgek.server.routes import Route
 from edgek.status.reports import project_reports as reports
-from edgek.status.words import terms
 from edgek.storage.operations.move import await_sizes
 
 
@@ -266,18 +265,13 @@ def _is_used(top: Path, node: str, snapshot: Snapshot) -> bool:
 
 
 def _state(plan: Plan, snapshot: Snapshot, now: float) -> answers.MoveProgress:
-    states = [
-        move.state(volume, snapshot) for volume in move_plan.moving_volumes(plan.project, snapshot)
-    ]
+    noun = "host" if has_compose(snapshot, plan.project) else "node"
+    states = [move.state(v, snapshot, noun) for v in move_plan.moving_volumes(plan.project, snapshot)]
     progress, is_stalled = max(states, key=lambda state: state[1], default=("", False))
     volumes = [part.volume for part in plan.parts]
     failed = next(filter(None, (move.move_of(v, pv.MOVE_FAILED) for v in volumes)), None)
     is_done = not states and plan.is_done(snapshot)
     notes = list(filter(None, (folders.placed_note(v, snapshot) for v in volumes)))
-    if has_compose(snapshot, plan.project):
-        words = terms.of_project(plan.project, snapshot)
-        progress = words.reworded(progress)
-        notes = list(map(words.reworded, notes))
     return {
         "progress": progress,
         "stalled": is_stalled,

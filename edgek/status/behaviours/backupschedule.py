@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
 
+from edgek.api import released_texts
 from edgek.api.advice import command
 from edgek.api.answers.backups import outcome
 from edgek.api.kinds.backupschedule import (
@@ -20,6 +20,7 @@ from edgek.api.kinds.backupschedule import (
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.api.steps import Command, Expanded, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.settled import (
@@ -29,8 +30,10 @@ from edgek.controllers.settled import (
     UNSETTLED,
     Caution,
     Settled,
+    Told,
     named,
 )
+from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.absences import way_on
 from edgek.status.explain.loops import Action, ControlLoop
@@ -40,41 +43,73 @@ from edgek.util.humanize import counted
 
 # Part-time hosts may prevent a complete backup for this long without a warning.
 INCOMPLETE_S = 7 * 86400.0
-_AFTER_REHEARSAL = (
-    "repair the repository as `edgek help backup` says, and then run `edgek protect --check`"
+_AFTER_REHEARSAL = Step(
+    "repair the repository as `edgek help backup` says, and then run", edgek("protect", "--check")
 )
+
+
+def _is_for_projects(schedule: BackupSchedule, snapshot: Snapshot) -> bool:
+    return any(wording.has_compose(snapshot, name) for name in schedule.spec.namespaces or (None,))
+
+
+def _told(schedule: BackupSchedule, rest: str, *, start: str = "The backups") -> Told:
+    last = "No backup there is complete yet."
+    if time := schedule.status.last_success_time:
+        last = f"The last complete backup there is of {times.to_wire(time)}."
+    return Told(f"{start} to {schedule.spec.repository} {rest}", last)
+
+
+def _failed(schedule: BackupSchedule, snapshot: Snapshot) -> Settled:
+    status, is_complete = schedule.status, schedule.status.has_only_cleanup_failed()
+    failure, advice, output = released_texts.backup_problem(status.problems[0])
+    again = command("annotate", schedule.key, RUN_NOW, "--overwrite")
+    if _is_for_projects(schedule, snapshot):
+        again = edgek("protect", "--to", schedule.spec.repository)
+    if source := released_texts.unsaved_claim(failure):
+        title = wording.claim_title(source["namespace"], source["name"], snapshot)
+        failure = f"{title} of {source['namespace']} on host {source['node']}: {source['error']}"
+    steps = [Step(advice or "remove the cause", then=Step("back up at once with", again))]
+    if all(map(released_texts.is_locked_out, status.problems)):
+        steps = [Step(f"{advice}. edgek then goes on by itself")]
+    if room := status.facts.get(REMEDY):
+        steps.append(Step(room))
+    more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
+    told = _told(schedule, outcome(failure, is_complete=is_complete) + more, start="The backup")
+    told = Told(told.happened, f"{told.now} edgek keeps trying.", tuple(output.splitlines()))
+    reason = f"the backup {outcome(status.problems[0], is_complete=is_complete)}{more}"
+    return Settled(UNSETTLED, reason, remedy=steps, told=told)
 
 
 def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
     status, waiting = schedule.status, home.waiting(schedule, snapshot)
-    again = command("annotate", schedule.key, RUN_NOW, "--overwrite")
+    leader = home.home_of(schedule, snapshot) if waiting else ""
+    held = _told(schedule, f"wait for host {leader}") if leader in snapshot.presence.away else None
     if schedule.spec.suspend:
-        resume = command("patch", schedule.key, "-p", '{"spec": {"suspend": false}}')
-        return Settled(
-            SETTLED, warnings=(Caution("it is suspended, and saves nothing", str(resume)),)
-        )
+        patch = resume = command("patch", schedule.key, "-p", '{"spec": {"suspend": false}}')
+        if _is_for_projects(schedule, snapshot):
+            resume = edgek("protect", "--to", schedule.spec.repository)
+        step, told = Step("resume with", resume), _told(schedule, "are suspended")
+        caution = Caution("it is suspended, and saves nothing", str(patch), steps=step, told=told)
+        return Settled(SETTLED, warnings=(caution,))
     if schedule.is_requested() and not waiting:
         return Settled(SETTLING, "a run is starting")
     if status.problems:
-        more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
-        remedy = f"remove the cause; the run is tried again by itself, or at once with: {again}"
-        remedy = status.facts.get(REMEDY) or remedy
-        told = outcome(status.problems[0], is_complete=status.has_only_cleanup_failed())
-        return Settled(UNSETTLED, f"the backup {told}{more}", remedy=remedy)
+        return _failed(schedule, snapshot)
     due = schedule.next_run(now)
     if is_stopped := bool(waiting and status.phase == RUNNING):
         due = times.to_epoch(status.start_time) if status.start_time else due
     if (left_s := due + PATIENCE_S - now) <= 0:
         cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
-        remedy = way_on(schedule, snapshot) if waiting else "run it less often, or save less"
-        return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
+        ways = way_on(schedule, snapshot) if waiting else map(Step, ("run it less often", "save less"))
+        told = held or _told(schedule, f"have missed the run of {times.epoch_to_wire(due)}")
+        return Settled(UNSETTLED, reason, -left_s, remedy=ways, told=told)
     if failed := [each for each in status.rehearsals if each.problem]:
         more = f" (and {counted(len(failed) - 1, 'more project')})" if failed[1:] else ""
         reason = f"the backup of {failed[0].project} did not come back in a rehearsal{more}"
         return Settled(UNSETTLED, f"{reason}: {failed[0].problem}", remedy=_AFTER_REHEARSAL)
     if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
-        return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s)
+        return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s, told=held)
     if (selector := schedule.spec.selector) is not None and not any(
         snapshot.list(PersistentVolumeClaim, namespace, selector)
         for namespace in schedule.spec.namespaces or (None,)
@@ -86,7 +121,9 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
     cautions += _outdated_kit(schedule, snapshot)
     if waiting:
-        cautions.append(Caution(f"its next run is {waiting}", way_on(schedule, snapshot)))
+        way = way_on(schedule, snapshot)  # The message about an absent host has the next step.
+        steps = Step(way, is_choice=bool(held))
+        cautions.append(Caution(f"its next run is {waiting}", way, steps=steps, told=held))
     if FOLDERS not in schedule.metadata.annotations:
         cautions += _without_folders(schedule, snapshot)
     reason = ""
@@ -108,10 +145,9 @@ def _outdated_kit(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caut
     repository = schedule.spec.repository
     if named not in (None, repository):
         file = f"edgek-kit-{schedule.key.name}-{schedule.metadata.generation}.txt"
-        yield Caution(
-            f"its recovery kit names {named}, and so finds none of the backups at {repository}",
-            f"write a new kit: edgek protect --to {shlex.quote(repository)} --kit ~/{file}",
-        )
+        write = edgek("protect", "--to", repository, "--kit", Expanded(f"~/{file}"))
+        text = f"its recovery kit names {named}, and so finds none of the backups at {repository}"
+        yield Caution(text, f"write a new kit: {write}", steps=Step("write a new kit:", write))
 
 
 def _without_folders(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:
@@ -121,7 +157,10 @@ def _without_folders(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[C
     if lacking := [p for p in gaps if p.is_data() and places.inclusion(p, schedule)]:
         more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
         text = f"it saves no folders, and so lacks {lacking[0].title()}{more}"
-        yield Caution(text, schedule.folders_command())
+        include = schedule.folders_command()
+        step = Step("include them with", Command((Expanded(include),)))
+        told = _told(schedule, f"save no folders, and so lack {lacking[0].path}{more}")
+        yield Caution(text, include, steps=step, told=told)
 
 
 def _why(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Iterator[str]:

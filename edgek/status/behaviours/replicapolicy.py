@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import namespace_flag
+from edgek.api.advice import namespace_words
 from edgek.api.core import Node
 from edgek.api.kinds.replicapolicy import ReplicaPolicy
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import replica_policy
 from edgek.controllers.claims import replicas
@@ -28,8 +29,8 @@ def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Settled:
         key = lack.claim.key
         reason = f"the claim {key.namespace}/{key.name} has no replica"
         if lack.obstacle:
-            remedy = f"accept that with `edgek data --waive {key.name}{namespace_flag(key)}`"
-            return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=remedy)
+            step = Step("accept that with", edgek("data", "--waive", key.name, *namespace_words(key)))
+            return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=step)
         if replicas.is_lost(lack.node, snapshot):
             return Settled(
                 UNSETTLED,

@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 from attrs import evolve
 
 from edgek.api import levels
-from edgek.api.advice import command
+from edgek.api.advice import command, largest_folders, namespace_words
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import restorepoint
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
-from edgek.api.kinds.restorepoint import RestorePoint
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey, get_condition
+from edgek.api.steps import Command, Step, Steps, edgek, remedy_of
 from edgek.api.stored import holds
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
@@ -43,8 +45,10 @@ from edgek.controllers.settled import (
 from edgek.controllers.storage import claim as claim_controller
 from edgek.controllers.storage import losses, move
 from edgek.controllers.storage import volume as volume_controller
+from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain import renames, shortages
+from edgek.status.explain import renames
+from edgek.status.explain.claim_words import dismissal, recover, told
 from edgek.status.printers import describe_storage
 from edgek.status.printers.describe_storage import facts, reports_of
 from edgek.util.humanize import binary_size
@@ -64,22 +68,46 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if shared and volume and volume.node() in snapshot.presence.away:
         # The loss stays one problem of the project. The absence is the node's, with its remedy.
         absence = f"its data is now on node {volume.node()}, which is unreachable"
-        return evolve(shared, reason=f"{shared.reason}; {absence}")
+        now = f"Its data is now on host {volume.node()}, which is unreachable"
+        both = shared.told and evolve(shared.told, now=now)
+        return evolve(shared, reason=f"{shared.reason}; {absence}", told=both)
     if said:
-        return evolve(verdict, reason=f"{said}; earlier, {lost}", causes=(), topic="")
-    dismiss = f"edgek dismiss pvc/{claim.key.name} -n {claim.key.namespace}"
-    remedy = f"{_recover(claim)}, or accept the loss with `{dismiss}`"
-    if restore := losses.restore_advice(claim, snapshot):
-        remedy = f"{restore}, or {remedy}"
-    if shared:
-        shared = evolve(shared, warnings=verdict.warnings)  # The project may lack its folder.
-    shared = shared or rewinds.of_claim(claim, snapshot)
-    verdict = shared or Settled(UNSETTLED, lost, remedy=remedy)
-    return evolve(verdict, causes=group_updates.restored_by(claim, snapshot))
+        earlier = f"Earlier, {_losses_for_owner(claim, snapshot)}"
+        both = verdict.told and evolve(verdict.told, now=earlier)
+        return evolve(verdict, reason=f"{said}; earlier, {lost}", told=both, causes=(), topic="")
+    if not shared and (rewound := rewinds.of_claim(claim, snapshot)):
+        return evolve(rewound, causes=group_updates.restored_by(claim, snapshot))
+    words = told(claim, snapshot, f": {_losses_for_owner(claim, snapshot)}")
+    return evolve(
+        shared or Settled(UNSETTLED, lost, remedy=_after_loss(claim, snapshot), told=words),
+        warnings=verdict.warnings,  # The project may lack its folder.
+        causes=group_updates.restored_by(claim, snapshot),
+    )
 
 
-def _recover(claim: PersistentVolumeClaim) -> str:
-    return f"choose among its copies with `{known_copies.recover_command(claim.key)}`"
+def _losses_for_owner(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    pending = losses.pending(claim)
+    shown = [losses.sentence(loss, snapshot, "host") for loss in pending[-losses.SHOWN_MAX :]]
+    earlier = len(pending) - len(shown)
+    return "; ".join(shown + [f"{earlier} more came before these"] * bool(earlier))
+
+
+def _after_loss(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Steps:
+    """Each recovery leaves a loss of its own, so only an emptying is answered by one."""
+    project, pending = claim.key.namespace, losses.pending(claim)
+    accept = Step("accept the loss with", dismissal(claim))
+    reasons = [loss.reason for loss in sorted(pending, key=lambda loss: loss.until)]
+    if losses.EMPTIED not in reasons or not reasons[-1]:
+        return accept, recover(claim.key)
+    steps = [recover(claim.key), accept]
+    if snapshot.has(ProjectHistory, project):
+        restore = edgek("project", "restore", project, "--at", "now")
+        steps.insert(0, Step("go back to before the removal with", restore))
+    if set(reasons) == {losses.EMPTIED}:
+        inbox = edgek("project", "dismiss", project, "--inbox", claim.key.name)
+        condition = "if it is meant to become empty"
+        steps.append(Step("accept that for good with", inbox, condition=condition))
+    return tuple(steps)
 
 
 def _away(volume: PersistentVolume, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
@@ -96,60 +124,103 @@ def _being_replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled
     if len(nodes) != 1 or not (remedy := remedies.of_replacement(nodes[0], snapshot)):
         return None
     reason = f"its volume was on node {nodes[0]}, whose replacement has not finished"
-    return Settled(UNSETTLED, reason, remedy=remedy, topic=f"replacing {nodes[0]}")
+    words = told(claim, snapshot, f" was on host {nodes[0]}, whose replacement has not finished")
+    return Settled(UNSETTLED, reason, remedy=remedy, told=words, topic=f"replacing {nodes[0]}")
+
+
+def _other_copy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
+    best = known_copies.best_other(claim, snapshot, "host")
+    return best and f"It has {best}"
+
+
+def _unusable(claim: PersistentVolumeClaim, problem: str, snapshot: Snapshot) -> Settled:
+    nodes = [volume.node() for volume in claims.volumes_of(claim, snapshot)]
+    steps, fact = [recover(claim.key)], " has lost its data"
+    if nodes[1:]:
+        fact = f" has a version on each of {', '.join(nodes)}, and waits until you choose one"
+    elif nodes:
+        fact = f" is on host {nodes[0]}, which is not in the cluster"
+        steps.append(Step(f"join that host under the name {nodes[0]}"))
+    words = told(claim, snapshot, fact, _other_copy(claim, snapshot))
+    return Settled(UNSETTLED, problem, remedy=steps, told=words)
+
+
+def _out_of_reach(
+    claim: PersistentVolumeClaim, volume: PersistentVolume, problem: str, snapshot: Snapshot
+) -> Settled:
+    from edgek.host.mounts import folders  # An idle agent does not need its memory.
+
+    name, path, away = volume.node(), volume.data_path(), snapshot.presence.away
+    fact = f" cannot be used on host {name}: {known_copies.problem_of(volume, snapshot)}"
+    if node := _denying_node(volume, snapshot):
+        users = (top_workload(pod, snapshot) for pod in claims.users_of(claim, snapshot))
+        step = folders.grant_step(volume, users)
+        if claim.folder() and folders.Folders(node.status.grants).holding(Path(path)):
+            # A grant opens all that is in its folder, so the path leads out of that.
+            condition, up = f"if {path} has become a link", edgek("compose", "up", "-d")
+            step = Step("run", up, " in the project's folder", host=name, condition=condition)
+        if step:
+            return Settled(UNSETTLED, problem, remedy=step, told=told(claim, snapshot, fact))
+    if not name:
+        return Settled(UNSETTLED, problem, remedy=_REPAIR)
+    steps = [Step("bring its host or disk back"), recover(claim.key)]
+    if name in away:
+        fact = f" is on host {name}, which is unreachable"
+        if name not in snapshot.presence.off:
+            steps = [Step("bring its host back"), Step("run", edgek("node", "failover", name))]
+    elif is_removed(claim, snapshot):
+        fact = f" is missing at {path} on host {name}, although services have used it"
+        renamed = "if the project's folder was renamed"
+        steps = [
+            *(_restoring(claim, snapshot) or (Step("put it back"), recover(claim.key))),
+            Step("give the new path to `edgek project move`", condition=renamed),
+        ]
+        if not volume.only():
+            make = Command(("sudo", "mkdir", "-p", "--", path))
+            steps.append(Step("run", make, host=name, condition="to start empty"))
+    if not (is_removed(claim, snapshot) and _restoring(claim, snapshot)):
+        problem += f"; {known_copies.advice(claim, snapshot)}"
+    words = told(claim, snapshot, fact, _other_copy(claim, snapshot))
+    return Settled(UNSETTLED, problem, remedy=steps, told=words, causes=_away(volume, snapshot))
 
 
 def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if problem := problems.why_unusable(claim, snapshot):
-        unusable = Settled(UNSETTLED, problem, remedy=_recover(claim))
-        return _being_replaced(claim, snapshot) or unusable
+        return _being_replaced(claim, snapshot) or _unusable(claim, problem, snapshot)
     volume = claims.volume_of(claim, snapshot)
     if volume is None:
         return _unbound_state(claim, snapshot)
     moving, stalled = move.state(volume, snapshot)
-    if moving and stalled:
-        remedy = f"remove that obstacle, or see what else helps: {command('why', claim.key)}"
-        return Settled(UNSETTLED, moving, remedy=remedy, causes=_away(volume, snapshot))
     if moving:
-        return Settled(SETTLING, moving)
+        words = told(claim, snapshot, f": {move.state(volume, snapshot, 'host')[0]}")
+        if not stalled:
+            return Settled(SETTLING, moving, told=words)
+        remedy = "remove that obstacle, and edgek goes on by itself"
+        return Settled(UNSETTLED, moving, remedy=remedy, told=words, causes=_away(volume, snapshot))
     if is_abandoned(claim, snapshot):
-        remedy = f"if you removed it on purpose, run `{command('delete', claim.key)}`"
-        if restore := _restore_remedy(claim, snapshot):
-            remedy = f"{restore}; {remedy}"
-        return Settled(UNSETTLED, f"{claim.folder()} is gone, and nothing mounts it", remedy=remedy)
+        delete = Step("run", command("delete", claim.key), condition="if you removed it on purpose")
+        reason = f"{claim.folder()} is gone, and nothing mounts it"
+        return Settled(UNSETTLED, reason, remedy=(*_restoring(claim, snapshot), delete))
     if full := _full_disk(claim, volume, snapshot):
         return full
     if problem := _why_unreachable(volume, snapshot):
-        from edgek.host.mounts import folders  # An idle agent does not need its memory.
-
-        users = (top_workload(pod, snapshot) for pod in claims.users_of(claim, snapshot))
-        grant = folders.remedy(volume, users) if _is_denied(volume, snapshot) else ""
-        if grant:
-            return Settled(UNSETTLED, problem, remedy=grant)
-        if is_removed(claim, snapshot) and (restore := _restore_remedy(claim, snapshot)):
-            return Settled(UNSETTLED, problem, remedy=restore)
-        advice = f"; {known_copies.advice(claim, snapshot)}" if volume.node() else ""
-        remedy = f"bring its host or disk back, or {_recover(claim)}" if advice else _REPAIR
-        if volume.node() in snapshot.presence.away.keys() - snapshot.presence.off:
-            remedy = f"bring its host back, or run `edgek node failover {volume.node()}`"
-        return Settled(UNSETTLED, problem + advice, remedy=remedy, causes=_away(volume, snapshot))
+        return _out_of_reach(claim, volume, problem, snapshot)
     if reason := holds.of(volume).message():
         return Settled(SETTLING, f"on hold: {reason}")
     if problem := problems.why_not_expanded(claim, volume, snapshot):
-        remedy = f"ask for its earlier size again: {command('edit', claim.key)}"
-        return Settled(UNSETTLED, f"cannot be expanded: {problem}", remedy=remedy)
+        undo = wording.edit("ask for its earlier size again", claim)
+        return Settled(UNSETTLED, f"cannot be expanded: {problem}", remedy=undo)
     if claim.requested_bytes() > volume.capacity_bytes():
         return Settled(SETTLING, home.waiting(claim, snapshot) or "being expanded")
     reports = reports_of(volume, snapshot.list(Node)).values()
     used = max((report.used_bytes or 0 for report in reports), default=0)
     if used > volume.capacity_bytes() and claim.metadata.annotations.get(ANY_SIZE) != "true":
         size = volume.spec.capacity["storage"]
-        more = f"spec.resources.requests.storage: {command('edit', claim.key)}"
+        more = wording.edit("raise spec.resources.requests.storage", claim)
         if not volume.is_provisioned():
-            more = f"its capacity: {command('edit', volume.key)}"
+            more = wording.edit("raise its capacity", volume)
         reason = f"its volume holds {binary_size(used)}, more than {size}"
-        remedy = f"remove files with `edgek volume rm`, or raise {more}"
-        return Settled(UNSETTLED, reason, remedy=remedy)
+        return Settled(UNSETTLED, reason, remedy=(Step("remove files with `edgek volume rm`"), more))
     where = f" on node {volume.node()}" if volume.node() else ""
     warnings = tuple(_stale_folders(claim, volume, snapshot))
     return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=warnings)
@@ -166,31 +237,35 @@ def _stale_folders(
             return
     for old in left:
         text = f"its folder {old.data_path()} on node {old.node()} is stale: pods do not use it"
-        yield Caution(text, _how_to_return(volume, old, snapshot))
+        steps = _how_to_return(volume, old, snapshot)
+        fact = f" has left a stale copy at {old.data_path()} on host {old.node()}"
+        words = told(claim, snapshot, fact, "Nothing uses it")
+        yield Caution(text, remedy_of(steps), steps=steps, told=words)
 
 
-def _restore_remedy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
-    """Say how a restore point brings a removed folder back, or return "" if none has it."""
+def _restoring(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Steps:
+    """Return the ways to get a removed folder back, or none unless a restore point has it."""
     project = claim.key.namespace
     points = snapshot.list(RestorePoint, project)
     if all(part.uid != claim.metadata.uid for point in points for part in point.spec.claims):
-        return ""
-    restore = f"edgek project restore {project} --at now"
-    return f"put it back, or rewind the whole project with `{restore}`, or {_recover(claim)}"
+        return ()
+    restore = edgek("project", "restore", project, "--at", "now")
+    return Step("put it back"), Step("rewind the whole project with", restore), recover(claim.key)
 
 
-def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snapshot) -> str:
+def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snapshot) -> Steps:
+    """These sentences are part of the warning's id."""
     from edgek.controllers.storage import move_checks
 
-    move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
-    forget = f"give it up for good with `{command('delete', old.key)}`, which keeps its files"
     claim = claims.claim_of(now, snapshot)
     if claim and claim.folder() and not levels.lacking(restorepoint.LEVEL, snapshot.list(Member)):
-        move = f"edgek project move {claim.key.namespace}"
-        back = f"bring the data back into it with `{move} {old.node()}`"
-        stay = f"give the project a folder on {now.node()} with `{move} {now.node()}`"
-        return back if now.node() == old.node() else f"{stay}, or {back}"
-    return f"bring the data back into it with `{move}`, or {forget}"
+        here, there = (edgek("project", "move", claim.key.namespace, v.node()) for v in (now, old))
+        back = Step("bring the data back into it with", there)
+        stay = Step(f"give the project a folder on {now.node()} with", here)
+        return (back,) if now.node() == old.node() else (stay, back)
+    move = move_checks.command(move_checks.with_companions([now], snapshot), old.node())
+    forget = Step("give it up for good with", command("delete", old.key), ", which keeps its files")
+    return Step(f"bring the data back into it with `{move}`"), forget
 
 
 def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
@@ -213,13 +288,13 @@ def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         chosen = VolumePlanner(snapshot).choose((claim,), node) if node is not None else ()
         if isinstance(chosen, str):
             reason = f"pod {name} is tied to node {pod.spec.node_name}, but {chosen}"
-            remedy = f"make room on that node, or place the pod anew: {command('delete', pod.key)}"
-            return Settled(UNSETTLED, reason, remedy=remedy)
+            anew = Step("place the pod anew:", command("delete", pod.key))
+            return Settled(UNSETTLED, reason, remedy=(Step("make room on that node"), anew))
         condition = get_condition(pod.status.conditions, SCHEDULED)
         if condition is not None and condition.status == "False":
             reason = f"pod {name} cannot be scheduled: {condition.message}"
-            remedy = f"see why each node rejects it: {command('why', pod.key)}"
-            return Settled(UNSETTLED, reason, remedy=remedy, causes=(pod.key,))
+            look = Step("see why each node rejects it:", command("why", pod.key))
+            return Settled(UNSETTLED, reason, remedy=look, causes=(pod.key,))
     return Settled(SETTLING, "waiting for a volume")
 
 
@@ -249,12 +324,13 @@ def _volume_state(volume: PersistentVolume, snapshot: Snapshot) -> Settled:
     return Settled(SETTLED, f"reserved for {key}" if key else "available")
 
 
-def _is_denied(volume: PersistentVolume, snapshot: Snapshot) -> bool:
-    """Return whether the volume's node is in reach, and reports that it may not open the path."""
+def _denying_node(volume: PersistentVolume, snapshot: Snapshot) -> Node | None:
+    """Return the volume's node if it is in reach, and reports that it may not open the path."""
     node = snapshot.get(Node, "", volume.node())
     if node is None or volume.node() in snapshot.presence.away:
-        return False
-    return any(report.reason() == "PathDenied" for report in reports_of(volume, [node]).values())
+        return None
+    reasons = (report.reason() for report in reports_of(volume, [node]).values())
+    return node if "PathDenied" in reasons else None
 
 
 def _full_disk(
@@ -274,10 +350,17 @@ def _full_disk(
         and PATH in full.facts
         and (volume.is_folder() or f"{report.path}/".startswith(f"{full.facts[PATH]}/"))
     )
+    find = edgek("volume", "du", *namespace_words(claim.key), claim.key.name)
+    step = Step("free space on that disk: find its files with", find, ", and remove some")
+    if claim.folder() and volume.is_folder():
+        find = largest_folders(claim.folder(), "-h")
+        step = Step("remove files from that disk;", find, " shows where they are", host=name)
+    now = "Services cannot write to that disk"
     return Settled(
         UNSETTLED,
         _why_unreachable(volume, snapshot),
-        remedy=f"free space on that disk: {shortages.of_claim(claim.key)}",
+        remedy=step,
+        told=told(claim, snapshot, " is full", now, "The disk with the"),
         causes=(node.key,) if is_told else (),
     )
 

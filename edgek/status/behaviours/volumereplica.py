@@ -6,6 +6,7 @@ A project's replicas pass together, so it also names the claim or the update tha
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 
 from edgek.api.advice import command
 from edgek.api.core import Node
@@ -14,6 +15,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.steps import Step, Steps
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -25,12 +27,13 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Settled,
+    Told,
     seconds_since,
 )
 from edgek.controllers.storage import promotion, replica_points, stops
 from edgek.projects.updates.points import replica_holds
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain import replica_checks
+from edgek.status.explain import claim_words, replica_checks
 from edgek.status.printers.ages import age, human
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
@@ -38,16 +41,21 @@ from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
 from edgek.util.humanize import binary_size
 
 
-def _copy_line(replica: VolumeReplica, snapshot: Snapshot, now: float) -> str:
+def _told(replica: VolumeReplica, snapshot: Snapshot, now: float, rest: str) -> Told | None:
+    line = _copy_line(replica, snapshot, now, "host")
+    return replica_checks.told(replica, snapshot, rest, line[0].upper() + line[1:])
+
+
+def _copy_line(replica: VolumeReplica, snapshot: Snapshot, now: float, noun: str = "node") -> str:
     copy = replica.status.copy
     if copy is None:
         return "there is no complete copy yet"
     volume = replicas.volume_of(replica, snapshot)
     if volume is not None and volume.node() == copy.node and volume.epoch() > copy.epoch:
-        return "there is no complete copy on another node yet"  # This one was promoted.
+        return f"there is no complete copy on another {noun} yet"  # This one was promoted.
     # A pass without a change writes nothing, so a restart can forget it.
     most = human(max(0.0, replicas.age_s(copy, now)))
-    line = f"the copy on node {copy.node} is at most {most} old"
+    line = f"the copy on {noun} {copy.node} is at most {most} old"
     is_missing = replicas.disk_problem(replica, copy.node, snapshot)
     return f"{line} ({known_copies.NO_DISK})" if is_missing else line
 
@@ -80,22 +88,25 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     made_s = seconds_since(replica.metadata.creation_timestamp, now)
     claim, volume = replicas.claim_of(replica, snapshot), replicas.volume_of(replica, snapshot)
     delete, edit = command("delete", replica.key), command("edit", replica.key)
+    told = partial(_told, replica, snapshot, now)
     if claim is None:
         left_s = 60 - made_s  # A StatefulSet that was applied with it creates its claims first.
         reason = f"the claim {spec.claim_name} does not exist"
         if left_s > 0:
             return Settled(SETTLING, reason, made_s, changes_in_s=left_s)
-        return Settled(UNSETTLED, reason, made_s, remedy=f"create the claim, or run: {delete}")
+        ways = Step("create the claim"), Step("run:", delete)
+        return Settled(UNSETTLED, reason, made_s, remedy=ways)
     if volume is not None and (problem := replicas.why_unsupported(volume, snapshot)):
-        return Settled(UNSETTLED, problem, made_s, remedy=f"remove it: {delete}")
+        return Settled(UNSETTLED, problem, made_s, remedy=Step("remove it:", delete))
     since_s = seconds_since(copy.time, now) if copy else made_s
     is_used = volume is None or volume.has_data()
     if is_used and (lost := _why_no_source(claim, volume, snapshot)):
         if damaged := replica_checks.verdict_without_source(replica, lost, snapshot, since_s):
             return damaged
         advice = f"`{known_copies.recover_command(claim.key)}` lists the claim's copies"
-        reason, remedy = f"{lost}; {line}; {advice}", "bring the volume back, or go on from a copy"
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=(claim.key,))
+        ways = Step("bring the volume back"), claim_words.recover(claim.key, "go on from a copy:")
+        reason, words = f"{lost}; {line}; {advice}", told(" has nothing to copy from")
+        return Settled(UNSETTLED, reason, since_s, remedy=ways, told=words, causes=(claim.key,))
     if volume is None or not is_used:
         return Settled(SETTLED, f"waits until a pod uses the claim {spec.claim_name}", made_s)
     epochs = {volume.epoch(), volume.epoch() - volume.is_folder()}  # Filling a folder adds one.
@@ -109,12 +120,14 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         if not (nodes or has_target):  # After a failover, it waits for the old host.
             nodes = set(snapshot.presence.away)
         causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
-        remedy = f"give it a second host with room for the copy, or change it: {edit}"
+        first = "give it a second host with room for the copy"
         if failure == replica.status.problem:
-            remedy = f"remove the cause, and the pass is repeated by itself; or change it: {edit}"
+            first = "remove the cause, and the pass is repeated by itself"
+        remedy: str | Steps = Step(first), Step("change it:", edit)
         if not (causes or replicas.target(replica, volume, snapshot, now)[0]):
             remedy = _awaited_host(snapshot) or remedy
-        return Settled(UNSETTLED, f"{failure}; {line}", since_s, remedy=remedy, causes=causes)
+        reason, words = f"{failure}; {line}", told(f": {failure}")
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=words, causes=causes)
     if verdict := replica_checks.verdict(replica, snapshot, now):
         return verdict
     waiting = _waiting(replica, volume, snapshot, now, since_s)
@@ -122,19 +135,22 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         return waiting
     if copy is None or copy.epoch < volume.epoch():
         which = " of the claim's new volume" if copy else ""
-        return Settled(SETTLING, f"making the first copy{which}", since_s)
+        words = replica_checks.told(replica, snapshot, ": making the first copy of its present data")
+        return Settled(SETTLING, f"making the first copy{which}", since_s, told=words)
     left_s = spec.stale_after_s() - since_s
     if left_s <= 0:
         grace_s = snapshot.presence.stable_in_s(PATIENCE_S, now)  # A host may just have returned.
         if grace_s > 0 and part_time.hosts(snapshot) & {volume.node(), copy.node}:
-            return Settled(SETTLING, f"waits for a pass; {line}", -left_s, changes_in_s=grace_s)
+            reason, words = f"waits for a pass; {line}", told(" waits for a pass")
+            return Settled(SETTLING, reason, -left_s, changes_in_s=grace_s, told=words)
         limit = human(spec.stale_after_s())
         reason = f"{line}, more than its staleAfter of {limit}"
-        remedy = f"check the link between the two hosts, or allow it more time: {edit}"
-        return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
+        ways = Step("check the link between the two hosts"), Step("allow it more time:", edit)
+        words = told(f" has not been renewed for over {limit}")
+        return Settled(UNSETTLED, reason, -left_s, remedy=ways, told=words)
     if replicas.disk_problem(replica, copy.node, snapshot):
-        reason = f"making a copy on another node; {line}"
-        return Settled(SETTLING, reason, since_s, changes_in_s=left_s)
+        reason, words = f"making a copy on another node; {line}", told(" moves to another host")
+        return Settled(SETTLING, reason, since_s, changes_in_s=left_s, told=words)
     return Settled(SETTLED, line, made_s, changes_in_s=left_s)
 
 
@@ -167,10 +183,11 @@ def _waiting(
         left_s += replica_holds.PATIENCE_S
         if left_s > 0 and replica.status.copy:
             return Settled(SETTLED, reason, since_s, changes_in_s=left_s)
+        fact, risk = f" is not renewed until {hold.until}", "a failover would lose all later writes"
+        words = _told(replica, snapshot, now, fact if left_s > 0 else f"{fact}, and {risk}")
         if left_s > 0:
-            return Settled(SETTLING, reason, since_s, changes_in_s=left_s)
-        reason += "; a failover would lose all later writes"
-        return Settled(UNSETTLED, reason, -left_s, remedy=hold.remedy)
+            return Settled(SETTLING, reason, since_s, changes_in_s=left_s, told=words)
+        return Settled(UNSETTLED, f"{reason}; {risk}", -left_s, remedy=hold.remedy, told=words)
     for other, source in replicas.siblings(replica, volume, snapshot):
         # A first copy is made apart from the others, unless the agent has restarted during it.
         is_awaited = other.status.copy is not None or left_s <= 0
@@ -181,8 +198,9 @@ def _waiting(
         if failure:
             claim = other.spec.claim_name
             reason = f"{line}, and is only renewed together with the claim {claim}: {failure}"
-            remedy = f"mend that, or go on without a copy of it: {command('delete', other.key)}"
-            return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=(other.key,))
+            without = Step("go on without a copy of it:", command("delete", other.key))
+            ways = Step("mend that"), without
+            return Settled(UNSETTLED, reason, since_s, remedy=ways, causes=(other.key,))
     return None
 
 

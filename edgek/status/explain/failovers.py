@@ -8,13 +8,15 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.steps import Step, edgek
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import folders, known_copies, replicas
-from edgek.controllers.settled import UNSETTLED, Caution, Settled
+from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
-from edgek.status.explain import remedies
+from edgek.projects import wording
+from edgek.status.explain import claim_words, remedies
 from edgek.util.classes import evolve
 
 
@@ -84,20 +86,26 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
         return None
     lost = list(filter(belongs, every))
     spans = " and ".join(list(dict.fromkeys(map(losses.span, lost)))[-losses.SHOWN_MAX :])
-    found = [_place(loss, snapshot) for loss in lost]
-    places = ", ".join(dict.fromkeys(filter(None, found)))
     is_repeated = len({loss.until for loss in failed_over}) > 1
     because = "most recently because" if is_repeated else "because"
-    reason = f"the project {project} lacks any writes {spans}, {because} {failed_over[-1].cause}"
+    lack = f"project {project} lacks any writes {spans}, {because} {failed_over[-1].cause}"
+    found = [_place(loss, snapshot) for loss in lost]
+    places = ", ".join(dict.fromkeys(filter(None, found)))
     which = "they are only" if all(found) else "some of them are"
-    remedy = f"accept the loss with `edgek project dismiss {project}`; "
-    remedy += f"`{known_copies.recover_command(claim.key)}` lists a claim's other copies"
+    other = claim_words.recover(claim.key, "list this claim's other copies with")
     if losses.failed_over_with(claim, snapshot):
-        remedy += ", but recovering one claim alone can part a database from its uploads"
+        risk = ", but recovering one claim alone can part a database from its uploads"
+        other = evolve(other, after=risk)
+    told = None
+    if wording.is_of_compose(claim):
+        other = Step("look for a backup with newer data in", edgek("project", "history", project))
+        kept = ", ".join(dict.fromkeys(filter(None, (_place(it, snapshot, "host") for it in lost))))
+        told = Told(f"The {lack}", kept and f"{which.capitalize()} in {kept}")
     return Settled(
         UNSETTLED,
-        f"{reason}; {which} in {places}" if places else reason,
-        remedy=remedy,
+        f"the {lack}; {which} in {places}" if places else f"the {lack}",
+        remedy=(Step("accept the loss with", edgek("project", "dismiss", project)), other),
+        told=told,
         topic=f"failed over at {failed_over[-1].until}",
     )
 
@@ -119,29 +127,39 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
     old = left[first.key]
     paths = ", ".join(sorted(stale.data_path() for stale in left.values()))
     text = f"what {project} has left on node {old.node()} is stale, and pods do not use it: {paths}"
-    back = f"`edgek project move {project} {old.node()}`"
-    here = f"give it a folder where it runs with `edgek project move {project} {volume.node()}`"
-    forget = f"`edgek delete pv {' '.join(stale.key.name for stale in left.values())}`"
+    back, here = (edgek("project", "move", project, it.node()) for it in (old, volume))
+    forget = edgek("delete", "pv", *(stale.key.name for stale in left.values()))
+    stay = Step("give it a folder where it runs with", here)
+    leave = Step("move it back with", back, condition=f"once {old.node()} is up")
+    steps: tuple[Step, ...] = ()
     if replicas.is_removed(old.node(), snapshot):
-        alone = f"forget that with {forget}, which keeps the files" if volume.is_folder() else here
-        remedy = remedies.of_replacement(old.node(), snapshot) or alone
-        return Caution(text, remedy, cause=first.key)
-    if not volume.is_folder() and volume.node() == old.node():
-        return Caution(text, f"put its present data there with {back}", cause=first.key)
-    if not volume.is_folder():
-        return Caution(text, f"{here}, or move it back with {back}", cause=first.key)
-    remedy = f"move it back with {back}, or give that up with {forget}, which keeps the files"
-    return Caution(text, remedy, cause=first.key)
+        alone = Step("forget that with", forget, ", which keeps the files")
+        alone = alone if volume.is_folder() else stay
+        remedy = remedies.of_replacement(old.node(), snapshot)
+        remedy, steps = (remedy, ()) if remedy else (alone.text(), (alone,))
+    elif not volume.is_folder() and volume.node() == old.node():
+        steps = (Step("put its present data there with", back),)
+        remedy = steps[0].text()
+    elif not volume.is_folder():
+        remedy, steps = f"{stay.text()}, or move it back with `{back}`", (stay, leave)
+    else:
+        remedy = f"move it back with `{back}`, or give that up with `{forget}`, which keeps the files"
+        steps = (leave, Step("give that up as", edgek("help", "recovery"), " shows"))
+    told = Told(f"What {project} has left on host {old.node()} is stale: {paths}", "Nothing uses it")
+    return Caution(text, remedy, cause=first.key, steps=steps, told=told)
 
 
-def _place(loss: Loss, snapshot: Snapshot) -> str:
+def _place(loss: Loss, snapshot: Snapshot, noun: str = "node") -> str:
     """Return the place that has the lost writes, or "" if it is gone."""
     volume = snapshot.get(PersistentVolume, "", loss.copy)
+    where = f"on {noun} {loss.node}"
     if volume is None and loss.copy.endswith(folders.REPLACED):
-        return f"the entry {loss.copy} of the trash on node {loss.node}"
+        return f"the entry {loss.copy} of the trash {where}"
     if volume is None or volume.metadata.deletion_timestamp:
         return ""
     if known_copies.problem_of(volume, snapshot):
         return ""
-    name = volume.data_path() if volume.is_folder() else f"pv/{loss.copy}"
-    return f"{name} on node {loss.node}"
+    name = f"pv/{loss.copy}"
+    if noun == "host" and (key := volume.claim_key()):
+        name = f"the old copy of {wording.claim_title(key.namespace, key.name, snapshot)}"
+    return f"{volume.data_path() if volume.is_folder() else name} {where}"

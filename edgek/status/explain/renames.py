@@ -24,23 +24,30 @@ from edgek.api.kinds.persistentvolumeclaim import (
 )
 from edgek.api.kinds.pod_state import created_at
 from edgek.api.machinery import times
-from edgek.api.meta import DISMISSED, ObjectKey
+from edgek.api.meta import DISMISSED
 from edgek.api.podspec.spec import PodSpec
+from edgek.api.steps import Command, Expanded, Step, edgek
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.settled import Caution
 from edgek.controllers.storage.emptied import is_inbox, marked_at
+from edgek.projects import wording
 from edgek.projects.project import compose_name
+from edgek.status.explain.claim_words import dismissal, told
 
 
 def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution]:
     """Call it for a claim whose volume is usable."""
+    done = command("dismiss", old.key)
     if has_started_empty(old):
+        back = "if it should have its files, stop the project and put them back"
+        accept = Step("end this warning with", dismissal(old))
         yield Caution(
             f"{old.folder()} was missing, so `up` started it empty",
-            "if it should have its files, stop the project and put them back, or restore it; "
-            f"then, or to go on without them: `{command('dismiss', old.key)}`",
+            f"{back}, or restore it; then, or to go on without them: `{done}`",
+            steps=(Step(back, then=accept), Step("restore it", then=accept), _go_on(old)),
+            told=told(old, snapshot, " was missing, so `up` started it empty"),
         )
     if _is_used(old, snapshot):
         return
@@ -53,28 +60,58 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
             continue
         came_later = new in corrected or created_at(new) > created_at(old)
         if came_later and _dismissed_at(old) < created_at(new) - times.SKEW_S:
-            target = "/".join(new.key[1:])
-            done = command("dismiss", old.key)
-            copy = copy_command(old.key, new.key)
-            if new in at_its_mounts:
-                finding = "has taken its place"
-                condition = "that should have this data"
-            else:
-                finding = "has the same name, so this project may have been renamed"
-                condition = f"{new.key.namespace} is the same project and should have this data"
             has_told = True
-            yield Caution(
-                f"nothing uses its data, and the new claim {target} {finding}",
-                f"if {condition}, replace what it holds: `{copy} && {done}`; "
-                f"or leave both as they are: `{done}`",
-                successor=new.key,
-            )
+            yield _succeeded(old, new, snapshot, is_at_its_mount=new in at_its_mounts)
     if not has_told and (service := replaced_in(old, snapshot.list(Deployment, old.key.namespace))):
+        since = f"since `up` has given {service} other files in its place"
+        put = "if it should have this data, put the mount back and run"
+        back = Step(put, edgek("compose", "up", "-d"))
         yield Caution(
-            f"nothing uses its data, since `up` has given {service} other files in its place",
-            "if it should have this data, put the mount back and run `edgek compose up -d`; "
-            f"or, to go on without it: `{command('dismiss', old.key)}`",
+            f"nothing uses its data, {since}",
+            f"{back.text()}; or, to go on without it: `{done}`",
+            steps=(back, _go_on(old)),
+            told=told(old, snapshot, f" any more, {since}", start="Nothing uses the"),
         )
+
+
+def _go_on(old: PersistentVolumeClaim) -> Step:
+    return Step("go on without those files with", dismissal(old))
+
+
+def _succeeded(
+    old: PersistentVolumeClaim,
+    new: PersistentVolumeClaim,
+    snapshot: Snapshot,
+    *,
+    is_at_its_mount: bool,
+) -> Caution:
+    """The copy overwrites data that is in use, so it is a choice, and never the next step."""
+    project, other, done = old.key.namespace, new.key.namespace, command("dismiss", old.key)
+    target = f"{other}/{new.key.name}"
+    export = edgek("volume", "export", f"{project}/{old.key.name}", "-")
+    import_ = edgek("volume", "import", target, "-", "--replace")
+    copy = Command((*export.words, Expanded("|"), *import_.words))
+    # In another project, which the reader may not see, the successor has the same name.
+    title = wording.claim_title(project, new.key.name, snapshot)
+    finding, wish = "has taken its place", "that should have this data"
+    fact, condition = f"{title} {finding}", "if you do not need the old data there"
+    if not is_at_its_mount:
+        finding = "has the same name, so this project may have been renamed"
+        wish = f"{other} is the same project and should have this data"
+        fact = f"{other} has one of that name, so {project} may have been renamed"
+        condition = f"if {other} does not need the data of {project}"
+    now = "Each keeps its own data, and nothing was copied"
+    return Caution(
+        f"nothing uses its data, and the new claim {target} {finding}",
+        f"if {wish}, replace what it holds: `{copy} && {done}`; "
+        f"or leave both as they are: `{done}`",
+        successor=new.key,
+        steps=(
+            Step("end this warning with", dismissal(old), condition=condition),
+            Step(f"to overwrite {title} of {other} with the old data, first run", copy),
+        ),
+        told=told(old, snapshot, f" any more, and {fact}", now, "Nothing uses the"),
+    )
 
 
 def replaced_in(claim: PersistentVolumeClaim, objects: Iterable[object]) -> str:
@@ -91,11 +128,6 @@ def replaced_in(claim: PersistentVolumeClaim, objects: Iterable[object]) -> str:
 def has_started_empty(claim: PersistentVolumeClaim) -> bool:
     """Return whether `up` has made the claim's folder anew, and nobody has accepted that."""
     return marked_at(claim, STARTED_EMPTY_AT) > _dismissed_at(claim) and not is_inbox(claim)
-
-
-def copy_command(old: ObjectKey, new: ObjectKey) -> str:
-    source, target = (f"{key.namespace}/{key.name}" for key in (old, new))
-    return f"edgek volume export {source} - | edgek volume import {target} - --replace"
 
 
 def _is_same_place(*pair: PersistentVolumeClaim) -> bool:

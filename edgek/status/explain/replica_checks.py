@@ -6,17 +6,26 @@ import os
 import shlex
 from collections.abc import Iterator
 
-from edgek.api.advice import command, past_damage
+from edgek.api.advice import command
 from edgek.api.kinds.volumereplica import VolumeReplica
+from edgek.api.steps import Expanded, Step, Steps, edgek, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replica_checks, replicas
-from edgek.controllers.settled import UNSETTLED, Settled, seconds_since
+from edgek.controllers.settled import UNSETTLED, Settled, Told, seconds_since
 from edgek.projects import wording
+from edgek.status.explain import claim_words
 from edgek.status.printers.ages import human
 from edgek.util.humanize import counted
 
 
-def findings(replica: VolumeReplica, snapshot: Snapshot) -> Iterator[tuple[str, list[str]]]:
+def told(replica: VolumeReplica, snapshot: Snapshot, rest: str, now: str = "") -> Told | None:
+    claim = replicas.claim_of(replica, snapshot)
+    return claim and claim_words.told(claim, snapshot, rest, now, "The replica of the")
+
+
+def findings(
+    replica: VolumeReplica, snapshot: Snapshot, noun: str = "node"
+) -> Iterator[tuple[str, Steps]]:
     """Yield each finding with the steps that end it."""
     check, volume = replica_checks.current(replica), replicas.volume_of(replica, snapshot)
     if check is None or volume is None or volume.epoch() != check.epoch:
@@ -25,23 +34,25 @@ def findings(replica: VolumeReplica, snapshot: Snapshot) -> Iterator[tuple[str, 
     for file in check.differing:
         inside = claim if volume.only() else f"{claim}/{file.name()}"
         name = _shell_word(wording.place_name(project, inside, snapshot))
-        path = _shell_word(f"{claim}:{file.name()}")
-        take = f"edgek project restore {project} replica-{node} --file {path}"
+        path = f"{claim}:{file.name()}"
+        path = path if _shell_word(path) == shlex.quote(path) else Expanded(_shell_word(path))
+        take = edgek("project", "restore", project, f"replica-{node}", "--file", path)
         anew = command("annotate", replica.key, f"{replica_checks.request_for(file)}=true")
         yield (
-            f"{name} differs from its replica on node {node}, though neither was changed; "
+            f"{name} differs from its replica on {noun} {node}, though neither was changed; "
             "both stay as they are",
-            [
-                f"to take the replica's version, run `{take}`",
-                f"to copy the live one anew, run `{anew}`",
-            ],
+            (
+                Step("run", take, condition="to take the replica's version"),
+                Step("run", anew, condition="to copy the live one anew"),
+            ),
         )
     if check.damage:
-        step = f"check the disk of node {node}; the next pass copies these files anew by itself"
-        yield f"the copy on node {node} is damaged: {check.damage}", [step]
+        step = f"check the disk of host {node}; the next pass copies these files anew by itself"
+        yield f"the copy on {noun} {node} is damaged: {check.damage}", (Step(step),)
     if check.unnamed:
-        text = f"{counted(check.unnamed, 'more file')} differed from the replica on node {node}"
-        yield text, ["once the named files are mended, `edgek protect --check` names the next"]
+        text = f"{counted(check.unnamed, 'more file')} differed from the replica on {noun} {node}"
+        again = edgek("protect", "--check")
+        yield text, (Step("once the named files are mended,", again, " names the next"),)
 
 
 def verdict(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled | None:
@@ -50,9 +61,12 @@ def verdict(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled |
     if not (found and check):
         return None
     (reason, steps), *others = found
+    more = ""
     if others:
-        reason += f"; `{command('why', replica.key)}` has {counted(len(others), 'more finding')}"
-    return Settled(UNSETTLED, reason, seconds_since(check.time, now), remedy="; ".join(steps))
+        more = f"`{command('why', replica.key)}` has {counted(len(others), 'more finding')}"
+        reason += f"; {more}"
+    words = told(replica, snapshot, f": {next(findings(replica, snapshot, 'host'))[0]}", more)
+    return Settled(UNSETTLED, reason, seconds_since(check.time, now), remedy=steps, told=words)
 
 
 def verdict_without_source(
@@ -62,11 +76,15 @@ def verdict_without_source(
     check, volume = replica_checks.current(replica), replicas.volume_of(replica, snapshot)
     if check is None or not check.damage:
         return None
-    step = f"edgek volume promote {replica.key.namespace}/{replica.spec.claim_name}"
+    go_on = edgek("volume", "promote", f"{replica.key.namespace}/{replica.spec.claim_name}")
     if volume and replicas.is_lost(volume.node(), snapshot):
-        step = f"edgek node failover {volume.node()}"
+        go_on = edgek("node", "failover", volume.node())
+    asked = " in a terminal, and answer its question"
+    step = Step("run", go_on, asked, condition="to go on with it all the same")
     reason = f"{why}, and the copy on node {check.node} is damaged: {check.damage}"
-    return Settled(UNSETTLED, reason, since_s, remedy=past_damage(step))
+    fact = f" on host {check.node} is damaged: {check.damage}"
+    words = told(replica, snapshot, fact, "The live data is out of reach, so no pass repairs it")
+    return Settled(UNSETTLED, reason, since_s, remedy=step, told=words)
 
 
 def lines(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str]:
@@ -80,7 +98,7 @@ def lines(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[st
     if obstacle := replica_checks.obstacle(replica, snapshot):
         yield f"it cannot be checked now: {obstacle}"
     for text, steps in list(findings(replica, snapshot))[1:]:
-        yield "; ".join((text, *steps))
+        yield f"{text}; {remedy_of(steps)}"
 
 
 def _shell_word(name: str) -> str:

@@ -4,35 +4,36 @@ without it. The functions are pure, and read only that workload's places."""
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
 from attrs import evolve
 
 from edgek.api import levels
-from edgek.api.advice import command, namespace_flag
+from edgek.api.advice import command, namespace_flag, namespace_words
 from edgek.api.cluster import Member
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.steps import Command, Expanded, Step, Steps, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.replicas import replicas_of
 from edgek.controllers.policies import policy_for
-from edgek.controllers.settled import UNSETTLED, Caution, Settled
+from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told
 from edgek.controllers.storage import places
 from edgek.controllers.storage.places import FOLDER, IMAGE, SHARE, Place
 from edgek.controllers.workloads.snapshots import restoring
 from edgek.host.mounts import folders
+from edgek.projects import wording
 from edgek.projects.project import compose_name
 from edgek.projects.updates.attempts import coverage
 
 WAIVER_LEVEL = 4
-_AS_CLAIM = "make it a claim, as `edgek help data` shows"
+_AS_CLAIM = Step("make it a claim, as", edgek("help", "data"), " shows")
 _APPLY = "apply the project again, and follow what it prints about a grant"
-Lack = tuple[Place, str, str]  # the place, what it lacks, and how it gets that
+Lack = tuple[Place, str, Steps]  # the place, what it lacks, and how it gets that
 
 
 def settled(obj: Object, snapshot: Snapshot, verdict: Settled) -> Settled:
@@ -43,32 +44,48 @@ def settled(obj: Object, snapshot: Snapshot, verdict: Settled) -> Settled:
     every = (*_backups(obj, own, snapshot), *_replicas(own, snapshot), *_undo(obj, own, snapshot))
     if not (lacks := [lack for lack in every if not lack[0].waived]):
         return verdict
-    (place, what, cover), flag = lacks[0], namespace_flag(obj.key)
-    reason = f"{place.title()} {what}"
+    place, what, cover = lacks[0]
     if more := len({each.title() for each, _, _ in lacks}) - 1:
-        reason += f" (and {more} more; see `edgek data{flag}`)"
-    cover = cover.replace(_AS_CLAIM, in_compose(place, snapshot) or _AS_CLAIM)
+        what += f" (and {more} more; see `edgek data{namespace_flag(obj.key)}`)"
+    reason, told = f"{place.title()} {what}", None
+    if service := wording.service_of(obj, snapshot):
+        title = f"the {place.kind} {place.name}"
+        title = wording.claim_title(place.namespace, place.name, snapshot) if place.claim else title
+        told = Told(f"Service {service} of {place.namespace}: {title} {what}", service=service)
+    cover = tuple((it is _AS_CLAIM and _in_compose(place, snapshot)) or it for it in cover)
     if levels.lacking(WAIVER_LEVEL, snapshot.list(Member)):  # Nobody could waive it yet.
-        return evolve(verdict, warnings=(*verdict.warnings, Caution(reason, cover)))
-    remedy = f"{cover}; or accept that with `edgek data --waive {shlex.quote(place.name)}{flag}`"
-    return Settled(UNSETTLED, reason, warnings=verdict.warnings, remedy=remedy, topic=place.title())
+        caution = Caution(reason, "; or ".join(map(_released, cover)), steps=cover, told=told)
+        return evolve(verdict, warnings=(*verdict.warnings, caution))
+    waive = edgek("data", "--waive", place.name, *namespace_words(obj.key))
+    steps = (*cover, Step("accept that with", waive))
+    return Settled(
+        UNSETTLED, reason, warnings=verdict.warnings, remedy=steps, told=told, topic=place.title()
+    )
+
+
+def _released(step: Step) -> str:
+    """Return the step as it is in a warning's id."""
+    return f"on node {step.host}, " * bool(step.host) + evolve(step, host="").text()
 
 
 def in_compose(place: Place, snapshot: Snapshot) -> str:
     """Return how a place of a Compose project becomes a claim, or "" for any other."""
+    return step.text() if (step := _in_compose(place, snapshot)) else ""
+
+
+def _in_compose(place: Place, snapshot: Snapshot) -> Step | None:
     for user in filter(None, map(snapshot.find, place.users)):
         if top := folders.of_project(Path(place.path), user):
-            grant = folders.command(top, keep_owners=True)
-            return f"on node {place.node}, run `{grant}`, {folders.APPLY_AGAIN}"
+            return evolve(folders.keeping_owners(top, place.node), after=f", {folders.APPLY_AGAIN}")
         if compose_name(user):
             if not (target := _target(place, user)):
-                return _APPLY
+                return Step(_APPLY)
             key = f"x-edgek: {{data: {{{json.dumps(target, ensure_ascii=False)}: true}}}}"
-            return (
+            return Step(
                 f"if it is a link or outside the project's folder, add `{key}` to its service "
                 f"(`false` leaves it unprotected); then {_APPLY}"
             )
-    return ""
+    return None
 
 
 def _target(place: Place, user: Object) -> str:
@@ -96,25 +113,25 @@ def _backups(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack
                     yield place, "is in no backup", _how_to_save(place, schedule, snapshot)
 
 
-def _how_to_save(place: Place, schedule: BackupSchedule, snapshot: Snapshot) -> str:
+def _how_to_save(place: Place, schedule: BackupSchedule, snapshot: Snapshot) -> Steps:
     spec, claim = schedule.spec, place.claim
     if place.kind == IMAGE:
-        return _AS_CLAIM
+        return (_AS_CLAIM,)
     if include := places.inclusion(place, schedule):
-        return f"include it with `{include}`"
+        return (Step("include it with", Command((Expanded(include),))),)
     if claim and place.kind != SHARE and spec.selector and not spec.selector.match_expressions:
         pairs = [f"{key}={value}" for key, value in spec.selector.match_labels.items()]
         if not places.selects(schedule, place.namespace, claim.metadata.labels):
-            return f"select it with `{command('label', claim.key, *pairs, '--overwrite')}`"
+            return (Step("select it with", command("label", claim.key, *pairs, "--overwrite")),)
     if (claim and place.kind != SHARE) or not place.path:
-        return f"add it with `{command('edit', schedule.key)}`"
+        return (Step("add it with", command("edit", schedule.key)),)
     pods = (pod for pod in snapshot.list(Pod, place.namespace) if pod.spec.node_name)
     entry = {"node": place.node or next((p.spec.node_name for p in pods), ""), "path": place.path}
     path, value = ("/spec/paths/-", entry) if spec.paths else ("/spec/paths", [entry])
     patch = json.dumps([{"op": "add", "path": path, "value": value}])
     run = command("patch", schedule.key, "--type", "json", "-p", patch)
-    saves = f"save its files, which is not safe for a database, with `{run}`"
-    return saves if place.kind == SHARE else f"{_AS_CLAIM}; or {saves}"
+    saves = Step("save its files, which is not safe for a database, with", run)
+    return (saves,) if place.kind == SHARE else (_AS_CLAIM, saves)
 
 
 def _replicas(own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
@@ -127,8 +144,8 @@ def _replicas(own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
         spec |= {"nodeName": model.spec.node_name} if model.spec.node_name else {}
         meta = {"name": place.name, "namespace": place.namespace}
         doc = {"apiVersion": model.API_VERSION, "kind": model.KIND, "metadata": meta, "spec": spec}
-        create = f"give it one with `echo '{json.dumps(doc)}' | edgek create -f -`"
-        yield place, "has no replica", create if place.claim else _AS_CLAIM
+        create = Command(("echo", json.dumps(doc), Expanded("|"), *edgek("create", "-f", "-").words))
+        yield place, "has no replica", (Step("give it one with", create) if place.claim else _AS_CLAIM,)
 
 
 def _undo(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
@@ -138,4 +155,4 @@ def _undo(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
         left_out = coverage.left_out(obj.key.namespace, snapshot)
         for place in own:
             if place.claim is None and place.name not in left_out:
-                yield place, "would not be restored by a rollback", _AS_CLAIM
+                yield place, "would not be restored by a rollback", (_AS_CLAIM,)

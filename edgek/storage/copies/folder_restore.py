@@ -232,7 +232,7 @@ class FolderRestore:
         here = [volume for volume in bound if volume.node() == new.node()]
         if here and not folders.left_by(here[0], snapshot):
             return new
-        problem = f"they are not on node {new.node()}"
+        problem = f"they are not on host {new.node()}"
         if here:
             try:
                 await self._volumes.ensure(here[0])
@@ -488,7 +488,7 @@ class FolderRestore:
             )
         if names := listed(differences["replaced"]):
             note = (
-                f"Files in {path} that differed went to the trash of node {saved.node()}, "
+                f"Files in {path} that differed went to the trash of host {saved.node()}, "
                 f"in the entry {folders.entry_name(saved)}: {names}. {note}"
             ).strip()
         if not folders.is_moved(volume):  # A recovery has reported its loss already.

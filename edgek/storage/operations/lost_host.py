@@ -154,7 +154,7 @@ def _switch(
     _require_still_lost(other, lost, snapshot)
     ran = list(fetched_points.relocated_versions(other.project, contents, snapshot))
     since = _lost_since(other)
-    cause = f"{released_texts.RESTORED_FROM} {other.name} on node {me}"
+    cause = f"{released_texts.RESTORED_FROM} {other.name} on host {me}"
     now = fetch.context.now()
     writes = failover.switch(other.project, successors, ran, since, cause, snapshot, now, me)
     return [*writes, *_switched_off(other, snapshot)]

@@ -205,7 +205,7 @@ class Failovers:
         since = found.taken_at
         if not found.is_final:
             since = min(promotion.complete_until(claim, since, now) for claim in claims)
-        cause = f"it failed over from node {lost} to its replica on node {self._me}"
+        cause = f"it failed over from host {lost} to its replica on host {self._me}"
         away = snapshot.presence.away.get(lost)
         if away and not away.is_unseen:
             cause += f" ({lost} went silent at {away.when()})"

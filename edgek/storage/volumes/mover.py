@@ -259,7 +259,7 @@ class Mover:
 
     async def _stop_pods(self, attempt: _Attempt) -> None:
         """Put the volumes on hold, and wait until their pods have stopped."""
-        attempt.text = "stopping its pods"
+        attempt.text = "stopping its containers"
         attempt.done_bytes = attempt.total_bytes = 0
         await self._commit(partial(self._checked, attempt.move, steps.hold))
         for volume in attempt.volumes:

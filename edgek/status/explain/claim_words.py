@@ -1,0 +1,31 @@
+"""The sentences and steps that the verdicts of claims and replicas share."""
+
+from __future__ import annotations
+
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.meta import ObjectKey
+from edgek.api.steps import Command, Step, edgek
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.settled import Told
+from edgek.projects import wording
+
+
+def told(
+    claim: PersistentVolumeClaim, snapshot: Snapshot, rest: str, now: str = "", start: str = "The"
+) -> Told | None:
+    """Return such as "The folder ./data of blog REST". A manifest's owner reads the reason."""
+    if not wording.is_of_compose(claim):
+        return None
+    _, project, name = claim.key
+    place = wording.claim_title(project, name, snapshot).removeprefix("the ")
+    return Told(f"{start} {place} of {project}{rest}", now)
+
+
+def recover(claim: ObjectKey, sentence: str = "choose among its copies with") -> Step:
+    return Step(sentence, edgek("volume", "recover", f"{claim.namespace}/{claim.name}"))
+
+
+def dismissal(claim: PersistentVolumeClaim) -> Command:
+    if wording.is_of_compose(claim):
+        return edgek("project", "dismiss", claim.key.namespace)
+    return edgek("dismiss", f"pvc/{claim.key.name}", "-n", claim.key.namespace)
