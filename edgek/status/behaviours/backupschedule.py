@@ -20,7 +20,7 @@ from edgek.api.kinds.backupschedule import (
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.api.steps import Command, Expanded, Step, edgek
+from edgek.api.steps import Command, Expanded, Step, edgek, remedy_of, steps_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.settled import (
@@ -39,6 +39,7 @@ from edgek.status.explain.absences import way_on
 from edgek.status.explain.loops import Action, ControlLoop
 from edgek.status.printers.ages import human
 from edgek.status.printers.tables import AGE, NAME, Column, at
+from edgek.util.classes import evolve
 from edgek.util.humanize import counted
 
 # Part-time hosts may prevent a complete backup for this long without a warning.
@@ -68,7 +69,10 @@ def _failed(schedule: BackupSchedule, snapshot: Snapshot) -> Settled:
     if source := released_texts.unsaved_claim(failure):
         title = wording.claim_title(source["namespace"], source["name"], snapshot)
         failure = f"{title} of {source['namespace']} on host {source['node']}: {source['error']}"
-    steps = [Step(advice or "remove the cause", then=Step("back up at once with", again))]
+    ways = [advice or "remove the cause"]
+    if released_texts.is_full_repository(failure):
+        ways = ["give it more room", "choose a larger one with `edgek protect --to`"]
+    steps = [Step(ways[0], then=Step("back up at once with", again)), *map(Step, ways[1:])]
     if all(map(released_texts.is_locked_out, status.problems)):
         steps = [Step(f"{advice}. edgek then goes on by itself")]
     if room := status.facts.get(REMEDY):
@@ -101,7 +105,9 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     if (left_s := due + PATIENCE_S - now) <= 0:
         cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
-        ways = way_on(schedule, snapshot) if waiting else map(Step, ("run it less often", "save less"))
+        ways = (
+            way_on(schedule, snapshot) if waiting else map(Step, ("run it less often", "save less"))
+        )
         told = held or _told(schedule, f"have missed the run of {times.epoch_to_wire(due)}")
         return Settled(UNSETTLED, reason, -left_s, remedy=ways, told=told)
     if failed := [each for each in status.rehearsals if each.problem]:
@@ -121,9 +127,12 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
     cautions += _outdated_kit(schedule, snapshot)
     if waiting:
-        way = way_on(schedule, snapshot)  # The message about an absent host has the next step.
-        steps = Step(way, is_choice=bool(held))
-        cautions.append(Caution(f"its next run is {waiting}", way, steps=steps, told=held))
+        way = steps_of(way_on(schedule, snapshot))
+        # The message about an absent host has the next step.
+        steps = [evolve(step, is_choice=bool(held)) for step in way]
+        cautions.append(
+            Caution(f"its next run is {waiting}", remedy_of(way), steps=steps, told=held)
+        )
     if FOLDERS not in schedule.metadata.annotations:
         cautions += _without_folders(schedule, snapshot)
     reason = ""

@@ -220,7 +220,9 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         if not volume.is_provisioned():
             more = wording.edit("raise its capacity", volume)
         reason = f"its volume holds {binary_size(used)}, more than {size}"
-        return Settled(UNSETTLED, reason, remedy=(Step("remove files with `edgek volume rm`"), more))
+        return Settled(
+            UNSETTLED, reason, remedy=(Step("remove files with `edgek volume rm`"), more)
+        )
     where = f" on node {volume.node()}" if volume.node() else ""
     warnings = tuple(_stale_folders(claim, volume, snapshot))
     return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=warnings)

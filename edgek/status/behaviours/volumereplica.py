@@ -135,7 +135,9 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         return waiting
     if copy is None or copy.epoch < volume.epoch():
         which = " of the claim's new volume" if copy else ""
-        words = replica_checks.told(replica, snapshot, ": making the first copy of its present data")
+        words = replica_checks.told(
+            replica, snapshot, ": making the first copy of its present data"
+        )
         return Settled(SETTLING, f"making the first copy{which}", since_s, told=words)
     left_s = spec.stale_after_s() - since_s
     if left_s <= 0:

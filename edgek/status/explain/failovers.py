@@ -143,9 +143,13 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
     elif not volume.is_folder():
         remedy, steps = f"{stay.text()}, or move it back with `{back}`", (stay, leave)
     else:
-        remedy = f"move it back with `{back}`, or give that up with `{forget}`, which keeps the files"
+        remedy = (
+            f"move it back with `{back}`, or give that up with `{forget}`, which keeps the files"
+        )
         steps = (leave, Step("give that up as", edgek("help", "recovery"), " shows"))
-    told = Told(f"What {project} has left on host {old.node()} is stale: {paths}", "Nothing uses it")
+    told = Told(
+        f"What {project} has left on host {old.node()} is stale: {paths}", "Nothing uses it"
+    )
     return Caution(text, remedy, cause=first.key, steps=steps, told=told)
 
 

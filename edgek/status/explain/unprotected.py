@@ -49,8 +49,7 @@ def settled(obj: Object, snapshot: Snapshot, verdict: Settled) -> Settled:
         what += f" (and {more} more; see `edgek data{namespace_flag(obj.key)}`)"
     reason, told = f"{place.title()} {what}", None
     if service := wording.service_of(obj, snapshot):
-        title = f"the {place.kind} {place.name}"
-        title = wording.claim_title(place.namespace, place.name, snapshot) if place.claim else title
+        title = wording.place_title(place, snapshot)
         told = Told(f"Service {service} of {place.namespace}: {title} {what}", service=service)
     cover = tuple((it is _AS_CLAIM and _in_compose(place, snapshot)) or it for it in cover)
     if levels.lacking(WAIVER_LEVEL, snapshot.list(Member)):  # Nobody could waive it yet.
@@ -144,8 +143,14 @@ def _replicas(own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
         spec |= {"nodeName": model.spec.node_name} if model.spec.node_name else {}
         meta = {"name": place.name, "namespace": place.namespace}
         doc = {"apiVersion": model.API_VERSION, "kind": model.KIND, "metadata": meta, "spec": spec}
-        create = Command(("echo", json.dumps(doc), Expanded("|"), *edgek("create", "-f", "-").words))
-        yield place, "has no replica", (Step("give it one with", create) if place.claim else _AS_CLAIM,)
+        create = Command(
+            ("echo", json.dumps(doc), Expanded("|"), *edgek("create", "-f", "-").words)
+        )
+        yield (
+            place,
+            "has no replica",
+            (Step("give it one with", create) if place.claim else _AS_CLAIM,),
+        )
 
 
 def _undo(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:

@@ -103,7 +103,7 @@ def _item(
         "storageClass": (volume or subject).spec.storage_class_name or "",
         "node": node,
         "path": path,
-        "usedBytes": reported.used_bytes,
+        "usedBytes": None if former and reported.problem else reported.used_bytes,
         "requestedBytes": requested_bytes,
         **features,
         "problem": problem,

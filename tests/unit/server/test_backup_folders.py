@@ -14,7 +14,7 @@ from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import folder_claims, problems
 from edgek.controllers.scheduler.folders import needs
 from edgek.errors import Conflict, NotFound
-from edgek.host.mounts.folders import Folders, remedy, to_grant
+from edgek.host.mounts.folders import Folders, grant_step, to_grant
 from edgek.storage.backup import folders, volumes
 from edgek.storage.backup import old_folders as released
 from edgek.storage.backup import plan as planning
@@ -173,7 +173,7 @@ def test_later_messages_name_the_grant_of_the_restore():
     assert to_grant(volume, Path("/opt/shop/data")) == Path("/opt/shop")
     assert to_grant(volume, Path("/opt/other")) == Path("/opt/other")
     _, made = restore(*docs, with_data=())
-    assert GRANT.format("/srv/app") in remedy(made["disk"])
+    assert GRANT.format("/srv/app") in grant_step(made["disk"]).text()
     assert [n.command for n in needs(made["app"], indexed(made))] == [GRANT.format("/srv/app")]
 
 

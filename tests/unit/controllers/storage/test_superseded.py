@@ -297,7 +297,7 @@ def test_another_clusters_backup_lacks_all_writes(bench):
     bench.advance(100)
     copy = KnownCopy(kind="backup", name="a/1", node="n1", time=bench.now, epoch=0, foreign=True)
     gap = recovery.gap(claim(bench), copy, bench.snapshot, bench.now)
-    assert gap.cause == "it was recovered from the copy backup-1 of another cluster on node n1"
+    assert gap.cause == "it was recovered from the copy backup-1 of another cluster on host n1"
     assert gap.since == 1
 
 

@@ -228,7 +228,7 @@ def test_a_failover_is_the_next_step_only_with_a_replica():
 @pytest.mark.parametrize("reason", [losses.FAILOVER, losses.EMPTIED])
 def test_lost_writes_are_accepted_for_the_project(reason):
     cluster = site()
-    loss = losses.Loss("node n3 was lost", 100, 200, "n3", "old", reason=reason)
+    loss = losses.Loss("host n3 was lost", 100, 200, "n3", "old", reason=reason)
     cluster.commit(*losses.report(kit.claim(cluster, "rows"), loss))
     message = told(cluster)
     assert "`edgek project dismiss default`" in " ".join([message["next"], *message["choices"]])
