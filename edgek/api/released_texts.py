@@ -64,6 +64,16 @@ def is_locked_out(problem: str) -> bool:
     return " is locked by another restic; " in problem
 
 
+def unsaved_claim(failure: str) -> dict[str, str]:
+    """Return `namespace`, `name`, `node` and `error` if a backup has failed to save a claim."""
+    pattern = r"(?s)claim (?P<namespace>\S+)/(?P<name>\S+) on node (?P<node>\S+): (?P<error>.*)"
+    return found.groupdict() if (found := re.match(pattern, failure)) else {}
+
+
+def is_full_repository(failure: str) -> bool:
+    return "the repository " in failure and failure.endswith((" is full", " is probably full"))
+
+
 def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
     """Return a Status's message and `details.hint`, or else the hint at the end of its message."""
     message = str(status["message"])

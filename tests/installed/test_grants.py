@@ -317,7 +317,7 @@ def test_a_login_and_its_pods_change_each_others_files(host):
         host.run("edgek apply -f -", json.dumps(made))
     volumes = [{"name": "v", "persistentVolumeClaim": {"claimName": "made"}}]
     apply_pod(host, "made", {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}, volumes=volumes)
-    remedy = "Next: on node grants, run `sudo edgek host folder /home/pi/made --keep-owners`"
+    remedy = "Next: on host grants, run `sudo edgek host folder /home/pi/made --keep-owners`"
     until(lambda: remedy in host.attempt("edgek why pvc/made").stdout, remedy, PATIENCE_S)
     assert "volume recover" not in host.attempt("edgek why pvc/made").stdout
     host.run("edgek host folder /home/pi/made --keep-owners")
