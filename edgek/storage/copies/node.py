@@ -25,6 +25,7 @@ from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavail
 from edgek.host.mounts.cleanup import pause_pid
 from edgek.host.runtime.exec.nsexec import Session
 from edgek.network import pacing
+from edgek.projects.wording import claim_title, is_of_compose
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
@@ -89,6 +90,8 @@ class NodeCopies:
         With `stage`, the previous copy stays in place until `switch`.
         """
         what = f"copy the volume {volume.metadata.name} to node {node}"
+        if (claim := claims.claim_of(volume, self._context.snapshot)) and is_of_compose(claim):
+            what = f"copy {claim_title(*claim.key[1:], self._context.snapshot)} to host {node}"
         if (node, _valid(name)) in self._sending:
             raise Conflict(f"{what}: {name} is already being sent", hint="wait until that ends")
         offer: dict[str, Any] = {

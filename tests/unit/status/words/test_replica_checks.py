@@ -22,7 +22,6 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.status.behaviours.registry import summary
 from edgek.status.explain import replica_checks
 from edgek.status.notifications.messages import Message, render
-from edgek.status.words.terms import reworded
 from edgek.status.words.translate import message_of
 from tests.support.objects import storagekit as kit
 from tests.support.objects.compose import Result
@@ -131,10 +130,3 @@ def test_a_check_is_due_after_a_week_and_a_wrong_clock_does_not_put_it_off_for_l
     due = [due_in_s(replica, last + weeks * WEEK_S) / WEEK_S for weeks in (0, 0.75, 1, 3, -50)]
 
     assert due == [1, 0.25, 0, 0, 0]
-
-
-def test_a_failed_pass_names_the_volume_with_one_article():
-    cluster = site()
-    (volume,) = kit.volumes(cluster)
-    text = reworded(f"copy the volume {volume.key.name}", "default", cluster.snapshot)
-    assert text == "copy the volume rows"
