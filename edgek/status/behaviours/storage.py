@@ -8,7 +8,7 @@ from pathlib import Path
 from attrs import evolve
 
 from edgek.api import levels
-from edgek.api.advice import command, largest_folders, namespace_words
+from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import restorepoint
@@ -47,7 +47,7 @@ from edgek.controllers.storage import losses, move
 from edgek.controllers.storage import volume as volume_controller
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain import renames
+from edgek.status.explain import renames, shortages
 from edgek.status.explain.claim_words import dismissal, recover, told
 from edgek.status.printers import describe_storage
 from edgek.status.printers.describe_storage import facts, reports_of
@@ -352,16 +352,14 @@ def _full_disk(
         and PATH in full.facts
         and (volume.is_folder() or f"{report.path}/".startswith(f"{full.facts[PATH]}/"))
     )
-    find = edgek("volume", "du", *namespace_words(claim.key), claim.key.name)
-    step = Step("free space on that disk: find its files with", find, ", and remove some")
+    steps = shortages.claim_steps(claim.key)
     if claim.folder() and volume.is_folder():
-        find = largest_folders(claim.folder(), "-h")
-        step = Step("remove files from that disk;", find, " shows where they are", host=name)
+        steps = (shortages.path_step(claim.folder(), name),)
     now = "Services cannot write to that disk"
     return Settled(
         UNSETTLED,
         _why_unreachable(volume, snapshot),
-        remedy=step,
+        remedy=steps,
         told=told(claim, snapshot, " is full", now, "The disk with the"),
         causes=(node.key,) if is_told else (),
     )

@@ -1,13 +1,17 @@
 """What the owner of a project reads about its folders and volumes, and the next step."""
 
 import re
+from pathlib import Path
 
 import pytest
+from attrs import evolve
 
 from edgek.api.answers.messages import lines
+from edgek.api.core import Node
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.controllers.storage import losses
+from edgek.host.mounts.folders import Folder
 from edgek.projects.compose.host import SOURCE
 from edgek.status.behaviours.registry import summary
 from edgek.status.words.translate import message_of
@@ -40,10 +44,10 @@ def told(cluster):
     return message
 
 
-def report(cluster, problem, reason, **status):
+def report(cluster, problem, reason):
     (volume,) = kit.volumes(cluster)
     entry = {"name": volume.key.name, "path": PATH, "problem": problem, "problemReason": reason}
-    kit.report(cluster, "n1", volumes=[entry], **status)
+    kit.report(cluster, "n1", volumes=[entry])
 
 
 @pytest.mark.parametrize("earlier", [[], [losses.EMPTIED]])
@@ -73,7 +77,8 @@ def test_a_missing_folder_is_named_as_in_the_file():
 )
 def test_a_closed_folder_is_advised_no_grant_that_it_has(granted, command):
     cluster = site()
-    grant = {"type": "folder", "name": granted, "options": {"keeps": "owners", "disk": "/"}}
-    report(cluster, f"{PATH}: Permission denied", "PathDenied", grants=[grant])
+    report(cluster, f"{PATH}: Permission denied", "PathDenied")
+    node, grant = cluster.snapshot.get(Node, "", "n1"), Folder(Path(granted), 0, (0,), (0,), "/")
+    cluster.snapshot.put(evolve(node, status=evolve(node.status, grants=(grant.grant(),))))
     message = told(cluster)
     assert (message["command"], message["steps"][0]["host"]) == (command, "n1")
