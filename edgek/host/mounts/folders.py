@@ -231,7 +231,7 @@ def grant_step(volume: PersistentVolume, workloads: Iterable[Object | None] = ()
 
 
 def keeping_owners(path: Path, node: str) -> Step:
-    return Step("run", sudo_edgek("host", FOLDER, str(path), "--keep-owners"), host=node)
+    return Step("run", sudo_edgek("host", "folder", str(path), "--keep-owners"), host=node)
 
 
 def to_grant(volume: PersistentVolume | None, path: Path) -> Path:
