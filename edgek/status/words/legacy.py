@@ -4,35 +4,23 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable
 
-from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.steps import Command, Expanded, Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Cause, Told
-from edgek.status.words import backups, data, general, renames, terms
-from edgek.status.words.concerns import source_of
-from edgek.status.words.draft import Draft
+from edgek.status.words import general, terms
 from edgek.util.classes import evolve
-
-# For a cause in a project, the first that returns a draft counts.
-_WRITERS: tuple[Callable[[Cause, Snapshot, float], Draft | None], ...] = (
-    renames.draft,
-    data.draft,
-)
 
 
 def retold(cause: Cause, projects: list[str], snapshot: Snapshot, now: float) -> Cause:
     if cause.told:
         return cause
     if cause.source.namespace:
-        drafts = (write(cause, snapshot, now) for write in _WRITERS)
-        draft = next(filter(None, drafts), None)
-        if draft is None and cause.source.kind in ("Pod", "ReplicaSet", "Deployment", "Job"):
+        if cause.source.kind in ("Pod", "ReplicaSet", "Deployment", "Job"):
             return cause
-        draft = draft or general.draft(cause, snapshot)
+        draft = general.draft(cause, snapshot)
     else:
-        draft = _of_site(cause, projects, snapshot)
+        draft = general.in_terms(cause, terms.of_site(projects, snapshot), snapshot)
     names = {"edgek", *terms.own_names(projects, snapshot)}
 
     def sentence(text: str) -> str:
@@ -54,12 +42,3 @@ def _step(text: str) -> Step:
     words = Command(tuple(shlex.split(found[1])))
     command = words if str(words) == found[1] else Command((Expanded(found[1]),))
     return Step(text[: found.start()], command, text[found.end() :])
-
-
-def _of_site(cause: Cause, projects: list[str], snapshot: Snapshot) -> Draft:
-    match source_of(cause, snapshot):
-        case BackupSchedule() as schedule:
-            draft = backups.draft(cause, schedule, projects, snapshot)
-        case _:
-            draft = general.in_terms(cause, terms.of_site(projects, snapshot), snapshot)
-    return draft
