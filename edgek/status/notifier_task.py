@@ -24,7 +24,6 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Store
 from edgek.controllers.settled import SETTLING, Summary
 from edgek.errors import EdgekError
-from edgek.projects.wording import has_compose
 from edgek.status.explain.causes import Cause
 from edgek.status.notifications import messages, record, sending, status
 from edgek.status.notifications.decision import Decider, Moment
@@ -130,9 +129,7 @@ class Sender:
         now = trio.current_time()
         summary = self._summary()
         rest_s = REST_FACTOR * (trio.current_time() - now)
-        causes = [*summary.causes, *self._news()]
-        if causes and has_compose(self._cache.snapshot):
-            causes = list(map(self._with_message, causes))
+        causes = [*map(self._with_message, summary.causes), *self._news()]
         wake_at = min(
             self._attend(notifier, self._entries[uid], causes, nursery)
             for uid, notifier in notifiers.items()
@@ -146,13 +143,12 @@ class Sender:
         return wake_at
 
     def _with_message(self, cause: Cause) -> Cause:
-        snapshot = self._cache.snapshot
-        if cause.state in (SETTLING, record.UPDATED):
+        if cause.state == SETTLING:
             return cause
         from edgek.status.words import translate  # Other agents do not need its memory.
 
-        message = translate.message_of(cause, snapshot, self._clock())
-        return evolve(cause, message=message) if message and message["projects"] else cause
+        message = translate.message_of(cause, self._cache.snapshot, self._clock())
+        return evolve(cause, message=message)
 
     def _news(self) -> Iterable[Cause]:
         if not any(each.follows_tags() for each in self._cache.snapshot.list(WorkloadPolicy)):

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from edgek.api.core import Secret
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Command, Expanded, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.routes.model import HTTPS, Problem
 from edgek.util.classes import frozen
@@ -97,10 +98,10 @@ def pem_of(namespace: str, name: str, snapshot: Snapshot) -> tuple[str, Problem 
     return pem, Problem("SecretInvalid", f"Secret {name}: {wrong}", remedy, HTTPS, about=key)
 
 
-def store_command(secret: ObjectKey) -> str:
+def store_command(secret: ObjectKey) -> Command:
     """Return the command that creates a TLS Secret, or replaces its certificate."""
-    make = f"edgek create secret tls {secret.name} -n {secret.namespace} --cert FILE --key FILE"
-    return f"{make} --dry-run -o yaml | edgek apply -f -"
+    make = edgek("create", "secret", "tls", secret.name, "-n", secret.namespace)
+    return make.plus(Expanded("--cert FILE --key FILE --dry-run -o yaml | edgek apply -f -"))
 
 
 @lru_cache(maxsize=CERTIFICATES_KEPT)

@@ -24,6 +24,7 @@ from edgek.controllers.storage import places
 from edgek.projects import state, stopping
 from edgek.projects.project import AnyWorkload, Project, compose_name
 from edgek.projects.updates.records import versions
+from edgek.projects.wording import has_compose
 from edgek.server.context import Context, caught_up
 from edgek.server.dashboard import dismissal, project_data
 from edgek.server.http.messages import Reply, Request
@@ -84,6 +85,7 @@ def _visible_item(context: Context, project: Project) -> Doc | None:
     needs_overview = item["compose"] or project.snapshot.presence.away
     if is_down:
         item["state"] = reports.DOWN
+        item["compose"] = has_compose(project.snapshot, project.name) or bool(project.own_files())
     elif needs_overview and shows_pods and len(visible) == len(workloads):
         item["state"] = reports.overview(project, context.now())["state"]
     return item

@@ -10,7 +10,6 @@ it writes the version with that `id` again, or with `uid` gives up that edit of 
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
@@ -18,6 +17,7 @@ from typing import TYPE_CHECKING, Any, cast
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.api.steps import Step, edgek, remedy_of
 from edgek.cluster.replication.registers import Conflict, Record, Version, WriteStamp
 from edgek.cluster.store.api import DismissEdit, Restore
 from edgek.cluster.store.authors import is_by_person
@@ -57,15 +57,17 @@ def warnings(context: Context) -> Iterator[Cause]:
                 f"because it lost to {winner} on {row['kept']['node']}"
             )
     for key, reason in sorted(reasons.items()):
-        about = shlex.quote(f"{key.kind.lower()}/{key.name}")
-        where = f" -n {key.namespace}" if key.namespace else ""
-        dismiss = f"run `edgek conflicts --dismiss {about}{where}`"
-        remedy = "`edgek conflicts` shows the edit"
+        where = ("-n", key.namespace) if key.namespace else ()
+        dismiss = edgek("conflicts", "--dismiss", f"{key.kind.lower()}/{key.name}", *where)
         if context.rights is None or context.rights.is_administrator:
-            remedy += f" and how to get it back; to do without it, {dismiss}"
+            after = ", which shows the edit and how to get it back"
+            other = Step("run", dismiss, condition="to do without it")
         else:
-            remedy += f"; make it again, or ask a cluster administrator to {dismiss}"
-        yield Cause(key, key, WARNING, reason, remedy, topic=f"lost edit {key}", steps=remedy)
+            after = ", which shows the edit, and make it again"
+            other = Step("ask a cluster administrator to run", dismiss)
+        steps = Step("run", edgek("conflicts"), after), other
+        topic = f"lost edit {key}"
+        yield Cause(key, key, WARNING, reason, remedy_of(steps), topic=topic, steps=steps)
 
 
 def _listed(context: Context) -> dict[str, Any]:

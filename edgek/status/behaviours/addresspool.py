@@ -10,11 +10,13 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import INTERFACES_IGNORED, IPAddressPool, L2Advertisement
 from edgek.api.kinds.service import held_addresses
+from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.settled import UNSETTLED, Caution, Settled, named, seconds_since
 from edgek.network.external import announcers
 from edgek.network.pools import Pool, covered, selected_nodes, spans_of
+from edgek.projects.wording import edit
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.policies import judged_by
 from edgek.status.printers.describe import Reader, plain
@@ -47,7 +49,8 @@ def _missing_pools(advertisement: L2Advertisement, snapshot: Snapshot) -> Iterat
     for name in advertisement.spec.ip_address_pools:
         if snapshot.get(IPAddressPool, "", name) is None:
             remedy = f"create it, or correct the name: {command('edit', advertisement.key)}"
-            yield Caution(f"there is no IPAddressPool {name!a}", remedy)
+            steps = Step("create it"), edit("correct the name", advertisement)
+            yield Caution(f"there is no IPAddressPool {name!a}", remedy, steps=steps)
 
 
 def _settled(advertisement: L2Advertisement, snapshot: Snapshot, now: float) -> Settled:
@@ -58,7 +61,7 @@ def _settled(advertisement: L2Advertisement, snapshot: Snapshot, now: float) -> 
             UNSETTLED,
             "its nodeSelectors match no node that can announce addresses",
             seconds_since(advertisement.metadata.creation_timestamp, now),
-            remedy=f"label a node, or change them: {command('edit', advertisement.key)}",
+            remedy=(Step("label a node"), edit("change them", advertisement)),
         )
     return judged_by(_missing_pools)(advertisement, snapshot, now)
 

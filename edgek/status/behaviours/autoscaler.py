@@ -27,6 +27,7 @@ from edgek.api.kinds.pod_state import is_active
 from edgek.api.kinds.service import HEADLESS
 from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.pod import Pod
+from edgek.api.steps import Command, Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -38,11 +39,13 @@ from edgek.controllers.settled import (
     UNSETTLED,
     Caution,
     Settled,
+    Told,
     named,
     seconds_since,
 )
 from edgek.network.backends import selected_pods, workloads_in
-from edgek.status.behaviours.base import Behaviour, older_hosts
+from edgek.projects.wording import edit
+from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts
 from edgek.status.behaviours.pod import all_ready_s
 from edgek.status.printers.describe import Reader, plain
 from edgek.status.printers.describe_pods import Page, conditions
@@ -62,17 +65,17 @@ def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Settl
     if is_paused(autoscaler):
         return _paused(autoscaler, snapshot)
     if able is not None and able.reason == "FailedUpdateScale":
-        remedy = f"check the disk of the node that runs it: {command('why', autoscaler.key)}"
-        return Settled(UNSETTLED, able.message or "", able_s, remedy=remedy)
+        step = Step("on each node, check the disk:", edgek("doctor"))
+        return Settled(UNSETTLED, able.message or "", able_s, remedy=step)
     active = get_condition(status.conditions, SCALING_ACTIVE)
     if active is None:
-        remedy = f"read the log of the node that runs it: {command('why', autoscaler.key)}"
-        return _waiting("waiting for its first readings", age_s, remedy)
+        step = Step("on each node, read the log:", Command(("sudo", "journalctl", "-u", "edgek")))
+        return _waiting("waiting for its first readings", age_s, step)
     found = _by_readings(autoscaler, active, snapshot, now)
     return evolve(found, warnings=tuple(_cannot_wake(autoscaler, snapshot)))
 
 
-def _waiting(reason: str, since_s: float, remedy: str) -> Settled:
+def _waiting(reason: str, since_s: float, remedy: Step) -> Settled:
     if since_s < PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     return Settled(UNSETTLED, reason, since_s, remedy=remedy)
@@ -80,8 +83,8 @@ def _waiting(reason: str, since_s: float, remedy: str) -> Settled:
 
 def _blocked(autoscaler: AnyAutoscaler, reason: str, message: str, snapshot: Snapshot) -> Settled:
     if reason != "AmbiguousTarget":
-        remedy = f"create the target, or name another: {command('edit', autoscaler.key)}"
-        return Settled(UNSETTLED, message, remedy=remedy)
+        steps = Step("create the target"), edit("name another", autoscaler)
+        return Settled(UNSETTLED, message, remedy=steps)
     rivals = autoscalers_of(snapshot, autoscaler.target_key())
     newest = max(rivals, key=lambda a: (str(a.metadata.creation_timestamp), a.key)).key
     remedy = f"keep only one, for example: {command('delete', newest)}"
@@ -94,7 +97,7 @@ def _paused(autoscaler: AnyAutoscaler, snapshot: Snapshot) -> Settled:
     resume = command("rollout resume", autoscaler.key)
     if older := older_hosts(levels.ANNOTATIONS[autoscaler.KIND][PAUSED], snapshot):
         reason = f"its pause is ignored by the older edgek on {named('host', older)}"
-        return Settled(UNSETTLED, reason, remedy=f"upgrade edgek there, or run: {resume}")
+        return Settled(UNSETTLED, reason, remedy=(UPGRADE, Step("run:", resume)))
     return Settled(SETTLED, f"it is paused, until you run: {resume}")
 
 
@@ -113,11 +116,12 @@ def _by_readings(
         return evolve(worst, reason=message, since_s=since_s, causes=tuple(causes))
     if limited is not None and is_overloaded(autoscaler):
         reason = f"it is held at its maximum of {status.current_replicas}, and {OVERLOADED}"
-        remedy = f"raise maxReplicas or the sensor's target: {command('edit', autoscaler.key)}"
+        step = edit("raise maxReplicas or the sensor's target", autoscaler)
+        told = Told(f"{autoscaler.key}: {reason}", f"{autoscaler.target_key()} gets no more pods")
         held_s = seconds_since(limited.last_transition_time, now)
-        return Settled(UNSETTLED, reason, held_s, remedy=remedy)
+        return Settled(UNSETTLED, reason, held_s, remedy=step, told=told)
     if active.status != "True":
-        found = _waiting(message, since_s, f"see what is missing: {command('why', autoscaler.key)}")
+        found = _waiting(message, since_s, edit("check what its sensors read", autoscaler))
         facts = active.facts or released_texts.facts_of_reading(message)
         silent = facts.get("silent", "").split()
         away = tuple(ObjectKey(Node.KIND, "", n) for n in silent if n in snapshot.presence.away)
@@ -135,8 +139,8 @@ def _failure(
 ) -> Settled:
     """Judge one sensor's failure by the state of what it reads."""
     namespace = autoscaler.key.namespace
-    remedy = f"provide what the sensor needs, or correct it: {command('edit', autoscaler.key)}"
-    failed = Settled(UNSETTLED, remedy=remedy)
+    steps = Step("provide what the sensor needs"), edit("correct it", autoscaler)
+    failed = Settled(UNSETTLED, remedy=steps)
     if name := facts.get("ingress"):  # Requests arrive, and none is answered.
         return evolve(failed, causes=(ObjectKey("Ingress", namespace, name),))
     if name := facts.get("pod"):
@@ -177,6 +181,7 @@ def _cannot_wake(autoscaler: AnyAutoscaler, snapshot: Snapshot) -> Iterator[Caut
         yield Caution(
             f"nothing can wake {target.KIND} {target.key.name} from zero replicas",
             "give it a Service with a cluster IP, or set minReplicas to 1",
+            steps=(Step("give it a Service with a cluster IP"), Step("set minReplicas to 1")),
         )
 
 

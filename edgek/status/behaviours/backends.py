@@ -6,7 +6,6 @@ A wrong selector or port is the Service's fault. What keeps only the proxy out i
 from __future__ import annotations
 
 import json
-import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -24,6 +23,7 @@ from edgek.api.machinery.times import from_wire
 from edgek.api.meta import Condition, LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.selectors import selector_text
+from edgek.api.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.networking.endpoints import address_of, owned_slices, serving_pods
 from edgek.controllers.policies import is_lost
@@ -33,26 +33,29 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Settled,
+    Told,
     named,
     seconds_since,
 )
 from edgek.network import backends
 from edgek.network.backends import selected_pods, target_port
 from edgek.network.routes.targets import is_direct
-from edgek.status.behaviours.base import older_hosts
+from edgek.projects import wording
+from edgek.status.behaviours.base import older_hosts, tell
 from edgek.status.behaviours.pod import all_ready_s, worst_pod
 
 LISTEN_S = 30.0  # A pod that listens in the wrong place has this long to open the right port too.
 MIRROR_S = 10.0  # New Endpoints have this long to get their slices.
+_UNANSWERED = "No request to it is answered"
 
 Ports = Sequence[ServicePort]
 
 
-def patch_command(key: ObjectKey, patch: object) -> str:
+def patch_command(key: ObjectKey, patch: object) -> Command:
     """Return the command that applies a merge patch, or a JSON patch if it is a list."""
-    text = shlex.quote(json.dumps(patch, separators=(",", ":")))
-    type_ = " --type json" if isinstance(patch, list) else ""
-    return f"edgek patch {key.kind.lower()}/{key.name} -n {key.namespace}{type_} -p {text}"
+    text = json.dumps(patch, separators=(",", ":"))
+    type_ = ("--type", "json") if isinstance(patch, list) else ()
+    return edgek("patch", f"{key.kind.lower()}/{key.name}", "-n", key.namespace, *type_, "-p", text)
 
 
 # --- the route -------------------------------------------------------------------------------
@@ -114,7 +117,9 @@ def route_verdict(service: Service, port: ServicePort, snapshot: Snapshot, now: 
     found = backend_verdict(service, (port,), (port,), snapshot, now)
     pods = selected_pods(service, snapshot) if service.spec.selector else ()
     if kept_out := _kept_out(service, port, pods, snapshot):
-        return Settled(UNSETTLED, kept_out[0], remedy=kept_out[1])
+        reason, step = kept_out
+        told = Told(f"A route fails because {reason}", "Requests that arrive there do not reach it")
+        return Settled(UNSETTLED, reason, remedy=step, told=told)
     if is_direct(service) and (older := older_hosts(4, snapshot)):
         reason = f"the older edgek on {named('host', older)} needs a Service with a cluster IP"
         return Settled(UNSETTLED, reason, remedy="upgrade edgek there")
@@ -126,7 +131,7 @@ def route_verdict(service: Service, port: ServicePort, snapshot: Snapshot, now: 
 
 def _kept_out(
     service: Service, port: ServicePort, pods: Sequence[Pod], snapshot: Snapshot
-) -> tuple[str, str] | None:
+) -> tuple[str, Step] | None:
     """Return why the proxies of some hosts cannot reach the pods, and the remedy."""
     name = service.metadata.name
     placed = [pod for pod in pods if pod.spec.node_name and not podstate.is_terminal(pod)]
@@ -137,7 +142,7 @@ def _kept_out(
             return None
         reason = f"internalTrafficPolicy is Local, and Service {name} has no pod on"
         patch = patch_command(service.key, {"spec": {"internalTrafficPolicy": "Cluster"}})
-        return f"{reason} {named('host', without)}", f"let it use all pods: {patch}"
+        return f"{reason} {named('host', without)}", Step("let it use all pods:", patch)
     if (found := backends.blocked(placed, port, snapshot)) is None:
         return None
     peers = [{"ipBlock": {"cidr": f"{address}/32"}} for address in found.addresses]
@@ -148,7 +153,7 @@ def _kept_out(
         f"a policy keeps the proxy out: NetworkPolicy {found.policy.metadata.name} refuses "
         f"requests to Service {name} that arrive on {named('host', list(found.nodes))}"
     )
-    return reason, f"admit each host's proxy: {patch_command(found.policy.key, add)}"
+    return reason, Step("admit each host's proxy:", patch_command(found.policy.key, add))
 
 
 # --- the Service -----------------------------------------------------------------------------
@@ -164,8 +169,9 @@ def backend_verdict(
     if not service.spec.cluster_ip:
         if since_s <= PATIENCE_S:
             return Settled(SETTLING, "waiting for an address", since_s)
-        remedy = f"see why none is free: edgek events -n {service.key.namespace} --warnings"
-        return Settled(UNSETTLED, "waiting for an address", since_s, remedy=remedy)
+        events = edgek("events", "-n", service.key.namespace, "--warnings")
+        step = Step("see why none is free:", events)
+        return Settled(UNSETTLED, "waiting for an address", since_s, remedy=step)
     if not service.spec.selector:
         return evolve(_listed(service, ports, routed, snapshot, now), since_s=since_s)
     pods = [p for p in selected_pods(service, snapshot) if podstate.is_active(p)]
@@ -192,7 +198,9 @@ def _readiness(
         return _because("no endpoint is steadily ready", *worst)
     due = {address_of(pod, family) for pod in ready for family in ip_families(service.spec)}
     if _published(service, snapshot) != due - {""}:
-        return Settled(SETTLING, "its endpoints are being updated", 0.0)
+        reason = "its endpoints are being updated"
+        told = tell(service, snapshot, reason, in_compose="its addresses are being updated")
+        return Settled(SETTLING, reason, told=told)
     if ready or service.spec.publish_not_ready_addresses:
         wanted = [p for p in pods if not is_lost(p, snapshot, now)]
         return Settled(
@@ -201,10 +209,14 @@ def _readiness(
     if worst := worst_pod(pods, snapshot, now):
         return _because("no endpoint is ready", *worst)
     if all(map(podstate.is_completed, pods)):
-        remedy = "give the service `restart: always`, or remove its route"
-        return Settled(UNSETTLED, "no endpoint is ready: its pods have completed", remedy=remedy)
+        reason = "no endpoint is ready: its pods have completed"
+        steps = Step("give the service `restart: always`"), Step("remove its route")
+        told = tell(service, snapshot, reason, _UNANSWERED, "its container has ended")
+        return Settled(UNSETTLED, reason, remedy=steps, told=told)
     since_s = seconds_since(service.metadata.creation_timestamp, now)
-    return Settled(SETTLING, "no endpoints: its pods have no IP address yet", since_s)
+    reason = "no endpoints: its pods have no IP address yet"
+    told = tell(service, snapshot, reason, in_compose="its container has no IP address yet")
+    return Settled(SETTLING, reason, since_s, told=told)
 
 
 def _because(what: str, pod: ObjectKey, its: Settled) -> Settled:
@@ -239,24 +251,28 @@ def _no_pod(service: Service, snapshot: Snapshot) -> Settled:
     if makers:
         return Settled(SETTLED, f"its selector matches no pod: {makers[0].key} is scaled to zero")
     reason = f"its selector {selector_text(selector)} matches no pod, so its routes answer 503"
-    remedy = "correct the selector, create the workload, or delete the routes"
-    return Settled(UNSETTLED, reason, remedy=selector_remedy(service, snapshot) or remedy)
+    ways = ("correct the selector", "create the workload", "delete the routes")
+    steps = selector_step(service, snapshot) or tuple(map(Step, ways))
+    if wording.is_of_compose(service):
+        steps = wording.edit("check that the service is still", service)
+    told = tell(service, snapshot, reason, _UNANSWERED, "it has a route, but no container")
+    return Settled(UNSETTLED, reason, remedy=steps, told=told)
 
 
-def selector_remedy(service: Service, snapshot: Snapshot) -> str:
+def selector_step(service: Service, snapshot: Snapshot) -> Step | None:
     """Suggest the selector that was probably meant. Labels that no Service selects go first."""
     namespace, selector = service.key.namespace, service.spec.selector
     if backends.workloads_in(namespace, snapshot, selector):
-        return ""
+        return None
     workloads = backends.workloads_in(namespace, snapshot)
     bare = (p for p in snapshot.list(Pod, namespace) if p.metadata.controller_ref() is None)
     every = [w.template().metadata.labels for w in workloads] + [p.metadata.labels for p in bare]
     free = [labels for labels in every if not snapshot.selecting(Service, namespace, labels)]
     meant = backends.near_miss(selector, free) or backends.near_miss(selector, every)
     if meant is None or meant == selector:
-        return ""
+        return None
     patch = patch_command(service.key, {"spec": {"selector": dict.fromkeys(selector) | meant}})
-    return f"if you meant {selector_text(meant)}: {patch}"
+    return Step(f"if you meant {selector_text(meant)}:", patch)
 
 
 def _closed(
@@ -276,29 +292,33 @@ def _closed(
     """
     port, pod = ports[0], ready[0]
     number, sockets = target_port(port, pod), backends.sockets_of(pod)
-    reason = f"nothing listens on port {port.target_port or port.port} of its pods"
+    closed, detail = f"nothing listens on port {port.target_port or port.port}", ""
     for other in (p for p in pods if not podstate.is_ready(p)):
         if (new := worst_pod((other,), snapshot, now)) and new[1].state == SETTLING:
-            return _because(reason, *new)  # A rollout may be about to open it.
+            return _because(f"{closed} of its pods", *new)  # A rollout may be about to open it.
     declared = {p.container_port for c in pod.spec.every_container for p in c.ports}
-    remedy = "make the application listen on that port, or correct targetPort"
+    is_compose = wording.is_of_compose(service)
+    correct = wording.edit("correct the port" if is_compose else "correct targetPort", service)
+    steps = [Step("make the application listen on that port"), correct]
     if number in sockets.loopback:
-        reason += ", except on localhost"
-        remedy = "make the application listen on 0.0.0.0"
+        detail, steps = ", except on localhost", [Step("make the application listen on 0.0.0.0")]
     elif sockets.open:
-        reason += f"; they listen on {', '.join(map(str, sockets.open))}"
+        detail = f"; they listen on {', '.join(map(str, sockets.open))}"
         meant = min(sockets.open, key=lambda open_: open_ not in declared)
         path = f"/spec/ports/{service.spec.ports.index(port)}/targetPort"
         patch = patch_command(service.key, [{"op": "add", "path": path, "value": meant}])
-        remedy = f"if you meant port {meant}: {patch}"
+        guess = f"if you meant port {meant}"
+        steps = [evolve(correct, condition=guess) if is_compose else Step(f"{guess}:", patch)]
     misplaced = number in sockets.loopback or (sockets.open and number not in declared)
     if not misplaced and not routed:
         return _readiness(service, pods, ready, snapshot, now)
     since_s = max(all_ready_s((each,), now) for each in ready)
     left_s = (LISTEN_S if misplaced else PATIENCE_S) - since_s
+    reason, state = f"{closed} of its pods{detail}", "It runs, but refuses connections to that port"
+    told = tell(service, snapshot, reason, state, f"{closed} of its containers{detail}")
     if left_s > 0:
-        return Settled(SETTLING, reason, since_s, changes_in_s=left_s)
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        return Settled(SETTLING, reason, since_s, changes_in_s=left_s, told=told)
+    return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
 
 
 def _listed(
@@ -315,8 +335,9 @@ def _listed(
             return Settled(SETTLING, "its endpoints are being updated", changes_in_s=left_s)
     usable = [s for s in slices if any(e.conditions.ready is not False for e in s.endpoints)]
     if routed and not usable:
-        remedy = f"give it a selector, or list addresses in an Endpoints object named {key.name}"
-        return Settled(UNSETTLED, "it has no selector and no ready endpoint", remedy=remedy)
+        by_hand = Step(f"list addresses in an Endpoints object named {key.name}")
+        steps = Step("give it a selector"), by_hand
+        return Settled(UNSETTLED, "it has no selector and no ready endpoint", remedy=steps)
     offered = {(p.name or "", p.protocol or "TCP") for s in usable for p in s.ports}
     lacking = [p for p in routed or ports if (p.name or "", p.protocol or "TCP") not in offered]
     unused = not routed and (len(lacking) < len(ports) or service.spec.cluster_ip == HEADLESS)

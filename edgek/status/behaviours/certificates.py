@@ -25,6 +25,7 @@ from edgek.api.kinds.issuer import ClusterIssuer
 from edgek.api.machinery.rules import show
 from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import (
     NAMED_MAX,
@@ -33,6 +34,7 @@ from edgek.controllers.settled import (
     UNSETTLED,
     Caution,
     Settled,
+    Told,
     at_rest,
 )
 from edgek.network.routes.certificates import Validity, pem_of, store_command, validity
@@ -97,15 +99,12 @@ def certificate_verdict(
             return next_one
     if others:
         reason = f"the certificate does not match {others[0]}: Secret {secret.metadata.name} is for"
-        remedy = (
-            f"correct the host name, or store a certificate for it: {store_command(secret.key)}"
-        )
-        if makers:
-            remedy = f"correct the host name, or add it to {makers[0]}"
-        return Settled(UNSETTLED, f"{reason} {_names(found)}", remedy=remedy, causes=makers)
+        store = Step("store a certificate for it:", store_command(secret.key))
+        steps = Step("correct the host name"), Step(f"add it to {makers[0]}") if makers else store
+        return Settled(UNSETTLED, f"{reason} {_names(found)}", remedy=steps, causes=makers)
     dated = _dates(secret, found, now)
     if makers:
-        dated = evolve(dated, warnings=(), remedy=dated.remedy and f"see {makers[0]}")
+        dated = evolve(dated, warnings=(), remedy=dated.steps and f"see {makers[0]}")
     reason = f"Secret {secret.metadata.name}: {dated.reason}"
     warnings = tuple(evolve(warning, cause=secret.key) for warning in dated.warnings)
     return evolve(dated, reason=reason, causes=makers or (secret.key,), warnings=warnings)
@@ -123,23 +122,27 @@ def certificate_lines(secret: Secret, now: float) -> Iterator[str]:
 
 def _dates(secret: Secret, found: Validity, now: float) -> Settled:
     what, end = f"the certificate for {_names(found)}", epoch_to_wire(found.not_after)
-    renew = f"renew it, and store the new one: {store_command(secret.key)}"
+    store = store_command(secret.key)
+    renew = Step("renew it, and store the new one:", store)
     if now >= found.not_after:
-        return Settled(UNSETTLED, f"{what} expired at {end}", now - found.not_after, remedy=renew)
+        reason = f"{what} expired at {end}"
+        told = Told(f"{secret.key}: {reason}", "It is still served, and browsers refuse it")
+        return Settled(UNSETTLED, reason, now - found.not_after, remedy=renew, told=told)
     if now < found.not_before:
         wait_s = found.not_before - now
         reason = f"{what} is not valid before {epoch_to_wire(found.not_before)}"
         if wait_s <= SKEW_S:
             return Settled(SETTLING, reason, changes_in_s=wait_s)
-        remedy = f"check this host's clock, or store a valid one: {store_command(secret.key)}"
-        return Settled(UNSETTLED, reason, changes_in_s=wait_s, remedy=remedy)
-    soon = now >= found.warn_at()
+        steps = Step("check this host's clock"), Step("store a valid one:", store)
+        return Settled(UNSETTLED, reason, changes_in_s=wait_s, remedy=steps)
+    soon = Caution(f"{what} expires at {end}", f"renew it, and store the new one: {store}")
+    is_soon = now >= found.warn_at()
     return Settled(
         SETTLED,
         f"{what} is valid until {end}",
         now - found.not_before,
-        changes_in_s=(found.not_after if soon else found.warn_at()) - now,
-        warnings=(Caution(f"{what} expires at {end}", renew),) if soon else (),
+        changes_in_s=(found.not_after if is_soon else found.warn_at()) - now,
+        warnings=(soon,) if is_soon else (),
     )
 
 

@@ -9,6 +9,7 @@ from edgek.api.advice import command
 from edgek.api.kinds.gitsource import PENDING, REACHABLE, READY, SYNC, GitSource
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
+from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers import settled
@@ -24,7 +25,7 @@ HOME_AWAY = "HomeUnreachable"
 
 
 def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
-    meta, status, sync = source.metadata, source.status, f"edgek sync {source.key.name}"
+    meta, status, sync = source.metadata, source.status, edgek("sync", source.key.name)
     ready, online = (get_condition(status.conditions, name) for name in (READY, REACHABLE))
     since_s = settled.seconds_since(ready.last_transition_time if ready else None, now)
     if source.spec.suspend:
@@ -38,15 +39,18 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
     if ready.reason == PENDING and since_s < PATIENCE_S:
         return Settled(SETTLING, ready.message or "", since_s, changes_in_s=PATIENCE_S - since_s)
     if ready.status != "True":
-        remedy = f"push a commit that corrects or reverts it, or remove the cause and run: {sync}"
+        push = Step("push a commit that corrects or reverts it")
+        steps = [push, Step("remove the cause and run:", sync)]
         if ready.reason != "Invalid":
-            remedy = f"check the server, the spec and the Secret, then run: {sync} --wait"
-        return Settled(UNSETTLED, ready.message or "", since_s, remedy=remedy)
+            wait = sync.plus("--wait")
+            steps = [Step("check the server, the spec and the Secret, then run:", wait)]
+        return Settled(UNSETTLED, ready.message or "", since_s, remedy=steps)
     warnings, left_s = [], 0.0
     if status.drift:
         more = "; and more" if status.drift[3:] else ""
         text = f"the cluster has drifted from git: {'; '.join(status.drift[:3])}{more}"
-        warnings.append(Caution(text, f"commit the change, or undo it with: {sync}"))
+        steps = [Step("commit the change"), Step("undo it with:", sync)]
+        warnings.append(Caution(text, f"commit the change, or undo it with: {sync}", steps=steps))
     if online is not None and online.status != "True":
         left_s = OFFLINE_S - settled.seconds_since(online.last_transition_time, now)
         if left_s <= 0:

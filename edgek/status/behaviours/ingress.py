@@ -34,21 +34,34 @@ from edgek.network.routes.ingress import (
     port_of,
     problems,
 )
+from edgek.network.routes.middlewares import MISSING
 from edgek.network.routes.model import Problem
+from edgek.projects import wording
 from edgek.status.behaviours.backends import failing_verdict, proxy_verdict, route_verdict
-from edgek.status.behaviours.base import Behaviour, older_hosts
+from edgek.status.behaviours.base import Behaviour, older_hosts, tell
 from edgek.status.behaviours.certificates import certificate_lines, certificate_verdict, unissued
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
 
 if TYPE_CHECKING:
     from edgek.controllers.admission.host_names import Named
 
+_OF_LABELS = {
+    "PathTaken": (
+        "another route has its host name and path",
+        "change its router's rule",
+    ),
+    MISSING: (
+        "one of its middlewares does not exist",
+        "correct its router's middlewares",
+    ),
+}
+
 
 def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
     """Judge the Ingress. Its own faults go before those of its backends and certificates."""
     waits = unissued(ingress, snapshot, now)
     if found := [each for each in problems(ingress, snapshot) if each.message not in waits]:
-        return faulty(ingress, found, now)
+        return _in_labels(ingress, found[0], faulty(ingress, found, now), snapshot)
     if not is_ours(ingress, snapshot):
         return at_rest(ingress, snapshot, now)
     if (older := older_hosts(4, snapshot)) and (what := next(_of_level_4(ingress, snapshot), "")):
@@ -64,6 +77,15 @@ def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
     )
     parts += (*waits.values(), proxy_verdict(snapshot, ingress.key))
     return combined(ingress, parts, snapshot, now, ignored_message(annotations_of(ingress)))
+
+
+def _in_labels(ingress: Ingress, first: Problem, verdict: Settled, snapshot: Snapshot) -> Settled:
+    """A Compose file states its routes as Traefik's labels."""
+    if first.reason not in _OF_LABELS or not wording.is_of_compose(ingress):
+        return verdict
+    happened, mend = _OF_LABELS[first.reason]
+    told = tell(ingress, snapshot, happened, "Requests for that route do not reach it")
+    return evolve(verdict, remedy=wording.edit(mend, ingress), told=told)
 
 
 def _of_level_4(ingress: Ingress, snapshot: Snapshot) -> Iterator[str]:

@@ -4,21 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import command
-from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, LAN_COMMAND, WorkloadPolicy
+from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, WorkloadPolicy
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import Pod
+from edgek.api.steps import Step, edgek, sudo_edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import lan_policy, needs_lease
 from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.projects.wording import edit
+from edgek.status.behaviours.base import tell
 from edgek.status.explain.remedies import GRACE_S
-
-_REMEDIES = {
-    "NotGranted": f"on node {{node}}, run `{LAN_COMMAND}`",
-    "NoCarrier": f"connect node {{node}} to the LAN, or name another interface: {LAN_COMMAND}",
-    "InUse": "stop the other holder, or choose another address: {edit}",
-    "NoLease": "check the LAN's DHCP server, or choose a fixed address: {edit}",
-}
 
 
 def lacking(pod: Pod, condition: Condition, snapshot: Snapshot, now: float) -> Settled:
@@ -26,9 +21,17 @@ def lacking(pod: Pod, condition: Condition, snapshot: Snapshot, now: float) -> S
     since_s, reason = seconds_since(condition.last_transition_time, now), condition.message or ""
     if since_s < GRACE_S or (policy := lan_policy(pod, snapshot)) is None:
         return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s % GRACE_S)
-    remedy = _REMEDIES.get(condition.reason or "", "run `edgek doctor` on node {node}")
-    remedy = remedy.format(node=pod.spec.node_name, edit=command("edit", policy.key))
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+    host, grant = pod.spec.node_name or "", sudo_edgek("host", "lan", "INTERFACE")
+    other = Step("name another interface:", grant, host=host)
+    steps = {
+        "NotGranted": [Step("run", grant, host=host)],
+        "NoCarrier": [Step(f"connect host {host} to the LAN"), other],
+        "InUse": [Step("stop the other holder"), edit("choose another address", policy)],
+        "NoLease": [Step("check the LAN's DHCP server"), edit("choose a fixed address", policy)],
+    }.get(condition.reason or "", [Step("run", edgek("doctor"), host=host)])
+    plain = f"host {host} has no grant for a LAN" if condition.reason == "NotGranted" else ""
+    told = tell(pod, snapshot, reason, "It has no address on the LAN", plain)
+    return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
 
 
 def why(pod: Pod, policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[str]:

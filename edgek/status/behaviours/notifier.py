@@ -10,6 +10,7 @@ from edgek.api.advice import namespace_flag
 from edgek.api.core import Namespace
 from edgek.api.kinds.notifier import RECEIVERS, Notifier
 from edgek.api.meta import get_condition
+from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled, at_rest, seconds_since
@@ -29,6 +30,10 @@ def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:
         Caution(
             f"it selects the namespace {name}, which does not exist",
             f"correct spec.namespaces, or run: edgek create namespace {name}",
+            steps=(
+                Step("correct its namespaces"),
+                Step("run", edgek("create", "namespace", name)),
+            ),
         )
         for name in notifier.spec.namespaces
         if snapshot.get(Namespace, "", name) is None

@@ -10,10 +10,11 @@ from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.priority import PriorityClass
+from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Caution, named
 from edgek.network.policy.ranges import RELAY_LEVEL
-from edgek.status.behaviours.base import Behaviour, older_hosts
+from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts
 from edgek.status.explain.policies import judged_by, of_budget, of_policy
 from edgek.status.printers.tables import AGE, NAME, Column, at, count, selector_at
 from edgek.util.humanize import counted
@@ -52,10 +53,12 @@ def _older_hosts(policy: NetworkPolicy, snapshot: Snapshot) -> Iterator[Caution]
         and s.spec.external_traffic_policy != "Local"
         for s in snapshot.list(Service, policy.key.namespace)
     ):
+        local = "give the namespace's Services externalTrafficPolicy: Local"
         yield Caution(
             f"with the older edgek on {named('host', older)}, its ipBlock can be compared with a "
             "forwarding host's address instead of the client's",
-            "upgrade edgek there, or give the namespace's Services externalTrafficPolicy: Local",
+            f"upgrade edgek there, or {local}",
+            steps=(UPGRADE, Step(local)),
         )
 
 

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import command
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
+from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.admission.quota import used
 from edgek.controllers.settled import UNSETTLED, Settled, at_rest
 from edgek.controllers.workloads import quota as controller
+from edgek.projects.wording import edit
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page
@@ -30,8 +31,8 @@ def _settled(quota: ResourceQuota, snapshot: Snapshot, now: float) -> Settled:
     problem = controller.excess(quota, quota.status.used)
     if not problem:
         return at_rest(quota, snapshot, now)
-    remedy = f"delete or scale down something, or raise the quota: {command('edit', quota.key)}"
-    return Settled(UNSETTLED, problem, remedy=remedy)
+    steps = Step("delete or scale down something"), edit("raise the quota", quota)
+    return Settled(UNSETTLED, problem, remedy=steps)
 
 
 def _why(quota: ResourceQuota, snapshot: Snapshot, now: float) -> Iterator[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from edgek.api.advice import command
 from edgek.api.kinds.rbac import ClusterRole, ClusterRoleBinding, Role, RoleBinding
+from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.access.authorizer import role_key
@@ -37,8 +38,8 @@ def _settled(binding: RoleBinding | ClusterRoleBinding, snapshot: Snapshot, now:
     reason, left_s = f"its {role.kind} {role.name} does not exist", GRACE_S - verdict.since_s
     if left_s > 0:
         return Settled(SETTLING, reason, verdict.since_s, changes_in_s=left_s)
-    remedy = f"create the {role.kind}, or run: {command('delete', binding.key)}"
-    return Settled(UNSETTLED, f"{reason}, so it grants nothing", verdict.since_s, remedy=remedy)
+    steps = Step(f"create the {role.kind}"), Step("run:", command("delete", binding.key))
+    return Settled(UNSETTLED, f"{reason}, so it grants nothing", verdict.since_s, remedy=steps)
 
 
 def _describe_role(page: Page, doc: Document, _reader: Reader, _now: float) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from edgek.api import levels, released_texts
-from edgek.api.advice import command
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool
@@ -27,7 +26,7 @@ from edgek.api.kinds.service import (
 )
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
-from edgek.api.podspec.options import COMPOSE_PROJECT
+from edgek.api.steps import Step, Steps, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.networking.endpoints import owned_slices
@@ -36,8 +35,9 @@ from edgek.controllers.settled import UNSETTLED, Settled, named, seconds_since
 from edgek.network.backends import selected_pods, sockets_of, target_port
 from edgek.network.pools import named_pool, pools_for
 from edgek.network.routes.usage import routed_ports
-from edgek.status.behaviours.backends import backend_verdict, patch_command, selector_remedy
-from edgek.status.behaviours.base import Behaviour, older_hosts
+from edgek.projects import wording
+from edgek.status.behaviours.backends import backend_verdict, patch_command, selector_step
+from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts, tell
 from edgek.status.behaviours.pod import waited_for
 from edgek.status.explain.why import PODS_SHOWN_MAX
 from edgek.status.printers.describe import Reader
@@ -45,58 +45,60 @@ from edgek.status.printers.describe_pods import Page, labels
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at, selector_at, selector_text
 from edgek.util.humanize import counted
 
+# A reason and its remedy, and perhaps that reason for the owner of a Compose project.
+_Problem = tuple[str, str | Step | Steps] | tuple[str, Step | Steps, str] | None
+
 
 def _settled(service: Service, snapshot: Snapshot, now: float) -> Settled:
     """Judge whether the Service is provided as requested, outside and then inside the cluster."""
     external = service.spec.type == "LoadBalancer" and service.spec.cluster_ip
     if external and (found := _external_problem(service, snapshot)):
         since_s = seconds_since(service.metadata.creation_timestamp, now)
-        return Settled(UNSETTLED, found[0], since_s, remedy=found[1])
+        held = ", ".join(held_addresses(service))
+        state = f"It holds the address {held}" if held else "It has no address on the LAN"
+        told = tell(service, snapshot, found[0], state, *found[2:])
+        return Settled(UNSETTLED, found[0], since_s, remedy=found[1], told=told)
     return backend_verdict(
         service, service.spec.ports, routed_ports(service, snapshot), snapshot, now
     )
 
 
-def _external_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
+def _external_problem(service: Service, snapshot: Snapshot) -> _Problem:
     """Return what a LoadBalancer asks for and does not get, and the remedy."""
     if own_address(service):
         return _own_address_problem(service, snapshot)
     have = held_addresses(service)
     for wanted in ungranted(service):
-        why, remedy = _refusal(service, wanted, snapshot)
+        why, steps = _refusal(service, wanted, snapshot)
         what = "loadBalancerIP" if wanted == requested_address(service.spec) else "address"
-        return f"{what} {wanted} was not granted: {why}; it has {', '.join(have) or 'none'}", remedy
+        return f"{what} {wanted} was not granted: {why}; it has {', '.join(have) or 'none'}", steps
     if found := _pool_problem(service, snapshot):
         return found
     if not have:
         ports = ", ".join(str(port.node_port) for port in service.spec.ports if port.node_port)
-        remedy = (
-            "run `edgek create ipaddresspool lan FIRST-LAST` with unused addresses of your LAN, "
-            "or use type NodePort"
-        )
-        remedy += f" (it already has the node port {ports})" if ports else ""
-        return "no external address: the cluster has no address pool with a free one", remedy
+        create = edgek("create", "ipaddresspool", "lan", "FIRST-LAST")
+        node_port = f" (it already has the node port {ports})" if ports else ""
+        pool = Step("run", create, " with unused addresses of your LAN")
+        reason = "no external address: the cluster has no address pool with a free one"
+        return reason, (pool, Step(f"use type NodePort{node_port}"))
     return _unannounced(service, snapshot) or _annotation_problem(service, snapshot)
 
 
-def _own_address_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
+def _own_address_problem(service: Service, snapshot: Snapshot) -> _Problem:
     """Judge a LoadBalancer whose address needs no pool."""
     ip = own_address(service)
     if older := older_hosts(levels.ANNOTATIONS[Service.KIND][OWN_ADDRESS], snapshot):
         reason = f"the older edgek on {named('host', older)} cannot serve the address {ip}"
         return reason, "upgrade edgek there"
-    remedy = f"choose an unused address of the hosts' LAN: {command('edit', service.key)}"
-    if COMPOSE_PROJECT in service.metadata.labels:
-        remedy = "set `x-edgek.address` in the Compose file to an unused address of the hosts' LAN"
+    how = "set x-edgek.address to" if wording.is_of_compose(service) else "choose"
+    remedy = wording.edit(f"{how} an unused address of the hosts' LAN", service)
     if ip not in held_addresses(service):
         why = obstacle(service, ip, snapshot) or "is not free"
-        return f"the address {ip} {why}", remedy
-    if found := _unannounced(service, snapshot):
-        return found[0], remedy
-    return _annotation_problem(service, snapshot)
+        return f"the address {ip} {why}", remedy, f"another service has the address {ip}"
+    return _unannounced(service, snapshot, remedy) or _annotation_problem(service, snapshot)
 
 
-def _unannounced(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
+def _unannounced(service: Service, snapshot: Snapshot, step: Step | None = None) -> _Problem:
     """Pass on a node's report that it cannot announce one of the Service's addresses.
 
     An address of `lb_pool` may work all the same, through a route that somebody has set by hand.
@@ -113,72 +115,74 @@ def _unannounced(service: Service, snapshot: Snapshot) -> tuple[str, str] | None
             if said and (
                 address in outside or own_address(service) or snapshot.list(IPAddressPool)
             ):
-                remedy = "put the address into a pool on the hosts' LAN, or correct the pool and"
-                return f"on node {node.key.name}, {said}", f"{remedy} {_let_it_move(service)}"
+                move = _let_it_move(service, "correct the pool and ")
+                place = Step("put the address into a pool on the hosts' LAN")
+                where = f"{node.key.name}, {said}"
+                return f"on node {where}", step or (place, move), f"on host {where}"
     return None
 
 
-def _pool_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
+def _pool_problem(service: Service, snapshot: Snapshot) -> _Problem:
     """Judge a LoadBalancer in a cluster that has IPAddressPools."""
     name, have = named_pool(service, snapshot), held_addresses(service)
-    pools, edit = pools_for(service, snapshot), command("edit", service.key)
+    pools, rename = pools_for(service, snapshot), wording.edit("name another", service)
     if name and snapshot.get(IPAddressPool, "", name) is None:
-        return f"there is no IPAddressPool {name!a}", f"create it, or name another: {edit}"
+        return f"there is no IPAddressPool {name!a}", (Step("create it"), rename)
     if name and (strays := [ip for ip in have if not any(ip in pool for pool in pools)]):
         reason = f"it keeps {strays[0]}, which IPAddressPool {name} does not offer to it"
         if pools and MOVE_ADDRESS not in service.metadata.annotations:
             return reason, _let_it_move(service)
-        return reason, f"make room for it in that pool, or name another: {edit}"
+        return reason, (Step("make room for it in that pool"), rename)
     if have or not snapshot.list(IPAddressPool):
         return None
     if any(pool.automatic for pool in pools):
         return "no external address: its pools have no free one", "add addresses to one of them"
-    return (
-        "no external address: autoAssign or serviceAllocation keeps it from every IPAddressPool",
-        f"change that, or name a pool that serves it in the annotation {POOL_KEYS[0]}: {edit}",
-    )
+    why = "autoAssign or serviceAllocation keeps it from every IPAddressPool"
+    rename = wording.edit(f"name a pool that serves it in the annotation {POOL_KEYS[0]}", service)
+    return f"no external address: {why}", (Step("change that"), rename)
 
 
-def _let_it_move(service: Service) -> str:
+def _let_it_move(service: Service, first: str = "") -> Step:
     patch = {"metadata": {"annotations": {MOVE_ADDRESS: "true"}}}
-    return f"let it move: {patch_command(service.key, patch)}"
+    return Step(f"{first}let it move:", patch_command(service.key, patch))
 
 
-def _annotation_problem(service: Service, snapshot: Snapshot) -> tuple[str, str] | None:
+def _annotation_problem(service: Service, snapshot: Snapshot) -> _Problem:
     """Judge source ranges that only the annotation gives."""
     ranges = source_ranges(service)
     if not ranges or service.spec.load_balancer_source_ranges:
         return None
     if reason := source_ranges_problem(ranges):
-        example = "192.0.2.0/24,2001:db8::/32"
-        return reason, f"list blocks such as {example}: {command('edit', service.key)}"
+        return reason, wording.edit("list blocks such as 192.0.2.0/24,2001:db8::/32", service)
     if older := older_hosts(levels.ANNOTATIONS[Service.KIND][SOURCE_RANGES], snapshot):
         reason = f"the older edgek on {named('host', older)} ignores annotation {SOURCE_RANGES}"
         spec = {"loadBalancerSourceRanges": [block.strip() for block in ranges]}
-        patch = patch_command(service.key, {"spec": spec})
-        remedy = f"upgrade edgek there, or use the field: {patch}"
-        return f"{reason} and serves every client", remedy
+        field = Step("use the field:", patch_command(service.key, {"spec": spec}))
+        return f"{reason} and serves every client", (UPGRADE, field)
     return None
 
 
-def _refusal(service: Service, wanted: str, snapshot: Snapshot) -> tuple[str, str]:
+def _refusal(service: Service, wanted: str, snapshot: Snapshot) -> tuple[str, Steps]:
     """Return why a LoadBalancer lacks an address that it asks for, and the remedy."""
-    other, spec = "accept any address", dict[str, object](loadBalancerIP=None)
+    spec = dict[str, object](loadBalancerIP=None)
     if found := obstacle(service, wanted, snapshot):
-        why, remedy = f"it {found}", "change that, or give that Service another address"
+        why, ways = f"it {found}", ["change that", "give that Service another address"]
     elif awaits_consent(service, wanted, snapshot):
-        return "clients may still use its present address", _let_it_move(service)
+        return "clients may still use its present address", (_let_it_move(service),)
     elif snapshot.list(IPAddressPool):
-        why, remedy = "no pool offers it to this Service", "add it to a pool that serves it"
+        why, ways = "no pool offers it to this Service", ["add it to a pool that serves it"]
     else:
         why = "lb_pool does not offer it for this Service's IP families"
-        remedy = "ask for an address of lb_pool, or add it to lb_pool in every host's agent.toml"
-        if not held_addresses(service):  # There may be no pool at all.
-            other, spec["type"] = "use a port of every host instead", "NodePort"
+        ways = ["ask for an address of lb_pool", "add it to lb_pool in every host's agent.toml"]
+        if not held_addresses(service):
+            spec["type"] = "NodePort"
     patch: dict[str, object] = {"spec": spec}
     if keys := address_annotations(service):
         patch["metadata"] = {"annotations": dict.fromkeys(keys)}
-    return why, f"{remedy}, or {other}: {patch_command(service.key, patch)}"
+    apply = patch_command(service.key, patch)
+    if "type" in spec:  # There may be no pool at all, so only this step is sure to work.
+        return why, (Step("use a port of every host instead with", apply), *map(Step, ways))
+    return why, (*map(Step, ways), Step("accept any address:", apply))
 
 
 def _undeclared_ports(service: Service, pods: Sequence[Pod]) -> Iterator[str]:
@@ -221,8 +225,8 @@ def _why(service: Service, snapshot: Snapshot, now: float) -> Iterator[str]:
     if not pods:
         labels = ",".join(f"{k}={v}" for k, v in sorted(service.spec.selector.items()))
         yield f"its selector {labels} matches no pod in namespace {service.metadata.namespace}"
-        if not routed_ports(service, snapshot):  # Otherwise the verdict has said it.
-            yield from filter(None, (selector_remedy(service, snapshot),))
+        if not routed_ports(service, snapshot) and (step := selector_step(service, snapshot)):
+            yield step.text(is_remedy=True)  # With a route, the verdict has said it.
     for port in service.spec.ports:
         if pods and all(target_port(port, pod) is None for pod in pods):
             yield f"none of its pods has a port named {port.target_port!r}"

@@ -8,6 +8,7 @@ from attrs import evolve
 
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
+from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.settled import UNSETTLED, Caution, Settled, at_rest
@@ -30,17 +31,17 @@ def _settled(user: User, snapshot: Snapshot, now: float) -> Settled:
     if left_s > NOTICE_S:
         return evolve(verdict, changes_in_s=left_s - NOTICE_S)
     later = json.dumps({"spec": {"expires": times.epoch_to_wire(ends + YEAR)}})
-    remedy = (
-        f"extend it with `edgek patch user {name} --type merge -p '{later}'`, or run: "
-        f"edgek user revoke {name}"
-    )
+    extend = edgek("patch", "user", name, "--type", "merge", "-p", later)
+    revoke = edgek("user", "revoke", name)
+    remedy = f"extend it with `{extend}`, or run: {revoke}"
+    steps = Step("extend it with", extend), Step("run:", revoke)
     if left_s > 0:
-        warning = Caution(f"its certificate expires at {when}", remedy)
+        warning = Caution(f"its certificate expires at {when}", remedy, steps=steps)
         return evolve(verdict, warnings=(warning,), changes_in_s=left_s)
     reason = f"its certificate expired at {when}"
     if 0 <= verdict.since_s + left_s <= NOTICE_S:  # A user for a few days was meant to end.
-        return evolve(verdict, warnings=(Caution(reason, remedy),))
-    return Settled(UNSETTLED, reason, -left_s, remedy=remedy)
+        return evolve(verdict, warnings=(Caution(reason, remedy, steps=steps),))
+    return Settled(UNSETTLED, reason, -left_s, remedy=steps)
 
 
 def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:

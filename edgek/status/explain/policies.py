@@ -16,11 +16,14 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.selectors import matches
+from edgek.api.steps import Step
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import disruption
 from edgek.controllers.policies import maker, policies_of
 from edgek.controllers.settled import Caution, Judge, Settled, at_rest
+from edgek.projects import wording
+from edgek.status.behaviours.base import tell
 from edgek.status.explain.remedies import GRACE_S
 from edgek.util.humanize import counted
 
@@ -44,7 +47,8 @@ def of_budget(pdb: PodDisruptionBudget, snapshot: Snapshot) -> Iterator[Caution]
     if 0 < wanted < needed:
         text = f"it can never be met: it needs {needed} of {counted(wanted, 'pod')}"
         remedy = f"run more replicas, or lower minAvailable: {command('edit', pdb.key)}"
-        yield Caution(f"{text}, so no drain can evict them", remedy)
+        steps = Step("run more replicas"), wording.edit("lower minAvailable", pdb)
+        yield Caution(f"{text}, so no drain can evict them", remedy, steps=steps)
     pods = filter(podstate.is_active, disruption.selected(pdb, snapshot))
     for pod in {pod.metadata.controller_ref() or pod.key: pod for pod in pods}.values():
         for other in disruption.budgets_of(pod, snapshot):
@@ -84,8 +88,10 @@ def of_policy(policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[Caution]:
         )
         first = next(firsts)
         if getattr(first.spec, name) != own and all(getattr(p.spec, name) != own for p in firsts):
-            text = f"the older policy {first.key.name} decides {wire} for its pods"
-            yield Caution(text, f"change that one: {command('edit', first.key)}")
+            text = f"the older policy {first.key.name} decides {wire}"
+            remedy = f"change that one: {command('edit', first.key)}"
+            step, told = wording.edit("change that one", first), tell(policy, snapshot, text)
+            yield Caution(f"{text} for its pods", remedy, steps=step, told=told)
 
 
 def _template_labels(namespace: str, kind: str | None, snapshot: Snapshot) -> Iterator[StrMap]:

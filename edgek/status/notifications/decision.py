@@ -22,7 +22,7 @@ from edgek.api.kinds.notifier import Notifier, NotifierSpec
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.settled import SETTLING
 from edgek.status.explain.causes import Cause
-from edgek.status.notifications.messages import REASON_BYTES_MAX, Message
+from edgek.status.notifications.messages import REASON_BYTES_MAX, Message, of_project
 from edgek.status.notifications.record import (
     RESOLVED,
     UNNAMED,
@@ -240,7 +240,7 @@ class Decider:
                 if was and was.resolved_at is not None and abs(wall - was.resolved_at) < RELAPSE_S:
                     relapses = min(was.relapses + 1, len(CALM_S) - 1)
                 size = REASON_BYTES_MAX if cause.state == UPDATED else REASON_CHARS_MAX
-                happened = cause.message["happened"] if cause.message else ""
+                happened = told["happened"] if (told := of_project(cause)) else ""
                 causes[id_] = Told(
                     warning=cause.state == WARNING,
                     update=cause.state == UPDATED,

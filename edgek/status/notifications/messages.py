@@ -12,6 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import orjson
 
+from edgek.api.advice import command
 from edgek.api.answers import messages as in_words
 from edgek.api.kinds.notifier import NotifierSpec, NtfyReceiver
 from edgek.api.machinery import times
@@ -97,11 +98,16 @@ def _entries(message: Message, state: str) -> list[dict[str, object]]:
             "new": cause.id in message.new,
             "reason": _line(cause.reason),
             "remedy": _line(cause.remedy),
-            **({"message": _bounded(cause.message)} if cause.message else {}),
+            **({"message": _bounded(told)} if (told := of_project(cause)) else {}),
         }
         for cause in sorted(message.causes, key=lambda cause: cause.id not in message.new)
         if cause.state == state
     ]
+
+
+def of_project(cause: Cause) -> in_words.Message | None:
+    """Return the cause's message if it is about a Compose project."""
+    return cause.message if cause.message and cause.message["projects"] else None
 
 
 def _bounded(parts: Mapping[str, object]) -> dict[str, object]:
@@ -178,13 +184,15 @@ def _update(told: Told, noun: str = "namespace") -> str:
 
 def _item(cause: Cause, size: int, details: bool) -> str:
     mark = "warning: " if cause.state == WARNING else ""
-    if cause.message:
-        first, *rest = in_words.lines(cause.message)
+    if told := of_project(cause):
+        first, *rest = in_words.lines(told)
         shown = (f"- {mark}{first}", *(f"  {line}" for line in rest if details))
         return "\n".join(_line(line, size) for line in shown)
     lines = [f"- {_line(f'{cause.key}: {mark}{cause.reason}', size)}"]
-    if details and cause.remedy:
-        lines.append(f"  Remedy: {_line(cause.remedy, size)}")
+    if details and cause.message:
+        subject = " ".join(command("why", cause.key).words[2:])
+        _, *rest = in_words.lines(cause.message, subject=subject)
+        lines += (f"  {_line(line, size)}" for line in rest)
     if details and cause.affects:
         more = len(cause.affects) - NAMED_MAX
         names = ", ".join(map(str, cause.affects[:NAMED_MAX])) + f" and {more} more" * (more > 0)

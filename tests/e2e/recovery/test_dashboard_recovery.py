@@ -302,7 +302,7 @@ def test_an_editor_restores_a_volume_also_while_the_project_is_down(two, phone, 
     press(dialog, "Close")
     look(page, "down")
     visit(viewer, "projects")
-    expect(viewer.get_by_role("article", name="Project notes")).to_contain_text("Down")
+    expect(card(viewer, "notes")).to_contain_text(re.compile("Down.*To start it.*edgek .* notes"))
     two[0].edgek("delete", "namespace", "notes")
 
 

@@ -243,12 +243,13 @@ def test_every_view_shows_the_servers_verdict_and_no_other(page: Page) -> None:
         more = {"state": state, "reason": reason, "remedy": remedy, "affects": affects}
         return {**key, **more, "id": reason, "source": key, "sinceSeconds": 5}
 
+    advice = {"now": "It has 0 ready pods.", "next": f"run `edgek {MARKUP}`.", "choices": ["Wait."]}
     status = {
         "settled": {"state": "Unsettled", "reason": "any"},
         "unsettled": [hello | {"state": "Unsettled", "reason": MARKUP}],
         "unsettledCount": 201,
         "causes": [
-            cause(hello, "Unsettled", MARKUP, f"run `edgek {MARKUP}`", [service]),
+            cause(hello, "Unsettled", MARKUP, "run it, or wait", [service]) | {"advice": advice},
             cause(nobody, "Unsettled", "it is hidden"),
             cause(service, "Warning", "it will break", "mend it: edgek edit x; then wait"),
             cause(hello | {"name": "other"}, "Settling", "1 of 2 updated"),
@@ -269,8 +270,7 @@ def test_every_view_shows_the_servers_verdict_and_no_other(page: Page) -> None:
         other.reload()
         main = other.get_by_role("main")
         problem, hidden = (
-            other.get_by_role("list", name="2 problems").get_by_role("listitem").nth(n)
-            for n in (0, 1)
+            other.get_by_role("list", name="2 problems").locator("> li").nth(n) for n in (0, 1)
         )
         assert_stays_text(problem)
         expect(problem.locator("code")).to_have_text(f"edgek {MARKUP}")
@@ -278,6 +278,10 @@ def test_every_view_shows_the_servers_verdict_and_no_other(page: Page) -> None:
             ["Deployment default/hello", "Service hello"]
         )
         expect(hidden.get_by_role("link")).to_have_count(0)
+        expect(problem).to_contain_text(re.compile(r"It has 0 ready pods\.\s*Next"))
+        expect(problem).not_to_contain_text("or wait")
+        problem.get_by_text("Other choices").click()
+        expect(problem.get_by_text("Wait.")).to_be_visible()
         expect(other.get_by_role("list", name="1 warning").locator("code")).to_have_text(
             "edgek edit x"
         )

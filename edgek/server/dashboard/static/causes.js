@@ -1,6 +1,6 @@
 // The cluster's state, and each root cause once: problems, then warnings, then changes in progress.
 import { Badge, Loading, ObjectLink, VERDICT_TONES, count, duration, html, useEffect, useMemo, useState } from "./lib.js";
-import { Prose, Remedy } from "./verdicts.js";
+import { Advice, Prose } from "./verdicts.js";
 
 const FIRST_CAUSES = 5; // of each state
 const FIRST_AFFECTED = 4;
@@ -29,7 +29,7 @@ function Since({ cause }) {
 }
 
 function Cause({ cause }) {
-  const { kind, name, namespace, source, state, reason, remedy, affects } = cause;
+  const { kind, name, namespace, source, state, reason, affects } = cause;
   const [affected, more] = useFirst(affects, FIRST_AFFECTED);
   const brief = state === "Settling";
   return html`<li class=${brief ? "brief" : undefined}>
@@ -38,7 +38,7 @@ function Cause({ cause }) {
     <div class="account">
       <p title=${brief ? reason : undefined}><${Prose} text=${reason} /></p>
       ${!brief && html`
-        <${Remedy} text=${remedy} />
+        <${Advice} cause=${cause} />
         ${(source.kind !== kind || source.name !== name) && html`
           <p><span class="label">Found in</span><span><${Named} of=${source} within=${namespace} /></span></p>`}
         ${affects.length > 0 && html`<p><span class="label">Affects</span><span class="affected">

@@ -50,5 +50,21 @@ export function Prose({ text }) {
 // A command after a colon has no backticks. It lasts until the end of its clause. "edgek removes it" is a sentence.
 const BARE_COMMAND = /(?<=: )edgek (?!cannot |does |ignores |removes )(?:'[^'`]*'|[^'`])+?(?=[;,] |$)/g;
 
+export const withCode = (text) => text.replace(BARE_COMMAND, "`$&`");
+
 export const Remedy = ({ text, label = "Remedy" }) => text && html`<p class="remedy"><span class="label">${label}</span>
-  <span><${Prose} text=${text.replace(BARE_COMMAND, "`$&`")} /></span></p>`;
+  <span><${Prose} text=${withCode(text)} /></span></p>`;
+
+export const Lines = ({ lines }) => html`<ul>${lines.filter(Boolean).map((line) => html`<li><${Prose} text=${line} /></li>`)}</ul>`;
+
+/** A cause in a Compose project has a `message`, and another has `advice`. One that the role does not cover has neither. */
+export const toldOf = (cause) => cause.message ?? cause.advice;
+
+/** What is true now of a cause, its next step with the buttons in `children`, and the other choices. */
+export function Advice({ cause, children }) {
+  const { log = [], now, next = cause.remedy, choices = [] } = toldOf(cause) ?? {};
+  return html`${log.length > 0 && html`<pre>${harmless(log.join("\n"))}</pre>`}
+    ${now && html`<p><${Prose} text=${now} /></p>`}
+    <${Remedy} label="Next" text=${next} />${children}
+    ${choices.length > 0 && html`<details><summary>Other choices</summary><${Lines} lines=${choices} /></details>`}`;
+}

@@ -1,6 +1,7 @@
 """What the project's page is told about the protection of its data."""
 
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.cluster.store.api import PutStatus, Replace
 from edgek.controllers.storage.losses import Loss, marks
 from tests.shell.server.documents import projects
@@ -21,8 +22,18 @@ async def test_a_project_that_is_down_is_listed_for_whoever_may_list_its_claims(
         await it.put(role, binding("cleo", "claims", of="Role"))
         listed = await projects(it, "vera")
         assert {name: item["state"] for name, item in listed.items()} == {"shop": "Down"}
+        assert not listed["shop"]["compose"]
         assert await projects(it, "vera", "?namespace=bank") == {}
         assert (await projects(it, "cleo", "?namespace=shop"))["shop"]["data"] is None
+
+
+async def test_a_project_that_is_down_is_still_known_to_be_of_compose():
+    claim = doc(CLAIM, spec=SIZE)
+    claim["metadata"]["labels"] = {COMPOSE_PROJECT: "shop"}
+    async with cluster() as it:
+        await it.put(claim)
+        shop = (await projects(it, "vera"))["shop"]
+        assert (shop["state"], shop["compose"], shop["start"]) == ("Down", True, [])
 
 
 async def test_a_backup_counts_only_for_what_a_successful_run_has_saved():

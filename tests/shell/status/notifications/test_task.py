@@ -44,6 +44,7 @@ async def test_one_message_each_way_through_a_restart_and_an_apply():
         head, body = a.hook.requests[0]
         assert (head.method, head.target) == (b"POST", PATH.encode())
         assert (b"authorization", b"Bearer t0ken") in list(head.headers)
+        assert "\n  Next: " in json.loads(body)["text"]
         assert "ErrImageNeverPull" in json.loads(body)["reasons"][0]["reason"]
         assert "Resolved:\n- Pod default/web" in json.loads(a.hook.requests[1][1])["text"]
 

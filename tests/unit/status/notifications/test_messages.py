@@ -21,8 +21,14 @@ from tests.support.services.webhook import cause, email, key, notifier, secret
 WEB = ObjectKey("Pod", "shop", "web")
 
 
+def advised(step):
+    """The parts of a cause of manifests."""
+    parts = {"projects": [], "happened": "It fails.", "log": [], "now": "It is off.", "choices": []}
+    return {"remedy": step, "message": parts | {"next": f"{step}."}}
+
+
 def rendered(doc, *texts):
-    causes = [cause("web", text, kind="Pod", namespace="shop", remedy="fix it") for text in texts]
+    causes = [cause("web", it, kind="Pod", namespace="shop", **advised("fix it")) for it in texts]
     return render(structure_lenient(doc).spec, message(causes, new={c.id for c in causes}))
 
 
@@ -40,7 +46,7 @@ def test_the_json_document():
         "node": "n1",
         "time": "1970-01-01T00:00:00Z",
         "title": "Cluster barn is Unsettled",
-        "text": 'New:\n- Pod shop/web: it said "no"\n  Remedy: fix it\n'
+        "text": 'New:\n- Pod shop/web: it said "no"\n  It is off.\n  Next: fix it.\n'
         "Sent by host n1, 1970-01-01T00:00:00Z",
         "reasons": [{**WEB._asdict(), "reason": 'it said "no"', "remedy": "fix it", **news}],
         "reasonCount": 1,
@@ -54,7 +60,7 @@ def test_the_json_document():
 
 def test_the_news_comes_first_and_only_it_has_details():
     known, new = (
-        cause("db", remedy="wait"),
+        cause("db", **advised("wait")),
         cause("tls", "it expires", "Warning", affects=(WEB,) * 5),
     )
     resolved = {"w": Told(key=WEB, reason="it\ncrashed"), "undescribed": Told()}
@@ -75,7 +81,7 @@ def test_the_news_comes_first_and_only_it_has_details():
     assert (names, sent["resolvedCount"]) == ([["db"], ["tls"], ["web"]], 2)
     reminder = json.loads(render(spec, message([known])).body)
     assert reminder["reminder"]
-    assert "Remedy: wait" in reminder["text"]
+    assert "Next: wait." in reminder["text"]
 
 
 def test_long_reasons_are_shortened_before_any_cause_is_left_out():
@@ -179,7 +185,7 @@ def test_an_unusable_secret_makes_it_unsettled_until_it_is_fixed(values, problem
 
 
 def test_a_sentence_is_resolved_once_and_not_while_it_is_open():
-    words = {"happened": "It is full.", "log": [], "now": "", "next": "", "choices": []}
+    words = advised("wait")["message"] | {"projects": ["shop"], "happened": "It is full."}
     sentences = {"a": "It failed.", "b": "It failed.", "c": "It is full."}
     resolved = {name: Told(key=WEB, happened=text) for name, text in sentences.items()}
     text = text_of(message([cause("web", message=words)], resolved=resolved))

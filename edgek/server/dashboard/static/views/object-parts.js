@@ -1,18 +1,18 @@
 // The sections of an object's page: why, the tree, the timeline and a Secret's values.
 import { Clock, Empty, ObjectLink, harmless, html, readable } from "../lib.js";
-import { Prose, Remedy, toneOf } from "../verdicts.js";
+import { Advice, Prose, Remedy, toneOf, withCode } from "../verdicts.js";
 
-/** Capitalises a line that starts with a plain word, and ends it with a full stop unless it ends in a command. */
+/** Capitalises a line that starts with a plain word, and ends it with a full stop. */
 function sentence(line) {
-  const text = line.trim().replace(/^[a-z](?=[a-z]* )/, (letter) => (line.startsWith("edgek ") ? letter : letter.toUpperCase()));
-  return /[.:?!]$|edgek [^`]*$/.test(text) ? text : `${text}.`;
+  const text = withCode(line.trim()).replace(/^[a-z](?=[a-z]* )/, (letter) => (line.startsWith("edgek ") ? letter : letter.toUpperCase()));
+  return /[.:?!]$/.test(text) ? text : `${text}.`;
 }
 
-export function Why({ why: { settled, lines }, failed }) {
+export function Why({ why: { settled, causes, lines }, failed }) {
   return html`<section class="card why ${toneOf(settled.state, failed)}" aria-label="Why">
     <h2 role="status">It is ${settled.state}</h2>
     ${settled.reason && html`<p><${Prose} text=${sentence(settled.reason)} /></p>`}
-    <${Remedy} text=${settled.remedy} />
+    ${causes.length === 1 && causes[0].advice ? html`<${Advice} cause=${causes[0]} />` : html`<${Remedy} text=${settled.remedy} />`}
     ${settled.warnings?.map(({ text, remedy }) => html`<div class="notice warn"><p><${Prose} text=${sentence(text)} /></p><${Remedy} text=${remedy} /></div>`)}
     ${lines.length > 0 && html`<details><summary>Full explanation</summary>
       ${lines.map((line) => html`<p class=${line.startsWith(" ") ? "detail" : undefined}><${Prose} text=${sentence(line)} /></p>`)}

@@ -3,12 +3,12 @@ import { ActionDialog, Modal, pathOf } from "../action-dialog.js";
 import { merge, restart } from "../actions.js";
 import { request, useLive, useMay } from "../api.js";
 import { Named } from "../causes.js";
-import { count, harmless, html, useRef, useState } from "../lib.js";
+import { count, html, useRef, useState } from "../lib.js";
 import { collection } from "../namespaces.js";
 import { podTemplate } from "../pods.js";
-import { Prose, Remedy } from "../verdicts.js";
+import { Advice, Lines, Prose, toldOf } from "../verdicts.js";
 import { Logs } from "./object-logs.js";
-import { FailOver, Lines } from "./project-recovery.js";
+import { FailOver } from "./project-recovery.js";
 
 export const PROJECTS = "/apis/edgek.dev/v1/dashboard/projects";
 export const inState = (causes, state) => causes.filter((cause) => cause.state === state);
@@ -83,17 +83,9 @@ function ServiceLogs({ project, subject, onClose }) {
     <button onClick=${() => dialog.current.close()}>Close</button><//>`;
 }
 
-/** What happened, what is true now, and the next step. Only a cause in a Compose project has a `message`. */
-export function Notice({ cause, children }) {
-  const { happened, log = [], now, next, choices = [] } = cause.message ?? { happened: cause.reason, next: cause.remedy };
-  return html`<div class="notice fault todo ${{ Unsettled: "bad", Warning: "warn" }[cause.state] ?? ""}">
-    <p class="mark">${!cause.message && cause.kind && html`<${Named} of=${cause} />: `}<${Prose} text=${happened} /></p>
-    ${log.length > 0 && html`<pre>${harmless(log.join("\n"))}</pre>`}
-    ${now && html`<p><${Prose} text=${now} /></p>`}
-    <${Remedy} label="Next" text=${next} />${children}
-    ${choices.length > 0 && html`<details><summary>Other choices</summary><${Lines} lines=${choices} /></details>`}
-  </div>`;
-}
+export const Notice = ({ cause, children }) => html`<div class="notice fault todo ${{ Unsettled: "bad", Warning: "warn" }[cause.state] ?? ""}">
+  <p class="mark">${!cause.message && cause.kind && html`<${Named} of=${cause} />: `}<${Prose} text=${cause.message?.happened ?? cause.reason} /></p>
+  <${Advice} cause=${cause}>${children}<//></div>`;
 
 const wordsOf = ({ id, recurring, message }) => (message ? JSON.stringify([recurring, { ...message, service: "" }]) : id);
 export const distinct = (causes) => [...new Map(causes.map((cause) => [wordsOf(cause), cause])).values()];
@@ -101,12 +93,13 @@ export const distinct = (causes) => [...new Map(causes.map((cause) => [wordsOf(c
 /** A project's causes, each with its button. A dialog outlasts its cause. */
 export function Todo({ project, causes = project.causes, onCard }) {
   const [dialog, setDialog] = useState();
-  const isDismissable = ({ message, recurring }) => recurring || message?.action === "dismiss";
+  const isDismissable = (cause) => cause.recurring || toldOf(cause)?.action === "dismiss";
+  const loggedBy = ({ message, kind, name }) => message?.service ?? (project.workloads.some((it) => it.kind === kind && it.metadata.name === name) && name);
   const plan = useLive(causes.some(isDismissable) && `${PROJECTS}/${project.name}/dismissal`, [causes.map(({ reason }) => reason).join()]).data;
   const mayReadLogs = useMay("get", "", "pods/log", project.name);
   const button = (label, Dialog, subject) => html`<button aria-haspopup="dialog" onClick=${() => setDialog({ Dialog, subject })}>${label}</button>`;
   const notices = (state) => distinct(inState(causes, state)).map((cause) => html`<${Notice} key=${cause.id} cause=${cause}><div class="row">
-    ${cause.message?.action === "logs" && cause.message.service && mayReadLogs && button("Logs", ServiceLogs, cause.message.service)}
+    ${toldOf(cause)?.action === "logs" && loggedBy(cause) && mayReadLogs && button("Logs", ServiceLogs, loggedBy(cause))}
     ${isDismissable(cause) && plan?.requests.length > 0 && button("Dismiss", Dismiss, plan.lines)}</div><//>`);
   const warnings = notices("Warning");
   return html`${notices("Unsettled")}${notices("Settling")}

@@ -2,7 +2,7 @@
 import { ActionDialog } from "../action-dialog.js";
 import { request } from "../api.js";
 import { Badge, ErrorNote, Loading, bytes, harmless, html, useEffect, useState } from "../lib.js";
-import { Prose, Remedy } from "../verdicts.js";
+import { Lines, Prose, Remedy } from "../verdicts.js";
 import { Command } from "./command.js";
 
 export const NATIVE = "/apis/edgek.dev/v1";
@@ -25,8 +25,6 @@ export const cautionsOf = ({ foreign, partial, standing, partTimes = {} }) => [S
 
 const placeOf = (claim) => claim.folder || `volume ${claim.name}`;
 const unreadyLines = (unready) => unready.map(({ workload, reason }) => `${workload} is not ready: ${reason}`);
-export const Lines = ({ lines }) => html`<ul>${lines.filter(Boolean).map((line) => html`<li><${Prose} text=${line} /></li>`)}</ul>`;
-
 /** A slow answer has already begun with the status 200 when its work fails. */
 async function post(path) {
   const answer = await request("POST", path);

@@ -6,6 +6,7 @@ import { collection } from "../namespaces.js";
 import { imageOf } from "../images.js";
 import { isFinished, podState, podTemplate, progress, restarts } from "../pods.js";
 import { useVerdicts } from "../verdicts.js";
+import { Command } from "./command.js";
 import { Notice, PROJECTS, ProjectActions, ProjectLogs, Todo, inState, serviceOf, servicesOf } from "./project-actions.js";
 import { ProjectData, useDataLists } from "./project-data.js";
 import { Updates } from "./updates.js";
@@ -92,6 +93,10 @@ function Addresses({ pods, routes }) {
     <div key=${text}>${url ? html`<a href=${url} target="_blank" rel="noreferrer">${text}</a>` : text}</div>`);
 }
 
+/** A project that is down has no workloads that a button could start. Only its owner's files bring them back. */
+const HowToStart = ({ project: { name, compose } }) => html`<${Command} label="To start it, run this in its folder:">
+  ${compose ? `edgek compose -p ${name} up -d` : `edgek apply -n ${name} -f FILE`}<//>`;
+
 function Card({ project, shared }) {
   const verdictOf = useVerdicts();
   const { backup, causes } = project;
@@ -105,7 +110,7 @@ function Card({ project, shared }) {
     })}${backup && html`<dt>Last backup</dt>
       <dd>${backup.time && html`<${Age} time=${backup.time} /> ago `}<${Badge} tone=${backup.tone}>${backup.state}<//></dd>`}</dl>
     <${Todo} project=${project} causes=${causes.filter((cause) => !shared.includes(cause))} onCard />
-    <${ProjectActions} project=${project} />
+    <${project.state === "Down" ? HowToStart : ProjectActions} project=${project} />
   </article>`;
 }
 
@@ -139,7 +144,7 @@ function Project({ project, dataLists }) {
   const services = html`
     ${followLostHost ? html`<details class="fault"><summary>Other problems (${project.causes.length})</summary>${notices}</details>` : notices}
     <${Section} title="Services">${project.workloads.length ? html`<${Table} label="Services" rows=${project.workloads} columns=${columns} />`
-      : html`<p class="muted">It has no services now. To run them, use <code>edgek compose up -d</code> in its folder.</p>`}<//>`;
+      : html`<p class="muted">It has no services now.</p><${HowToStart} project=${project} />`}<//>`;
   return html`<p class="muted object-kind">${project.compose ? "Compose project" : "Project"}</p>
     <div class="row object-head"><h1>${project.name}</h1><${ProjectState} project=${project} /><${ProjectActions} project=${project} /></div>
     ${project.data ? html`<${ProjectData} project=${project} lists=${dataLists}>${services}<//>` : services}

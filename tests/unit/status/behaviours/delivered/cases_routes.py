@@ -1,7 +1,6 @@
 """Ingresses, Services, their endpoints and policies, and the certificates that routes serve."""
 
 import json
-import shlex
 
 from attrs import evolve
 
@@ -96,7 +95,8 @@ def patched(cls):
 
     def step(cluster):
         obj = cluster.snapshot.get(cls, "default", "web")
-        words = shlex.split(settled(obj, cluster.snapshot, cluster.now).remedy.split(": edgek")[1])
+        ways = settled(obj, cluster.snapshot, cluster.now).steps
+        (words,) = (way.command.words[1:] for way in ways if way.command)
         kind, name = words[1].split("/")
         kind = next(k for k in KINDS.kinds if k.name.lower() == kind)
         patch = json_patch if "json" in words else json_merge
