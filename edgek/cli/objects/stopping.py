@@ -15,7 +15,7 @@ import click
 
 from edgek.api.document import Doc, Document
 from edgek.cli import options, reading
-from edgek.cli.objects import ending, own_files
+from edgek.cli.objects import ending, unsaved_files
 from edgek.cli.output import formats as output
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure, tolerating
@@ -56,10 +56,10 @@ def stop(timeout_s: float, **opts: Any) -> None:
     """
     client = Client()
     workloads = [doc for doc in _asked(client, **opts) if not stopping.has_ended(doc)]
-    if own_files.has_audience():
+    if unsaved_files.has_audience():
         of_compose = filter(compose_project, workloads)
         ending_pods = [pod for workload in of_compose for pod in _pods_of(client, workload)]
-        own_files.warn_of_discarding(client, ending_pods)
+        unsaved_files.warn_of_discarding(client, ending_pods)
     deadline = Deadline(timeout_s)
     stop_workloads(client, workloads, deadline, fail_fast=False)
     if opts["reader"].files or _is_whole_project(opts):

@@ -12,7 +12,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Container, Service
-from edgek.cli.objects import ending, own_files, stopping
+from edgek.cli.objects import ending, stopping, unsaved_files
 from edgek.cli.output.formats import warn
 from edgek.client import kinds
 from edgek.client.failure import INTERRUPTED, Failure
@@ -49,7 +49,7 @@ def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
     they apply a file that states its `replicas`.
     """
     chosen = services.chosen(context, names)
-    _warn_of_own_files(context, chosen)
+    _warn_of_unsaved_files(context, chosen)
     stop_services(context, chosen, timeout)
     for one_off in () if names else services.one_offs(context):
         if one_off.state == "running":
@@ -102,7 +102,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
     for service in chosen:
         for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
             raise Failure(f"nothing was restarted: host {node} of {service.name} is unreachable")
-    _warn_of_own_files(context, chosen)
+    _warn_of_unsaved_files(context, chosen)
     # The service may carry the caller's own connection, as a VPN does.
     on_hangup = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     hint = f"to start the stopped services, run `{' '.join(('edgek compose start', *names))}`"
@@ -221,9 +221,9 @@ def allow_time(context: Context, pods: Sequence[Doc], timeout: int | None) -> De
     return Deadline(total_s)
 
 
-def _warn_of_own_files(context: Context, chosen: Sequence[Service]) -> None:
-    if own_files.has_audience() and not context.dry_run:
-        own_files.warn_of_discarding(context.client, [pod for it in chosen for pod in it.pods])
+def _warn_of_unsaved_files(context: Context, chosen: Sequence[Service]) -> None:
+    if unsaved_files.has_audience() and not context.dry_run:
+        unsaved_files.warn_of_discarding(context.client, [pod for it in chosen for pod in it.pods])
 
 
 def _stop(context: Context, chosen: Sequence[Service], timeout: int | None) -> None:
