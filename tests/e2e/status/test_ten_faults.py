@@ -1,10 +1,9 @@
-"""On three real hosts, faults pile up. Each is one cause, is sent once, and its remedy mends it.
+"""On three real hosts, faults pile up. Each is one cause, is sent once, and its next step mends it.
 
 `pytest -s` prints the seconds from each fault to its message, and what the operator reads.
 """
 
 import json
-import re
 import shlex
 import shutil
 import subprocess
@@ -123,18 +122,18 @@ def edit(target, expression):
 def faults():
     """Return the object to be named, the command that breaks it, and the script that mends it.
 
-    In a script, `{0}` and so on are the commands in the remedy that was printed.
+    In a script, `{0}` is the command of the next step. The rest is what that leaves to a person.
     """
     pem = "".join(f"echo {part} | base64 -d;" for part in key_pair(names=["web.test"]).values())
     return (
         ("Deployment/web",
          container("web", image="localhost/edgek-helo:1", imagePullPolicy="Never"),
-         "EDITOR='sed -i s/helo/hello/' {2}"),
+         "EDITOR='sed -i s/helo/hello/' {0}"),
         ("Deployment/worker", container("worker", command=["sh", "-c", "echo no queue; exit 1"]),
-         "{0}; edgek rollout undo deploy/worker"),
+         "{0} | grep 'no queue' && edgek rollout undo deploy/worker"),
         ("Service/shop", patch("service/shop", {"selector": {"app": "shpo"}}), "{0}"),
         ("Deployment/mail", container("mail", envFrom=[{"secretRef": {"name": "smtp"}}]),
-         "edgek create secret generic smtp --from-literal user=mail"),
+         "{0}"),
         ("Service/wiki", patch("service/wiki", {"ports": [{"port": 80, "targetPort": 8081}]}),
          "{0}"),
         ("Ingress/chat", apply(policy(CHART, "chat", "{matchLabels: {app: chat}}")), "{0}"),
@@ -144,9 +143,10 @@ def faults():
          patch("service/mqtt", {"type": "LoadBalancer", "loadBalancerIP": "192.0.2.200"}), "{0}"),
         ("PersistentVolumeClaim/photos",
          "edgek exec deploy/photos -- dd if=/dev/zero of=/data/film bs=1M count=3",
-         "EDITOR='sed -i s/1Mi/9Mi/' {1}"),
+         "EDITOR='sed -i s/1Mi/9Mi/' {0}"),
         ("CronJob/report", "edgek create job first --from cronjob/report",
-         edit("cronjob/report", "s/exit 3/exit 0/") + " && {0} && {1}"),
+         "{0} && " + edit("cronjob/report", "s/exit 3/exit 0/")
+         + " && edgek create job second --from cronjob/report"),
         ("Deployment/search", "edgek exec deploy/search -- touch /tmp/sick",
          "{0} && edgek exec deploy/search -- rm /tmp/sick"),
         ("HorizontalPodAutoscaler/api", edit("hpa/api", "s/1Gi/1Ki/"),
@@ -154,9 +154,15 @@ def faults():
     )  # fmt: skip
 
 
-def commands(remedy):
-    """A command is in backticks, or ends the remedy."""
-    return [a or b for a, b in re.findall(r"`(edgek [^`]+)`|: (edgek .+)$", remedy)]
+def next_step(cause):
+    """Return the one next step of a cause, which also says what is true now."""
+    advice = cause["advice"]
+    step, *others = advice["steps"]
+    assert advice["happened"], cause
+    assert advice["now"], cause
+    assert advice["next"].removesuffix(".") == step["text"].removesuffix("."), cause
+    assert len(advice["choices"]) == len(others), cause
+    return step
 
 
 def named(entry):
@@ -227,7 +233,7 @@ def receiver(three, tmp_path):
             print(f"\n{message['title']}\n{message['text']}")
 
 
-def test_each_fault_is_one_cause_and_its_remedy_mends_it(three, receiver):
+def test_each_fault_is_one_cause_and_its_next_step_mends_it(three, receiver):
     first, _, last = three
     first.apply("\n---\n".join(applications()))
     first.settled(f"{WAIT_S}s")
@@ -247,7 +253,10 @@ def test_each_fault_is_one_cause_and_its_remedy_mends_it(three, receiver):
     for name, sent in receiver.news():
         print(f"{sent - began[name]:3.0f} s  {name}")
 
-    remedies = {named(cause): cause["remedy"] for cause in problems(first)}
+    steps = {named(cause): next_step(cause) for cause in problems(first)}
+    for reason in (it for message in receiver.messages() for it in message["reasons"]):
+        assert "message" not in reason
+    assert all("\n  Next: " in message["text"] for message in receiver.messages())
     cluster("restart", last.name, name=NAME)
     receiver.listen_on(last)
     for node in three:  # The return of the host ends no cause but its own.
@@ -256,7 +265,10 @@ def test_each_fault_is_one_cause_and_its_remedy_mends_it(three, receiver):
     assert receiver.resolved() == [f"Node/{last.name}"]
 
     for name, _, mends in faults():
-        first.run("sh", "-c", mends.format(*commands(remedies[name])))
+        command, host = steps[name]["command"], steps[name]["host"] or first.name
+        assert command, steps[name]
+        (node,) = (each for each in three if each.name == host)
+        node.run("sh", "-c", mends.format(shlex.join(command)))
     for node in three:
         node.edgek("wait", "--settled", f"--timeout={WAIT_S - 10}s")
     until(lambda: receiver.messages()[-1]["state"] == "Resolved", "the end is sent", WAIT_S)
