@@ -258,7 +258,11 @@ def _of_start(pod: Pod, state: ContainerStateWaiting, snapshot: Snapshot) -> str
     match state.fact("cause"):
         case "MissingObject":
             where = "" if kind == "RuntimeClass" else f" in the namespace {namespace}"
-            return Step(f"create the {kind} {name}{where}"), edit("correct the name")
+            create = Step(f"create the {kind} {name}{where}")
+            if kind == "Secret" and name[:1].isalnum():
+                make = edgek("create", "secret", "generic", name, "--from-literal", "KEY=VALUE")
+                create = Step(f"{create.sentence}, as with", make.plus("-n", namespace))
+            return create, edit("correct the name")
         case "MissingKey" if kind in ("ConfigMap", "Secret"):
             source = command("edit", ObjectKey(kind, namespace, name))
             return Step(f"add the key {state.fact('key')}:", source)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -38,6 +39,8 @@ def _state(cause: Cause, snapshot: Snapshot) -> str:
         case Job() as job:
             done = counted(job.status.succeeded or 0, "pod")
             return f"The Job has {done} that succeeded, and {job.status.active or 0} active"
+        case CronJob() as cron:
+            return "The CronJob is suspended" if cron.spec.suspend else "Its schedule goes on"
         case Workload() as workload:
             ready = sum(map(podstate.is_ready, _pods(workload, snapshot)))
             return f"The {workload.KIND} has {counted(ready, 'ready pod')}"

@@ -90,6 +90,8 @@ def _action(command: Command) -> str:
     match command.words:
         case ("edgek", "compose", "-p", _, "logs" | "start" as verb, _):
             return verb
+        case ("edgek", "logs" | "dismiss" as verb, *_):
+            return verb
         case ("edgek", "project", "dismiss", _):
             return "dismiss"
     return ""

@@ -9,6 +9,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.core import Service
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import Condition
+from edgek.api.steps import Step, edgek
 from edgek.network.backends import Sockets
 from edgek.status.behaviours import backends, lan
 from edgek.status.behaviours.registry import summary
@@ -20,7 +21,7 @@ from edgek.util.classes import evolve
 from tests.site.wording import KUBERNETES_WORD
 from tests.support.objects.compose import Result
 from tests.support.objects.storagekit import three_nodes
-from tests.support.services.webhook import notifier
+from tests.support.services import webhook
 from tests.unit.status.behaviours.delivered import cases_routes
 from tests.unit.status.behaviours.delivered.case import applied
 
@@ -118,7 +119,7 @@ def test_a_lan_address_is_granted_on_the_services_host(reason, host, monkeypatch
 def test_a_notification_gives_manifests_three_parts_and_its_released_keys():
     wish = cases_routes.service_yaml(extra="  type: LoadBalancer\n  loadBalancerIP: 192.0.2.7\n")
     cause, advice = told(after(applied(cases_routes.WEB, wish)))
-    spec, decider = structure_lenient(notifier()).spec, Decider("n1", "uid", 0.0)
+    spec, decider = structure_lenient(webhook.notifier()).spec, Decider("n1", "uid", 0.0)
     decider.see(spec, record.Record(), [evolve(cause, message=advice)], Moment(0, 0), True)
     sent = json.loads(render(spec, decider.begin()).body)
     _, happened, now, step, *_ = sent["text"].splitlines()
@@ -129,3 +130,13 @@ def test_a_notification_gives_manifests_three_parts_and_its_released_keys():
     assert "message" not in sent["reasons"][0]
     assert sent["reasons"][0]["remedy"] == cause.remedy
     assert decider.record.causes[cause.id].happened == ""
+
+
+@pytest.mark.parametrize(
+    ("verb", "action"), [("logs", "logs"), ("dismiss", "dismiss"), ("edit", "")]
+)
+def test_the_button_for_manifests_follows_from_the_command_and_not_from_the_sentence(verb, action):
+    cluster = after(applied(*cases_routes.SITE))
+    step = Step("see `edgek logs web`, and run", edgek(verb, "pod/web"))
+    cause = webhook.cause("web", steps=step)
+    assert message_of(cause, cluster.snapshot, cluster.now)["action"] == action
