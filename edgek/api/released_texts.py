@@ -191,13 +191,16 @@ def is_undone_by_hand(fault: str) -> bool:
 _SERVICE = r"(?:service|container) (?P<service>\S+)"
 _EXIT = r"exit code (?P<code>\d+)(?:, signal \d+)?"
 _LAST_EXIT = rf"last {_EXIT} \((?P<reason>Error|Completed|OOMKilled|no reason)\)"
+_DEADLINE = r"a pod missed its deadline of (?P<seconds>\d+)s: "
 _FAULTS = {
     "Undone": f"{UNDONE}|its new template was withdrawn",
     "ExitedTwice": f"{_SERVICE} exited soon after a restart, {_LAST_EXIT}",
     "KeptExiting": rf"{_SERVICE} (?:keeps crashing|restarted \d+ times), {_LAST_EXIT}",
     "Exited": rf"{_SERVICE} ended with {_EXIT}(?: \((?P<reason>OOMKilled)\))?",
     "Migration": f"the {_SERVICE}, which it waits for, failed: (?P<text>exit code .*)",
-    "Deadline": r"a pod missed its deadline of (?P<seconds>\d+)s: (?P<text>.*)",
+    "Unready": f"{_DEADLINE}{_SERVICE} runs, but is not ready",
+    "Stuck": rf"{_DEADLINE}{_SERVICE} is in \w+: (?P<text>.*)",
+    "Deadline": f"{_DEADLINE}(?P<text>.*)",
 }
 
 

@@ -281,9 +281,10 @@ class StartWait:
         start = report.start
         remedy = start.remedy
         for cause in self._causes(report) if remedy else ():
-            if cause["remedy"] == start.remedy and cause["message"]["next"]:
-                if report.phase:
-                    return Failure("\n".join(message_lines(cause)))
+            has_step = cause["message"]["next"]
+            if has_step and report.phase and cause["state"] == "Unsettled":  # Services share it.
+                return Failure("\n".join(message_lines(cause)))
+            if has_step and cause["remedy"] == start.remedy:
                 remedy = message_lines(cause)[-1]
         culprit = self._names.get(start.dependency or start.container, start.dependency or name)
         lines = [f"service {culprit} failed: {start.reason}"]

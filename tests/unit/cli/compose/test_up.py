@@ -103,6 +103,16 @@ def test_a_failure_without_a_remedy_leads_to_the_log():
         wait(healthy=["my_app"]).step(reports(Stage.EXITED))
 
 
+def test_a_failed_update_has_one_step_also_if_its_cause_is_another_services(monkeypatch):
+    message = {"happened": "It does not work.", "log": [], "now": "", "next": "go back."}
+    cause = {"state": "Unsettled", "remedy": "db's", "message": message | {"choices": []}}
+    monkeypatch.setattr(StartWait, "_causes", lambda *_: [cause])
+    monkeypatch.setattr("edgek.cli.compose.waiting.CONFIRM_S", 0)
+    start = Start(Stage.FAILED, "why", "one way, or another")
+    with pytest.raises(Failure, match=r"^It does not work.\nNext: go back.$"):
+        wait().step([Report("Deployment", "my-app", ["my-app"], start, phase="Probation")])
+
+
 @pytest.mark.parametrize("way_back", ["", "undo"])
 def test_an_up_after_a_rollback_names_one_step(monkeypatch, capsys, way_back):
     rewind = {"kind": "PersistentVolumeClaim", "message": {"action": "dismiss"}}

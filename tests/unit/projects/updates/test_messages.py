@@ -100,6 +100,8 @@ def test_a_version_that_does_not_listen_has_one_way_back(monkeypatch):
         ("service db keeps crashing, last exit code 137, signal 9 (OOMKilled): it", "KeptExiting"),
         ("service db ended with exit code 3, and its", "Exited"),
         ("a pod missed its deadline of 15s: nothing listens on port 80", "Deadline"),
+        ("a pod missed its deadline of 15s: container db runs, but is not ready", "Unready"),
+        ("a pod missed its deadline of 15s: container db is in ErrImagePull: no such", "Stuck"),
         ("service db keeps crashing, last exit code 128 (StartError): no such file", ""),
     ],
 )
