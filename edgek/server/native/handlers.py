@@ -29,6 +29,7 @@ from edgek.controllers.admission import gate
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
+from edgek.projects.wording import has_compose
 from edgek.server.context import Context, admission, caught_up, named, not_found, shown
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
@@ -301,9 +302,13 @@ async def _status(context: Context, request: Request) -> Answer:
     older = request.header("user-agent") == "edgek status" and not request.query.all("all")
 
     async def document() -> dict[str, Any]:
-        # Released commands would print the projects raw, so they have to be asked for.
-        with_projects = request.query.flag("projects")
-        whole = await insight.status(context, every=every, with_projects=with_projects)
+        overviews = None
+        # Released commands would print this part raw, so it has to be asked for.
+        if request.query.flag("projects") and has_compose(context.cache.snapshot):
+            from edgek.server.native.projects import compose_overviews
+
+            overviews = compose_overviews
+        whole = await insight.status(context, every=every, overviews=overviews)
         if request.query.flag("limits"):
             from edgek.pods.options.container import highest_limits
 

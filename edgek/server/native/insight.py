@@ -5,7 +5,7 @@ They are computed from the cache on request, so an idle agent does no work for t
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from itertools import groupby
 from typing import TYPE_CHECKING, Any
 
@@ -35,7 +35,6 @@ from edgek.controllers.settled import (
     Summary,
     summarise,
 )
-from edgek.projects.wording import has_compose
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
 from edgek.server.native import conflicts
@@ -57,9 +56,11 @@ HIDDEN = "the cause is in an object that your role does not cover"
 HIDDEN_REMEDY = "ask a cluster administrator to run `edgek status`"
 OWN_REMEDY = "; `edgek status --all` shows what it means for your objects"
 
+Overviews = Callable[[Context, Snapshot, float], Awaitable[object]]  # makes the key `projects`
+
 
 async def status(
-    context: Context, *, every: bool = False, with_projects: bool = False
+    context: Context, *, every: bool = False, overviews: Overviews | None = None
 ) -> dict[str, Any]:
     """The document of `GET status`; keys of the status source win. `every` lifts UNSETTLED_MAX.
 
@@ -78,11 +79,7 @@ async def status(
     for cause in sorted((*whole.causes, *conflicts.warnings(context)), key=_is_in_progress):
         await turn.rest()
         causes.append(_with_message(context, cause))
-    projects = {}
-    if with_projects and has_compose(view):
-        from edgek.server.native.projects import compose_overviews
-
-        projects["projects"] = await compose_overviews(context, view, now)
+    projects = {"projects": await overviews(context, view, now)} if overviews else {}
     node = context.config.node_name
     return {
         "node": node,
