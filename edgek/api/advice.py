@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shlex
 from collections.abc import Sequence
 
@@ -11,10 +10,6 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.steps import Command, Expanded, Step, edgek
 
-LOGIN = (
-    "if it is private, run `edgek create secret docker-registry NAME --docker-server {} "
-    "--docker-username USER` and name it in imagePullSecrets"
-)
 RETRY_UP = edgek("compose", "up", "-d", "--retry")
 
 
@@ -29,18 +24,6 @@ def past_damage(command: str = "") -> str:
     """Return the advice on how a person goes on with a damaged copy."""
     step = f"run `{command}`" if command else "repeat this"
     return f"to go on with it all the same, {step} in a terminal, and answer its question"
-
-
-def login_for(text: str, meta: ObjectMeta, secrets: Sequence[str]) -> str:
-    """Adapt `LOGIN` in a message to a Compose service, which has no imagePullSecrets. The patch
-    replaces the account's list, so it repeats the `secrets` that the service has."""
-    if COMPOSE_SERVICE not in meta.labels:
-        return text
-    name, where = f"login-{len(secrets) + 1}", f"-n {meta.namespace}"
-    refs = json.dumps({"imagePullSecrets": [{"name": each} for each in (*secrets, name)]})
-    new = f"{name} {where}", f"` and `edgek patch sa/default {where} -p '{refs}'`"
-    old = r"NAME( --docker-server \S+ \S+ USER)` and name it in imagePullSecrets"
-    return re.sub(old, lambda found: found[1].join(new), text)
 
 
 def login(registry: str, meta: ObjectMeta, secrets: Sequence[str]) -> Step:

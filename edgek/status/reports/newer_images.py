@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from edgek.api.advice import LOGIN, command, login_for
+from edgek.api.advice import command, login
 from edgek.api.document import Document
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
@@ -83,8 +83,9 @@ def _check_problems(
         yield f"{image} could not be checked: {offer.problem}"
         if offer.needs_login():
             pod = Pod(metadata=workload.metadata, spec=workload.template().spec)
-            hint = LOGIN.format(image_names.full(image).partition("/")[0])
-            yield login_for(hint, pod.metadata, pull_secret_names(pod, snapshot))
+            registry = image_names.full(image).partition("/")[0]
+            step = login(registry, pod.metadata, pull_secret_names(pod, snapshot))
+            yield f"if it is private, {step.text()}"
 
 
 def _images(
