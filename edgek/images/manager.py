@@ -23,11 +23,11 @@ import trio
 
 from edgek.controllers.scheduling.images import runs
 from edgek.errors import EdgekError, RuntimeFailed
-from edgek.host.runtime import image_names
+from edgek.host.runtime import image_names, pull_advice
 from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.interface import Runtime
 from edgek.host.runtime.model import Image
-from edgek.images import advice, architectures
+from edgek.images import architectures
 from edgek.images.access import Access
 from edgek.images.imported import Imported
 from edgek.images.pulls import ANSWER_S, STALLED_S, Pulled, Pulls
@@ -227,10 +227,10 @@ class Images:
         except RuntimeFailed as error:
             message = error.message.removeprefix(f"pull image {reference}: ")
             own = name.startswith(image_names.LOCAL)  # it cannot come from a registry
-            if found is None and advice.NO_PLATFORM.search(message):
+            if found is None and pull_advice.NO_PLATFORM.search(message):
                 other = "other architectures"
                 raise ImageUnavailable.wrong_architecture(reference, other, event) from error
-            refused = not own and advice.is_refusal(reference, message)
+            refused = not own and pull_advice.is_refusal(reference, message)
             if found is not None and not refused:
                 event("Warning", "PullFailed", f"{error.message}; using the local image")
                 return found
@@ -257,15 +257,15 @@ class Images:
 
     async def _advised(self, reason: str, reference: str, error: str, closed: bool) -> EdgekError:
         """Return the error with its facts. With `closed`, the pod may not use the local copy."""
-        facts = advice.facts_of(reference, error)
+        facts = pull_advice.facts_of(reference, error)
         if closed:
             return ImageUnavailable(reason, f"{error} (hint: {_PRIVATE})").with_facts(**facts)
         names: list[str] = []
         with suppress(RuntimeFailed):
             stored = await self._once("list", "", lambda _: self._runtime.images())
             names = [name for image in stored for name in image.names]
-        facts |= advice.diagnosis(reference, error, names)
-        message = f"{error} (hint: {advice.hint(reference, facts)})"
+        facts |= pull_advice.diagnosis(reference, error, names)
+        message = f"{error} (hint: {pull_advice.hint(reference, facts)})"
         return ImageUnavailable(reason, message).with_facts(**facts)
 
     async def _pull(

@@ -17,7 +17,7 @@ import trio
 from edgek.errors import EdgekError, RuntimeFailed
 from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import Credentials
-from edgek.images.advice import LIMITED
+from edgek.host.runtime.pull_advice import LIMITED
 from edgek.images.pulls import ANSWER_S, Pulled, RegistrySilent
 
 

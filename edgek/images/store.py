@@ -12,11 +12,11 @@ import trio
 from edgek.api.kinds.image import Image as SharedImage
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import BadRequest, Conflict, NotFound, RuntimeFailed
-from edgek.host.runtime import image_names
+from edgek.host.runtime import image_names, pull_advice
 from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.interface import Runtime
 from edgek.host.runtime.model import Image, StoredImage
-from edgek.images import advice, architectures
+from edgek.images import architectures
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable
 from edgek.util.classes import define
@@ -279,6 +279,6 @@ def _refuse_if_used(reference: str, pods: Sequence[str]) -> None:
 def _advice(refusal: str) -> str:
     if "no space left" in refusal:
         return "Podman needs space for the archive in /var/tmp, and for the image in its storage"
-    if advice.lacks_ids(refusal):
-        return advice.HIGH_IDS
+    if pull_advice.lacks_ids(refusal):
+        return pull_advice.HIGH_IDS
     return "save the image again; the archive may be damaged"

@@ -15,7 +15,7 @@ from edgek.api.stored import group_record, offers
 from edgek.controllers.storage import losses
 from edgek.errors import EdgekError, UnknownRoute
 from edgek.host.mounts import staleness
-from edgek.images import advice
+from edgek.host.runtime import pull_advice
 from edgek.network.backends import Sockets, sockets_of
 from edgek.network.external import Unannounced, unannounced_facts
 from edgek.server import statuses
@@ -90,9 +90,9 @@ def test_unannounced_addresses_are_told_to_newer_and_older_members():
 
 
 def test_a_failed_pull_is_classified_without_the_name_of_its_image():
-    assert advice.facts_of("r.test/a", "manifest unknown") == {"cause": "UnknownManifest"}
-    assert advice.facts_of("r.test/a", "toomanyrequests") == {"cause": "RateLimited"}
-    assert not advice.facts_of("r.test/toomanyrequests", "r.test/toomanyrequests: timeout")
+    assert pull_advice.facts_of("r.test/a", "manifest unknown") == {"cause": "UnknownManifest"}
+    assert pull_advice.facts_of("r.test/a", "toomanyrequests") == {"cause": "RateLimited"}
+    assert not pull_advice.facts_of("r.test/toomanyrequests", "r.test/toomanyrequests: timeout")
 
 
 def test_the_cause_of_a_failed_check_overrules_its_text():

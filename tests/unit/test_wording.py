@@ -35,7 +35,7 @@ FOREIGN = {
     "agent.configload": 1,
     "procedures.doctor.fencer": 1,
     "controllers.start_errors": 1,
-    "images.advice": 11,
+    "host.runtime.pull_advice": 11,
     "images.manager": 1,
     "images.rate_limits": 1,
     "images.sharing": 1,

@@ -75,7 +75,7 @@ from edgek.controllers.start_errors import (
     waits_for_a_person,
 )
 from edgek.controllers.workloads.replicaset import REPLACES, SLOT
-from edgek.images.advice import CORRECT_NAME
+from edgek.host.runtime.pull_advice import CORRECT_NAME
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.registry import settled

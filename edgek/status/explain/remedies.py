@@ -39,8 +39,7 @@ from edgek.controllers.scheduling.images import architecture, suits
 from edgek.controllers.scheduling.topology import Topology
 from edgek.controllers.settled import UNSETTLED, Settled
 from edgek.controllers.workloads.moves import by_hand
-from edgek.host.runtime import image_names
-from edgek.images import advice
+from edgek.host.runtime import image_names, pull_advice
 from edgek.projects import wording
 from edgek.status.explain import owners
 from edgek.util.humanize import binary_size, cores
@@ -288,14 +287,16 @@ def _of_image(pod: Pod, image: str, state: ContainerStateWaiting, snapshot: Snap
     if state.fact("cause") == "UnknownManifest" and (later := _later_image(pod, image, snapshot)):
         return Step("bring that earlier image back"), later
     if "problem" not in state.facts:
-        steps = of_failed_pull(pod, image, state.message or "", edit(advice.CORRECT_NAME))
+        steps = of_failed_pull(pod, image, state.message or "", edit(pull_advice.CORRECT_NAME))
         steps = steps[:1] if state.fact("cause") == "RateLimited" else steps
     elif COMPOSE_SERVICE in pod.metadata.labels:
-        steps = advice.steps(image, state.facts, edit, host=host, keep="set `pull_policy: missing`")
+        steps = pull_advice.steps(
+            image, state.facts, edit, host=host, keep="set `pull_policy: missing`"
+        )
     else:
         registry = image_names.full(image).partition("/")[0]
         log_in = login(registry, pod.metadata, pull_secret_names(pod, snapshot))
-        steps = advice.steps(image, state.facts, edit, host=host, login=log_in)
+        steps = pull_advice.steps(image, state.facts, edit, host=host, login=log_in)
     node, built = snapshot.get(Node, "", host), built_for(image, snapshot)
     if node is None or suits(architecture(node), built):
         return steps
@@ -310,10 +311,10 @@ def of_failed_pull(pod: Pod, image: str, message: str, correct: Step) -> Steps:
     error, hint = released_texts.split_hint(message)
     if not hint and image.startswith(LOCAL_IMAGE):
         hint = "bring the image with `edgek image push` or `edgek image import`"
-    host = (pod.spec.node_name or "") * advice.is_of_host(image, error)
+    host = (pod.spec.node_name or "") * pull_advice.is_of_host(image, error)
     own = Step(hint or "check the registry and its login", host=host)
     is_service = COMPOSE_SERVICE in pod.metadata.labels
-    return (correct, own) if is_service and advice.is_refusal(image, error) else (own, correct)
+    return (correct, own) if is_service and pull_advice.is_refusal(image, error) else (own, correct)
 
 
 def _later_image(pod: Pod, image: str, snapshot: Snapshot) -> Step | None:

@@ -155,7 +155,7 @@ def test_registry_settings_and_what_a_registry_refuses(node, registries):
         node.pod("short", "broker:1")
         assert f"this host has {PLAIN}/broker:1" in node.outcome("short")
         node.pod("stranger", f"{PRIVATE}/secret:latest")
-        assert "edgek create secret docker-registry" in node.outcome("stranger")
+        assert "store a login as `edgek help images` shows" in node.outcome("stranger")
 
     with node.agent():
         node.pod("plain", f"{PLAIN}/secret:latest")

@@ -10,7 +10,7 @@ from edgek.agent.configload import load
 from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.host.runtime.podman import registry_config
-from edgek.images.advice import diagnosis, hint
+from edgek.host.runtime.pull_advice import diagnosis, hint
 from edgek.util import outbound
 from edgek.util.http_client import Client, HTTPError
 

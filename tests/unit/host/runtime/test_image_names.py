@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from edgek.host.runtime.image_names import meanings, with_digest
-from edgek.images.advice import is_refusal
+from edgek.host.runtime.pull_advice import is_refusal
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ from edgek.api.core import Node
 from edgek.api.meta import ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cluster.store.api import PutStatus
-from edgek.images import advice
+from edgek.host.runtime import pull_advice
 from edgek.status.behaviours.registry import summary
 from edgek.status.words.translate import message_of
 from tests.support.objects import storagekit as kit
@@ -26,7 +26,7 @@ def without_image(error, *, has_facts=True):
     cluster = kit.three_nodes()
     spec = {"nodeName": "n2", "containers": [{"name": "c", "image": IMAGE}]}
     cluster.apply(kit.manifest("Pod", "web", spec=spec))
-    facts = advice.diagnosis(IMAGE, error)
+    facts = pull_advice.diagnosis(IMAGE, error)
     waiting = {"reason": "ErrImagePull", "message": f"{error} (hint: do this, or do that)"}
     status = {"name": "c", "state": {"waiting": waiting | {"facts": facts if has_facts else {}}}}
     (pod,) = cluster.live()
@@ -58,7 +58,7 @@ def test_a_services_login_keeps_those_of_its_account():
 
 
 def test_an_images_name_does_not_become_an_option():
-    steps = advice.steps("--all", {"problem": "Missing"}, advice.Step)
+    steps = pull_advice.steps("--all", {"problem": "Missing"}, pull_advice.Step)
     assert not any("--all" in step.command.words for step in steps)
 
 

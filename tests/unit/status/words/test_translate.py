@@ -21,7 +21,7 @@ from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.client.causes import message_lines
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.storage import losses
-from edgek.images import advice
+from edgek.host.runtime import pull_advice
 from edgek.server.native import insight
 from edgek.status.behaviours.registry import summary
 from edgek.status.notifications import record
@@ -123,8 +123,8 @@ def test_a_crash_quotes_the_output_as_it_is():
 )
 def test_the_step_for_a_missing_image_follows_from_the_error(image, error, step):
     cluster = site()
-    facts = advice.diagnosis(image, error)
-    text = f'Back-off pulling image "{image}": {error} (hint: {advice.hint(image, facts)})'
+    facts = pull_advice.diagnosis(image, error)
+    text = f'Back-off pulling image "{image}": {error} (hint: {pull_advice.hint(image, facts)})'
     waiting = {"reason": "ImagePullBackOff", "message": text, "facts": facts}
     report(cluster, state={"waiting": waiting})
     message = told(cluster)
