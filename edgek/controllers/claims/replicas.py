@@ -133,7 +133,11 @@ def siblings(
 
 
 def target(
-    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
+    replica: VolumeReplica,
+    volume: PersistentVolume,
+    snapshot: Snapshot,
+    now: float,
+    noun: str = "node",
 ) -> tuple[str, str]:
     """Return the node that should get the next pass, or "" and why there is none.
 
@@ -145,13 +149,13 @@ def target(
     if named and named != volume.node():
         node = snapshot.get(Node, "", named)
         if node is None:
-            return "", f"there is no node {named}; correct or remove spec.nodeName"
+            return "", f"there is no {noun} {named}; correct or remove spec.nodeName"
         if named in away:
-            return "", f"node {named} is unreachable"
+            return "", f"{noun} {named} is unreachable"
         problem = _why_unfit(node, volume, snapshot, has_copy=named == current)
-        return ("", f"node {named} {problem}") if problem else (named, "")
+        return ("", f"{noun} {named} {problem}") if problem else (named, "")
     if current in away and away[current].for_s(now) < replica.spec.stale_after_s():
-        return "", f"node {current} is unreachable"
+        return "", f"{noun} {current} is unreachable"
     others = (r for r in replicas_of(claim_key(replica), snapshot) if r.key != replica.key)
     # Of two replicas that chose one node at the same time, the one with the lower name keeps it.
     taken = {
@@ -177,8 +181,8 @@ def target(
         else:
             fit.append(node)
     if not fit:
-        reasons = "; ".join(problems[:3]) or "the cluster has no other node"
-        return "", f"no node can keep the copy: {reasons}"
+        reasons = "; ".join(problems[:3]) or f"the cluster has no other {noun}"
+        return "", f"no {noun} can keep the copy: {reasons}"
     best = fit[0] if len(fit) == 1 else _best(fit, [(replica, volume), *beside], snapshot)
     return best.metadata.name, ""
 

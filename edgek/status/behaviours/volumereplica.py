@@ -126,7 +126,8 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         remedy: str | Steps = Step(first), Step("change it:", edit)
         if not (causes or replicas.target(replica, volume, snapshot, now)[0]):
             remedy = _awaited_host(snapshot) or remedy
-        reason, words = f"{failure}; {line}", told(f": {failure}")
+        reason = f"{failure}; {line}"
+        words = told(f": {_failure(replica, volume, snapshot, now, 'host')}")
         return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=words, causes=causes)
     if verdict := replica_checks.verdict(replica, snapshot, now):
         return verdict
@@ -165,10 +166,14 @@ def _awaited_host(snapshot: Snapshot) -> str:
 
 
 def _failure(
-    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
+    replica: VolumeReplica,
+    volume: PersistentVolume,
+    snapshot: Snapshot,
+    now: float,
+    noun: str = "node",
 ) -> str:
     """Say why the replica has no target or its last pass failed, or return ""."""
-    _, problem = replicas.target(replica, volume, snapshot, now)
+    _, problem = replicas.target(replica, volume, snapshot, now, noun)
     return problem or replica.status.problem or ""
 
 
