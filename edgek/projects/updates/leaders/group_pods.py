@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from edgek.api.kinds.deployment import Deployment
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.persistentvolume import HOLD
 from edgek.api.kinds.pod_state import is_one_off
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import DEPENDS_ON
 from edgek.api.stored.group_record import (
     FETCHING,
     PASSED,
@@ -99,7 +102,14 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
     if top.metadata.uid in group.members:
         return "its group is being rolled back"
     if set(group.claims).isdisjoint(pod.claim_names()):
-        return ""
+        # The restore will stop it anyway, and a client has to stop before its database does.
+        is_client = isinstance(top, Deployment) and DEPENDS_ON in pod.metadata.annotations
+        if not (is_client and group.purpose == RESTORE):
+            return ""
+        if any(
+            HOLD in volume.metadata.annotations for volume in attempt.volumes(snapshot).values()
+        ):
+            return "its project is being restored"
     if group.phase == REVERTING or _node_has_saved(pod, attempt, snapshot):
         return "its project is being " + ("restored" if group.purpose == RESTORE else "saved")
     return ""
