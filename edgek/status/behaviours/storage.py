@@ -46,7 +46,7 @@ from edgek.controllers.storage import claim as claim_controller
 from edgek.controllers.storage import losses, move
 from edgek.controllers.storage import volume as volume_controller
 from edgek.projects import wording
-from edgek.status.behaviours.base import Behaviour
+from edgek.status.behaviours.base import Behaviour, tell
 from edgek.status.explain import renames, shortages
 from edgek.status.explain.claim_words import dismissal, recover, told
 from edgek.status.printers import describe_storage
@@ -220,9 +220,9 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         if not volume.is_provisioned():
             more = wording.edit("raise its capacity", volume)
         reason = f"its volume holds {binary_size(used)}, more than {size}"
-        return Settled(
-            UNSETTLED, reason, remedy=(Step("remove files with `edgek volume rm`"), more)
-        )
+        steps = more, Step("remove files with `edgek volume rm`")
+        words = tell(claim, snapshot, reason, "Writes still succeed, since no size is enforced")
+        return Settled(UNSETTLED, reason, remedy=steps, told=words)
     where = f" on node {volume.node()}" if volume.node() else ""
     warnings = tuple(_stale_folders(claim, volume, snapshot))
     return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=warnings)
