@@ -65,11 +65,11 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
     if not has_told and (service := replaced_in(old, snapshot.list(Deployment, old.key.namespace))):
         since = f"since `up` has given {service} other files in its place"
         put = "if it should have this data, put the mount back and run"
-        back = Step(put, edgek("compose", "up", "-d"))
+        again = Step(put, edgek("compose", "up", "-d"))
         yield Caution(
             f"nothing uses its data, {since}",
-            f"{back.text()}; or, to go on without it: `{done}`",
-            steps=(back, _go_on(old)),
+            f"{again.text()}; or, to go on without it: `{done}`",
+            steps=(again, _go_on(old)),
             told=told(old, snapshot, f" any more, {since}", start="Nothing uses the"),
         )
 

@@ -20,7 +20,7 @@ from edgek.util.humanize import counted
 
 def told(replica: VolumeReplica, snapshot: Snapshot, rest: str, now: str = "") -> Told | None:
     claim = replicas.claim_of(replica, snapshot)
-    return claim and claim_words.told(claim, snapshot, rest, now, "The replica of the")
+    return claim_words.told(claim, snapshot, rest, now, "The replica of the") if claim else None
 
 
 def findings(

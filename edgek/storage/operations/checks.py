@@ -105,7 +105,8 @@ def _of_replica(replica: VolumeReplica, snapshot: Snapshot, why: str) -> Documen
     """Describe a replica. If it was not checked now, its earlier findings still count."""
     key, check = replica.key, replica_checks.current(replica)
     files = check.files if check and not why else 0
-    return checked(key.namespace, "replica", key.name, findings(replica, snapshot), why, files)
+    found = ((text, [it.text() for it in steps]) for text, steps in findings(replica, snapshot))
+    return checked(key.namespace, "replica", key.name, found, why, files)
 
 
 def _claims(snapshot: Snapshot) -> dict[str | None, ObjectKey]:
