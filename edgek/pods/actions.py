@@ -8,6 +8,7 @@ also retried once a minute.
 
 from __future__ import annotations
 
+import errno
 import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -834,10 +835,11 @@ class ActionRunner:
         try:
             await self._write(partial(self._state.files.note_start, c))
         except OSError as error:
+            way = "Repair" if error.errno == errno.EROFS else "Free space on"
             raise Unavailable(
                 f"cannot record the start of container {c.name}: {error}. It waits, because a "
-                "power cut could otherwise make it run twice. Free space on that disk of node "
-                f"{self._deps.config.node_name}, or repair it"
+                f"power cut could otherwise make it run twice. {way} that disk of node "
+                f"{self._deps.config.node_name}"
             ) from error
 
     def _may_start(self) -> bool:

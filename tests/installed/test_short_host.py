@@ -102,9 +102,10 @@ def test_a_pod_that_fills_a_quiet_host_is_named_and_keeps_running(host):
     doctor = host.attempt("edgek doctor")
     assert doctor.returncode == 1
     assert "A disk is full" in doctor.stdout
-    remove = re.search("`(edgek exec .*) FILE`", cause["remedy"])[1]
+    look = re.search("`(edgek compose -p shop exec web du [^`]*)`", cause["remedy"])[1]
+    assert "G\t/tmp" in host.attempt(look).stdout
     names = host.run("edgek exec -n shop deploy/web -- find /tmp -name 'filler*'")
-    host.run(f"{remove} {' '.join(names.split())}")
+    host.run(f"edgek exec -n shop deploy/web -- rm {' '.join(names.split())}")
     recovers(host)
     assert host.workloads() == before
 
