@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from edgek.api import released_texts
-from edgek.api.advice import command, largest_folders, namespace_flag, namespace_words
+from edgek.api.advice import command, largest_folders, namespace_words
 from edgek.api.kinds.node import (
     DISKS_HAVE_ROOM,
     LACKS,
@@ -160,23 +160,16 @@ def _released_remedy(condition: Condition) -> str:
     if PATH not in facts:
         return FREE_SPACE
     namespace, _, name = facts.get(USER, "").partition("/")
+    pod = ObjectKey("Pod", namespace, name)
+    where = " ".join((*namespace_words(pod), name))
     if facts.get(USED_BY) == USED_BY_PODS:
-        pod = ObjectKey("Pod", namespace, name)
-        remove = f"edgek exec{namespace_flag(pod)} {name} -- rm FILE"
+        remove = f"edgek exec {where} -- rm FILE"
         discard = "to discard all that it wrote outside its volumes"
         return f"remove that pod's files with `{remove}`, or {discard}: {command('delete', pod)}"
     if facts.get(USED_BY) == USED_BY_CLAIM:
-        return of_claim(ObjectKey("PersistentVolumeClaim", namespace, name))
+        du, remove = f"edgek volume du {where}", f"edgek volume rm {where}:PATH"
+        return f"find its files with `{du}`, and run `{remove}`"
     if facts.get(USED_BY) == USED_BY_IMAGES:
         return "remove images with `edgek image rm`; `edgek image ls` shows their sizes"
-    return of_path(facts[PATH], _unit(facts))
-
-
-def of_path(path: str, unit: str = "-h") -> str:
-    find = largest_folders(path, unit)
+    find = largest_folders(facts[PATH], _unit(facts))
     return f"remove files from that disk; on that host, `{find}` shows where they are"
-
-
-def of_claim(claim: ObjectKey) -> str:
-    where = f"{namespace_flag(claim)} {claim.name}"
-    return f"find its files with `edgek volume du{where}`, and run `edgek volume rm{where}:PATH`"
