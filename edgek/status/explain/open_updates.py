@@ -21,7 +21,7 @@ from edgek.projects.updates.attempts import groups, project_attempts, rewind_lim
 from edgek.projects.updates.attempts.groups import Attempt, has_run
 from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import empty_points
-from edgek.status.words import rollbacks
+from edgek.status.explain import rollback_words
 
 EARLY_S = 30.0  # A port that is missing for this long is Unsettled, unless a person set a deadline.
 
@@ -180,9 +180,9 @@ def _way_back(workload: Workload, update: Update, snapshot: Snapshot) -> Step:
         caveat = empty_points.restore_warning(project, group.snapshot, snapshot)
         restore = timeline.undo_command(project, group.snapshot, snapshot)
         return Step("go back with", restore, caveat + risk)
-    tags = rollbacks.replaced_tags(changed) if wording.service_of(workload, snapshot) else {}
+    tags = rollback_words.replaced_tags(changed) if wording.service_of(workload, snapshot) else {}
     if tags:
-        return rollbacks.put_back(tags.values(), workload, risk)
+        return rollback_words.put_back(tags.values(), workload, risk)
     flag = ["--with-data"] if (group.claims if group else update.data) else []
     return Step("go back with", command("rollout undo", changed[0].key, *flag), risk)
 

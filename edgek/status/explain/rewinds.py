@@ -17,7 +17,7 @@ from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import group_state, project_attempts
 from edgek.projects.updates.records.empty_points import restore_command
-from edgek.status.words.rollbacks import moment, of_held_back, taken_back
+from edgek.status.explain.rollback_words import moment, of_held_back, taken_back
 from edgek.util.classes import evolve
 
 WARNING_S = 24 * 3600  # how long a confirmed restore is a warning

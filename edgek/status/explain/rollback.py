@@ -24,8 +24,7 @@ from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import rewind_limits
 from edgek.projects.updates.records import saved_config
-from edgek.status.explain import group_updates, open_updates, rewinds
-from edgek.status.words import rollbacks
+from edgek.status.explain import group_updates, open_updates, rewinds, rollback_words
 
 
 def verdict(
@@ -83,7 +82,7 @@ def _rolled_back(
     if not members or members[0].key != workload.key:  # The first one tells of them all.
         members = [workload]
     gaps = rewinds.unaccepted(project, snapshot)
-    told, steps = rollbacks.of_failed(workload, update, members, gaps, snapshot)
+    told, steps = rollback_words.of_failed(workload, update, members, gaps, snapshot)
     return evolve(own, remedy=steps, told=told)
 
 

@@ -11,8 +11,7 @@ from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Settled
 from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.records import good_template, undone
-from edgek.status.explain import rewinds
-from edgek.status.words import rollbacks
+from edgek.status.explain import rewinds, rollback_words
 from edgek.util.classes import evolve
 
 
@@ -37,7 +36,7 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
     told = None
     if wording.service_of(workload, snapshot):
         put_back += " (edgek compose up -d)"
-        told, steps = rollbacks.of_held_back(workload, snapshot)
+        told, steps = rollback_words.of_held_back(workload, snapshot)
     is_rolled_back = update.state == ROLLED_BACK and probation.is_current(update, workload)
     if own.state == UNSETTLED and is_rolled_back:
         steps = own.steps if told and own.is_rolled_back else (steps[0], *own.steps)

@@ -37,8 +37,7 @@ from edgek.projects.updates.points import new_points, timeline
 from edgek.projects.updates.records import empty_points, versions
 from edgek.status.behaviours.pod import all_ready_s, awaited_images
 from edgek.status.behaviours.registry import settled
-from edgek.status.explain import open_updates, remedies
-from edgek.status.words import rollbacks
+from edgek.status.explain import open_updates, remedies, rollback_words
 
 _CHECK_HOOK = "check its `post_start`"
 # By the condition of `depends_on`, the stages in which a dependency does not come to meet it.
@@ -128,8 +127,8 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
         )
         return report._replace(point=point.key.name, point_age_s=age_s, way_back=str(restore))
     has_snapshots = group.claims if group else update.data
-    if not has_snapshots and (tags := rollbacks.replaced_tags([workload])):
-        return report._replace(way_back=rollbacks.put_back(tags.values(), workload).text())
+    if not has_snapshots and (tags := rollback_words.replaced_tags([workload])):
+        return report._replace(way_back=rollback_words.put_back(tags.values(), workload).text())
     undo = command("rollout undo", workload.key)
     return report._replace(way_back=f"{undo} --with-data" if has_snapshots else str(undo))
 

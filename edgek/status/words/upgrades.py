@@ -13,7 +13,8 @@ from edgek.projects import wording
 from edgek.projects.updates import port_check
 from edgek.projects.updates.attempts import group_state
 from edgek.projects.updates.attempts.group_state import GroupState
-from edgek.status.words import defaults, rollbacks
+from edgek.status.explain import rollback_words
+from edgek.status.words import defaults
 from edgek.util.classes import evolve
 
 
@@ -53,7 +54,7 @@ def _under_way(workload: Workload, update: Update, state: GroupState, snapshot: 
     if update.group and update.group.purpose == RESTORE:
         return Told(f"Service {service} of {project} is being restored.", doing, service=service)
     if state.phase == REVERTING and state.cause == workload.key:
-        told = rollbacks.failure(workload, state.fault, snapshot)
+        told = rollback_words.failure(workload, state.fault, snapshot)
         return evolve(told, now="The earlier version is being brought back.")
     if state.phase == REVERTING:
         happened = f"Service {service} waits until the upgrade of {project} is undone."
