@@ -41,8 +41,9 @@ from edgek.network import backends
 from edgek.network.backends import selected_pods, target_port
 from edgek.network.routes.targets import is_direct
 from edgek.projects import wording
-from edgek.status.behaviours.base import older_hosts, tell
+from edgek.status.behaviours.base import older_hosts
 from edgek.status.behaviours.pod import all_ready_s, worst_pod
+from edgek.status.explain.owners import tell
 
 LISTEN_S = 30.0  # A pod that listens in the wrong place has this long to open the right port too.
 MIRROR_S = 10.0  # New Endpoints have this long to get their slices.

@@ -11,8 +11,7 @@ from edgek.api.kinds.node import Node
 from edgek.api.meta import Object
 from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Judge, Told
-from edgek.projects.wording import is_of_compose, service_of
+from edgek.controllers.settled import Judge
 from edgek.status.explain.dry_run import PodSet
 from edgek.status.explain.why import Explain
 from edgek.status.printers.describe import Describe, plain
@@ -42,12 +41,3 @@ def older_hosts(level: int, snapshot: Snapshot) -> list[str]:
     """Return the members below a feature level, except those without a Node, such as witnesses."""
     members = (m for m in snapshot.list(Member) if snapshot.get(Node, "", m.metadata.name))
     return levels.lacking(level, members)
-
-
-def tell(obj: Object, snapshot: Snapshot, reason: str, now: str = "", in_compose: str = "") -> Told:
-    """`in_compose` replaces the reason for the owner of a Compose project."""
-    service = service_of(obj, snapshot)
-    if not (service or is_of_compose(obj)):
-        return Told(f"{obj.key}: {reason}", now)
-    title = f"Service {service} of" if service else "Project"
-    return Told(f"{title} {obj.key.namespace}: {in_compose or reason}", now, service=service)

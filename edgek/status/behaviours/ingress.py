@@ -38,8 +38,9 @@ from edgek.network.routes.middlewares import MISSING
 from edgek.network.routes.model import Problem
 from edgek.projects import wording
 from edgek.status.behaviours.backends import failing_verdict, proxy_verdict, route_verdict
-from edgek.status.behaviours.base import Behaviour, older_hosts, tell
+from edgek.status.behaviours.base import Behaviour, older_hosts
 from edgek.status.behaviours.certificates import certificate_lines, certificate_verdict, unissued
+from edgek.status.explain.owners import tell
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import lan_policy, needs_lease
 from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, seconds_since
 from edgek.projects.wording import edit
-from edgek.status.behaviours.base import tell
+from edgek.status.explain.owners import tell
 from edgek.status.explain.remedies import GRACE_S
 
 

@@ -37,8 +37,9 @@ from edgek.network.pools import named_pool, pools_for
 from edgek.network.routes.usage import routed_ports
 from edgek.projects import wording
 from edgek.status.behaviours.backends import backend_verdict, patch_command, selector_step
-from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts, tell
+from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts
 from edgek.status.behaviours.pod import waited_for
+from edgek.status.explain.owners import tell
 from edgek.status.explain.why import PODS_SHOWN_MAX
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels

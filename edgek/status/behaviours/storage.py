@@ -46,9 +46,10 @@ from edgek.controllers.storage import claim as claim_controller
 from edgek.controllers.storage import losses, move
 from edgek.controllers.storage import volume as volume_controller
 from edgek.projects import wording
-from edgek.status.behaviours.base import Behaviour, tell
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import renames, shortages
 from edgek.status.explain.claim_words import dismissal, recover, told
+from edgek.status.explain.owners import tell
 from edgek.status.printers import describe_storage
 from edgek.status.printers.describe_storage import facts, reports_of
 from edgek.util.humanize import binary_size

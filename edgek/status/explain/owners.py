@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from edgek.api import released_texts
 from edgek.api.kinds import pod_state as podstate
+from edgek.api.meta import Object
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.steps import Step, edgek
@@ -38,6 +39,15 @@ def told(
     lines = [line for line in log.splitlines() if line.strip()][-LOG_LINES_MAX:]
     shown = tuple(abridged(line, MESSAGE_CHARS_MAX) for line in lines)
     return Told(f"Service {service} of {obj.key.namespace}{what}", now, shown, service)
+
+
+def tell(obj: Object, snapshot: Snapshot, reason: str, now: str = "", in_compose: str = "") -> Told:
+    """Tell any owner of any object. `in_compose` replaces the reason in a Compose project."""
+    service = wording.service_of(obj, snapshot)
+    if not (service or wording.is_of_compose(obj)):
+        return Told(f"{obj.key}: {reason}", now)
+    title = f"Service {service} of" if service else "Project"
+    return Told(f"{title} {obj.key.namespace}: {in_compose or reason}", now, service=service)
 
 
 def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Told | None:

@@ -23,7 +23,7 @@ from edgek.controllers import disruption
 from edgek.controllers.policies import maker, policies_of
 from edgek.controllers.settled import Caution, Judge, Settled, at_rest
 from edgek.projects import wording
-from edgek.status.behaviours.base import tell
+from edgek.status.explain.owners import tell
 from edgek.status.explain.remedies import GRACE_S
 from edgek.util.humanize import counted
 

@@ -258,7 +258,7 @@ def _of_start(pod: Pod, state: ContainerStateWaiting, snapshot: Snapshot) -> str
         case "MissingObject":
             where = "" if kind == "RuntimeClass" else f" in the namespace {namespace}"
             create = Step(f"create the {kind} {name}{where}")
-            if kind == "Secret" and name[:1].isalnum():
+            if kind == "secret" and name[:1].isalnum():
                 make = edgek("create", "secret", "generic", name, "--from-literal", "KEY=VALUE")
                 create = Step(f"{create.sentence}, as with", make.plus("-n", namespace))
             return create, edit("correct the name")

@@ -39,6 +39,8 @@ def _state(cause: Cause, snapshot: Snapshot) -> str:
         case Job() as job:
             done = counted(job.status.succeeded or 0, "pod")
             return f"The Job has {done} that succeeded, and {job.status.active or 0} active"
+        case Node() if cause.key.name in snapshot.presence.away:
+            return "Its pods cannot be reached from here, and it gets no new ones"
         case CronJob() as cron:
             return "The CronJob is suspended" if cron.spec.suspend else "Its schedule goes on"
         case Workload() as workload:

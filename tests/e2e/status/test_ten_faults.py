@@ -253,7 +253,7 @@ def test_each_fault_is_one_cause_and_its_next_step_mends_it(three, receiver):
     for name, sent in receiver.news():
         print(f"{sent - began[name]:3.0f} s  {name}")
 
-    steps = {named(cause): next_step(cause) for cause in problems(first)}
+    assert len(list(map(next_step, problems(first)))) == len(began)
     for reason in (it for message in receiver.messages() for it in message["reasons"]):
         assert "message" not in reason
     assert all("\n  Next: " in message["text"] for message in receiver.messages())
@@ -264,6 +264,7 @@ def test_each_fault_is_one_cause_and_its_next_step_mends_it(three, receiver):
     until(receiver.resolved, "the return is sent", WAIT_S)
     assert receiver.resolved() == [f"Node/{last.name}"]
 
+    steps = {named(cause): next_step(cause) for cause in problems(first)}
     for name, _, mends in faults():
         command, host = steps[name]["command"], steps[name]["host"] or first.name
         assert command, steps[name]

@@ -10,6 +10,7 @@ from edgek.api.core import Service
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import Condition
 from edgek.api.steps import Step, edgek
+from edgek.cluster.store.api import PutStatus
 from edgek.network.backends import Sockets
 from edgek.status.behaviours import backends, lan
 from edgek.status.behaviours.registry import summary
@@ -140,3 +141,13 @@ def test_the_button_for_manifests_follows_from_the_command_and_not_from_the_sent
     step = Step("see `edgek logs web`, and run", edgek(verb, "pod/web"))
     cause = webhook.cause("web", steps=step)
     assert message_of(cause, cluster.snapshot, cluster.now)["action"] == action
+
+
+def test_a_missing_secret_comes_with_the_command_that_creates_it():
+    cluster = after(applied(cases_routes.WEB))
+    (pod,) = cluster.live()
+    waiting = {"reason": "CreateContainerConfigError", "message": 'secret "smtp" not found'}
+    statuses = [{"name": pod.spec.containers[0].name, "state": {"waiting": waiting}}]
+    cluster.commit(PutStatus(pod.key, {"phase": "Pending", "containerStatuses": statuses}))
+    cluster.advance(60)
+    assert told(cluster)[1]["command"].startswith("edgek create secret generic smtp ")
