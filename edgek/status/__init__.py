@@ -2,7 +2,7 @@
 
 behaviours/     each kind's verdict, columns and description
 explain/        the causes and remedies that verdicts share, `why`, and dry runs
-words/          causes as the owner of a Compose project reads them
+words/          makes a cause's message from its sentences and steps
 reports/        the answers about projects, failovers, starts and newer images
 settledness/    records the transitions that verdicts remember, and follows the cluster's verdict
 printers/       tables and `describe`

@@ -12,9 +12,11 @@ from edgek.api.kinds.node import NodeAddress, NodeVolume, is_placement_news
 from edgek.controllers.runtime.writes import put_status
 from edgek.status.behaviours.registry import summary
 from edgek.status.settledness.reads import Reads, marks_of
+from edgek.status.words.translate import message_of
 from edgek.util import timeslice
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
 from tests.support.objects.certificatekit import acme, ingress
+from tests.support.objects.failing_project import failing_project
 
 GROWTH_MAX = 1.1  # of the work for one application, with four times as many
 
@@ -55,6 +57,22 @@ def test_the_work_for_each_application_does_not_grow_with_their_number():
     assert {
         name: many[name] / few[name] for name in few if many[name] > GROWTH_MAX * few[name]
     } == {}
+
+
+def test_the_messages_for_each_failing_service_do_not_grow_with_their_number():
+    def work(count):
+        it = failing_project(count)
+
+        def messages():
+            causes = summary(it.snapshot, it.now).causes
+            assert (
+                len([message_of(cause, it.snapshot, it.now)["next"] for cause in causes]) == count
+            )
+
+        return calls(messages) / count
+
+    work(1)  # It loads the modules.
+    assert work(20) <= GROWTH_MAX * work(5)
 
 
 def test_a_change_of_a_service_or_a_volume_does_not_reconcile_every_route():

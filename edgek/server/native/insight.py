@@ -18,6 +18,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import Kind
+from edgek.api.steps import Step, edgek, remedy_of
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import WORKLOADS, Workload
@@ -53,8 +54,8 @@ HOST_PATH = "HostPathNotAccessible"  # the reason of an Event
 UNSETTLED_MAX = 200  # listed in one status; the count says how many there are
 NOBODY = ObjectKey("", "", "")  # in place of an object that the client may not get
 HIDDEN = "the cause is in an object that your role does not cover"
-HIDDEN_REMEDY = "ask a cluster administrator to run `edgek status`"
-OWN_REMEDY = "; `edgek status --all` shows what it means for your objects"
+ASK = Step("ask a cluster administrator to run", edgek("status"))
+LOOK = Step("run", edgek("status", "--all"), condition="to see what it means for your objects")
 
 Overviews = Callable[[Context, Snapshot, float], Awaitable[object]]  # makes the key `projects`
 
@@ -198,8 +199,9 @@ def _covered(context: Context, causes: Iterable[Cause]) -> Iterator[Cause]:
         # A warning changes no state, so it matters only to those whom it affects.
         if any(hidden) or (hidden and state != WARNING):
             affects = tuple(sorted({key for seen in hidden for key in seen}))
-            remedy = HIDDEN_REMEDY + OWN_REMEDY * bool(affects)
-            yield Cause(NOBODY, NOBODY, state, HIDDEN, remedy, affects=affects, steps=remedy)
+            steps = (ASK, LOOK) if affects else (ASK,)
+            remedy = remedy_of(steps)
+            yield Cause(NOBODY, NOBODY, state, HIDDEN, remedy, affects=affects, steps=steps)
 
 
 def _host_status(context: Context) -> Document:

@@ -1,1 +1,1 @@
-"""Tells causes in the words of a Compose project's owner. It is pure; see `translate.py`."""
+"""Makes the message that a person reads about a cause. It is pure; see `translate.py`."""

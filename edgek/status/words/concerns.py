@@ -15,7 +15,7 @@ from edgek.projects.wording import has_compose, is_of_compose
 May = Callable[[str, ObjectKey], bool]  # whether the reader has a permission
 
 _KEPT_BY_EDGEK = ("ProjectHistory", "RestorePoint", "VolumeReplica")
-# The writers read these kinds, so a message needs the right to list them all.
+# A message can tell of these kinds, so it needs the right to list them all.
 _READ_KINDS = ("Deployment", "Job", "Pod", "Service", "PersistentVolumeClaim", *_KEPT_BY_EDGEK)
 
 

@@ -24,7 +24,8 @@ def for_project(cause: Cause, snapshot: Snapshot) -> Told:
     source = snapshot.find(cause.source)
     service = wording.service_of(source, snapshot) if source else ""
     title = _title(cause, service, snapshot)
-    return Told(f"{title}: {cause.reason}" if title else cause.reason, service=service)
+    happened = f"{title}: {cause.reason}" if title else cause.reason
+    return Told(happened[:1].upper() + happened[1:], service=service)
 
 
 def for_manifests(cause: Cause, snapshot: Snapshot) -> Told:

@@ -12,7 +12,7 @@ from edgek.api.steps import Command, Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import SETTLING, Cause, Told
 from edgek.status.explain import owners
-from edgek.status.words import concerns, defaults, legacy, upgrades
+from edgek.status.words import concerns, defaults, upgrades
 from edgek.status.words.concerns import May
 from edgek.util.classes import evolve
 
@@ -33,7 +33,6 @@ def message_of(
     if cause.source.namespace and not cause.key.namespace:
         cause = evolve(cause, key=cause.source)
     cause = upgrades.retold(cause, snapshot)
-    cause = legacy.retold(cause, projects, snapshot, now)
     cause = owners.completed(cause, snapshot, now)
     told = cause.told or defaults.for_project(cause, snapshot)
     if not cause.source.namespace:

@@ -27,13 +27,13 @@ from edgek.status.behaviours.registry import summary
 from edgek.status.notifications import record
 from edgek.status.notifications.decision import Decider, Moment
 from edgek.status.notifications.messages import render, text_of
-from edgek.status.words.terms import reworded
 from edgek.status.words.translate import message_of
+from tests.support import command_lines, rewording
 from tests.support.benches.controllerkit import deployment_yaml
 from tests.support.objects import storagekit as kit
 from tests.support.objects.compose import Result
 from tests.support.services.webhook import notifier
-from tests.support.storage.offsitekit import backup_schedule, static_claim
+from tests.support.storage.offsitekit import backup_schedule
 
 KUBERNETES = re.compile(
     r"\b(pod|deployment|claim|pvc?|rollout|namespace|patch|(?<!edgek )node)s?\b|BackOff",
@@ -67,6 +67,9 @@ def told(cluster):
     assert not KUBERNETES.search(own_words), own_words
     assert message["next"].count("`") <= 2
     assert ", or " not in message["next"]
+    rewording.assert_only_sentences_change(cluster.snapshot, cluster.now)
+    for step in message["steps"]:
+        command_lines.check(step["command"])
     return message
 
 
@@ -195,18 +198,6 @@ def test_a_namespace_of_plain_manifests_is_not_listed_as_a_project():
     assert message["now"].endswith("This also affects workloads outside Compose.")
 
 
-def test_a_folder_is_named_once():
-    cluster = kit.three_nodes()
-    _, claim, _ = static_claim("/srv/blog/data", project=True)
-    meta = {"name": "data", "labels": {COMPOSE_PROJECT: "default"}}
-    meta["annotations"] = claim["metadata"]["annotations"]
-    cluster.apply(json.dumps(claim | {"metadata": meta}))
-    text = reworded(
-        "the folder /srv/blog/data (claim default/data) is", "default", cluster.snapshot
-    )
-    assert text == reworded("claim data is", "default", cluster.snapshot)
-
-
 def test_a_failover_is_the_next_step_only_with_a_replica():
     cluster = site()
     cluster.away("n2")
@@ -247,9 +238,11 @@ def test_lost_writes_are_accepted_for_the_project(reason):
 )
 def test_names_and_output_stay(text):
     cluster = site("node")
-    crash(cluster, "no pods on node n2")
-    said = reworded(f"its pods on node n2: {text}", "default", cluster.snapshot)
-    assert said == f"its containers on host n2: {text}"
+    crash(cluster, text)
+    (cause,) = causes(cluster)
+    message = message_of(cause, cluster.snapshot, cluster.now)
+    assert message["happened"].startswith("Service node of default keeps crashing")
+    assert (message["log"], message["command"]) == ([text], "edgek compose -p default logs node")
 
 
 def test_a_removed_service_is_named_until_it_has_stopped():

@@ -4,10 +4,13 @@ import re
 
 import pytest
 
+from edgek.api.advice import command
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.cli.verbs import VERBS
 from edgek.status.behaviours.registry import BEHAVIOURS, settled, summary
+from edgek.status.words.translate import message_of
+from tests.support import command_lines, rewording
 from tests.support.objects.storagekit import three_nodes
 from tests.unit.status.behaviours.delivered.case import WARNING, every_case
 from tests.unit.status.behaviours.delivered.table import NO_CASE, PAGE, render
@@ -24,6 +27,16 @@ def verdict(cluster, case):
 
 def complaints(cluster):
     return {c.source: c.reason for c in summary(cluster.snapshot, cluster.now).causes}
+
+
+def assert_every_cause_has_one_next_step(cluster):
+    for cause in summary(cluster.snapshot, cluster.now).causes:
+        if cause.state != "Settling":
+            message = message_of(cause, cluster.snapshot, cluster.now)
+            assert message["next"] or cause.state == WARNING, cause
+            for part in (part for step in cause.steps for part in step.parts()):
+                command_lines.check(part.command.words)
+                assert str(command("why", cause.key)) not in part.text(), "it leads back"
 
 
 @pytest.mark.parametrize("case", CASES, ids=lambda case: f"{case.kind}-{case.words}")
@@ -45,6 +58,8 @@ def test_a_fault_is_told_with_its_remedy(case):
     if case.state in ("Unsettled", WARNING):
         assert remedy
         assert set(re.findall(r"(?:`|: |sudo )edgek ([a-z-]+)", remedy)) <= VERBS.keys()
+        assert_every_cause_has_one_next_step(cluster)
+        rewording.assert_only_sentences_change(cluster.snapshot, cluster.now)
     elif case.state == "Settled":
         assert complaints(cluster) == {}
 
