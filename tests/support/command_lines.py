@@ -1,5 +1,8 @@
 """Parses a command with the CLI's own parser, without running it or converting its values."""
 
+import shlex
+from itertools import groupby
+
 import click
 
 from edgek.cli.root import edgek
@@ -28,7 +31,10 @@ def parse(words):
 
 
 def check(words):
-    """Parse a step's command, if it is one of edgek's."""
-    words = list(words[1:] if words[:1] == ["sudo"] else words)
-    if words[:1] == ["edgek"]:
-        parse(words[1:])
+    """Parse those parts of a step's command that are edgek's."""
+    if words[:2] == ["sh", "-c"]:
+        words = shlex.split(words[2].replace("$(date +%s)", "1"))
+    for _, part in groupby(words, lambda word: word in ("|", "&&")):
+        match list(part):
+            case ["edgek", *rest] | ["sudo", "edgek", *rest]:
+                parse(rest)

@@ -3,7 +3,7 @@
 from unittest.mock import patch
 
 from edgek.api.steps import Step
-from edgek.controllers.settled import Told
+from edgek.controllers.settled import WARNING, Told
 from edgek.status.behaviours.registry import summary
 from edgek.status.words.translate import message_of
 
@@ -28,7 +28,9 @@ def _all_but_sentences(snapshot, now):
         message = message_of(cause, snapshot, now) or {}
         kept = [message.get(key) for key in ("projects", "service", "log", "command", "action")]
         steps = [(step["command"], step["host"]) for step in message.get("steps", ())]
-        yield cause.id, cause.key, cause.source, cause.state, cause.affects, kept, steps
+        # A warning's id is made from its `remedy`, which a test compares with the release's.
+        own_id = cause.state != WARNING and cause.id
+        yield own_id, cause.key, cause.source, cause.state, cause.affects, kept, steps
 
 
 def assert_only_sentences_change(snapshot, now):

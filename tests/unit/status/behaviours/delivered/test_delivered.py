@@ -1,5 +1,6 @@
 """Every kind says when it does not deliver what it was asked for, and only then."""
 
+import json
 import re
 
 import pytest
@@ -12,10 +13,13 @@ from edgek.status.behaviours.registry import BEHAVIOURS, settled, summary
 from edgek.status.words.translate import message_of
 from tests.support import command_lines, rewording
 from tests.support.objects.storagekit import three_nodes
+from tests.support.paths import FIXTURES
 from tests.unit.status.behaviours.delivered.case import WARNING, every_case
 from tests.unit.status.behaviours.delivered.table import NO_CASE, PAGE, render
 
 CASES = every_case()
+# Those that 784faac8 gives for the cases. A Notifier would send a cause again if its id changed.
+RELEASED_IDS = json.loads((FIXTURES / "cause-ids.json").read_text())
 
 
 def verdict(cluster, case):
@@ -35,7 +39,7 @@ def assert_every_cause_has_one_next_step(cluster):
             message = message_of(cause, cluster.snapshot, cluster.now)
             assert message["next"] or cause.state == WARNING, cause
             for part in (part for step in cause.steps for part in step.parts()):
-                command_lines.check(part.command.words)
+                command_lines.check(part.command.argv())
                 assert str(command("why", cause.key)) not in part.text(), "it leads back"
 
 
@@ -53,6 +57,8 @@ def test_a_fault_is_told_with_its_remedy(case):
     if case.state == WARNING:
         ((text, remedy),) = ((warning.text, warning.remedy) for warning in found.warnings)
     assert case.words in text
+    if released := RELEASED_IDS.get(f"{case.kind}: {case.words}"):
+        assert summary(cluster.snapshot, cluster.now).alarms() <= set(released)
     assert case.remedy in remedy
     assert {key.kind for key in found.causes} == set(case.causes)
     if case.state in ("Unsettled", WARNING):
@@ -66,6 +72,10 @@ def test_a_fault_is_told_with_its_remedy(case):
     if case.mended is not None:
         case.mended(cluster)
         assert complaints(cluster) == {}
+
+
+def test_every_released_id_belongs_to_a_case():
+    assert RELEASED_IDS.keys() <= {f"{case.kind}: {case.words}" for case in CASES}
 
 
 def test_every_kind_has_a_case_or_a_reason_for_none():
