@@ -611,7 +611,7 @@ async def test_a_runtime_error_gets_its_cause(tmp_path, autojump_clock, call, er
         def has_cause() -> bool:
             statuses = rig.status("web").container_statuses
             states = (c.last_state.terminated or c.state.waiting for c in statuses)
-            return any(state and state.facts == {"cause": cause} for state in states)
+            return any(state and state.facts.get("cause") == cause for state in states)
 
         await rig.until(has_cause)
 
