@@ -152,7 +152,7 @@ class NodeVolume:
     shared: bool | None = None  # Whether other nodes can use it too.
     problem: str | None = None  # Why pods cannot mount it on this node, and the remedy.
     problem_since: datetime | None = None  # When the node first found a problem.
-    problem_reason: str | None = None  # FolderMissing, PathDenied, DiskFull or Other.
+    problem_reason: str | None = None  # FolderMissing, PathDenied, DiskFull, ReadOnly or Other.
 
     def reason(self) -> str:
         """Return the reason of the problem, also if an older node has reported it, or ""."""

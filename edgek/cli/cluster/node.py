@@ -214,8 +214,10 @@ def _confirm(name: str, found: Doc, console: Terminal) -> None:
     if lines := list(stranded.lines(found)):
         console.note("\n  ".join([f"If node {name} is removed:", *lines]))
     if any(volume["claim"] for volume in found.get("volumes", ())):
-        move = f"edgek drain {name} --move-volumes"
-        console.note(f"If the host still runs, first save its volumes: {move}")
+        save = f"edgek drain {name} --move-volumes"
+        if found.get("hasFailingDisk"):  # A move has to write to the volume's own disk.
+            save = "edgek volume cp PROJECT/VOLUME:/ FOLDER"
+        console.note(f"If the host still runs, first save its volumes: {save}")
     if not console.confirm(f"Remove node {name} permanently?"):
         raise Failure("Nothing was removed.")
 

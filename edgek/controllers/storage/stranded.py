@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
+from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import known_copies
+from edgek.controllers.nodes.disk_pressure import is_failing
 
 
 def by_removal(node: str, snapshot: Snapshot) -> dict[str, Any]:
@@ -17,8 +19,10 @@ def by_removal(node: str, snapshot: Snapshot) -> dict[str, Any]:
     pods that cannot run without it."""
     here = sorted((v for v in snapshot.list(PersistentVolume) if v.node() == node), key=_name)
     kept = (r for r in snapshot.list(VolumeReplica) if r.status.copy and r.status.copy.node == node)
+    host = snapshot.get(Node, "", node)
     return {
         "volumes": [_described(v, snapshot) for v in here],
+        "hasFailingDisk": bool(host and _has_failing_disk(host)),
         "replicas": [
             {"namespace": r.key.namespace, "name": r.key.name, "claim": r.spec.claim_name}
             for r in kept
@@ -40,6 +44,10 @@ def warnings(node: str, snapshot: Snapshot) -> tuple[str, ...]:
         for volume in sorted(here, key=_name)
         if (claim := claims.claim_of(volume, snapshot)) is not None
     )
+
+
+def _has_failing_disk(node: Node) -> bool:
+    return is_failing(node) or any(report.reason() == "ReadOnly" for report in node.status.volumes)
 
 
 def _described(volume: PersistentVolume, snapshot: Snapshot) -> dict[str, Any]:

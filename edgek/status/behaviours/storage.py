@@ -169,6 +169,9 @@ def _out_of_reach(
         fact = f" is on host {name}, which is unreachable"
         if name not in snapshot.presence.off:
             steps = [Step("bring its host back"), Step("run", edgek("node", "failover", name))]
+    elif any(it.reason() == "ReadOnly" for it in reports_of(volume, snapshot.list(Node)).values()):
+        fact = f" is on a disk of host {name} that takes no more writes, and may be failing"
+        steps = list(shortages.of_read_only_claim(claim.key, name))
     elif is_removed(claim, snapshot):
         fact = f" is missing at {path} on host {name}, although services have used it"
         renamed = "if the project's folder was renamed"

@@ -106,8 +106,8 @@ def _changing(source: Pod | Workload, snapshot: Snapshot) -> Told | None:
         return told(source, snapshot, " is stopping")
     pods = _pods(source, snapshot)
     waits = (c.state.waiting for pod in pods for c in podstate.container_statuses(pod))
-    awaited = next((f"It waits: {wait.message}" for wait in waits if wait and wait.message), "")
-    return told(source, snapshot, " is not ready yet", awaited)
+    awaited = next((wait.message for wait in waits if wait and wait.message), "")
+    return told(source, snapshot, " is not ready yet" + f": {awaited}" * bool(awaited))
 
 
 def _held_up(cause: Cause, snapshot: Snapshot) -> list[str]:

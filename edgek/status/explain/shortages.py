@@ -93,12 +93,19 @@ def of_failing_disk(node: str) -> tuple[Steps, Told]:
     """Snapshots, exports and moves write to the volume's own host, so only a plain copy works."""
     copy = edgek("volume", "cp", "PROJECT/VOLUME:/", "FOLDER")
     save = Step("copy each of them to another disk with", copy)
-    steps = (
-        Step("find that host's volumes with", edgek("volume", "status", "-A"), then=save),
-        Step("run", Command(("sudo", "dmesg")), condition="to see the disk's errors", host=node),
-    )
+    find = Step("find that host's volumes with", edgek("volume", "status", "-A"), then=save)
     now = "The disk is failing, and its data is at risk. It may not be readable after a reboot."
-    return steps, Told(f"The disk of host {node} takes no more writes", now, is_host_wide=True)
+    words = Told(f"The disk of host {node} takes no more writes", now, is_host_wide=True)
+    return (find, _disk_errors(node)), words
+
+
+def of_read_only_claim(claim: ObjectKey, node: str) -> Steps:
+    copy = edgek("volume", "cp", f"{claim.namespace}/{claim.name}:/", "FOLDER")
+    return Step("copy its files to another disk with", copy), _disk_errors(node)
+
+
+def _disk_errors(node: str) -> Step:
+    return Step("run", Command(("sudo", "dmesg")), condition="to see the disk's errors", host=node)
 
 
 def path_step(path: str, node: str, unit: str = "-h") -> Step:

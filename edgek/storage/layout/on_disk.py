@@ -41,13 +41,15 @@ def inspect(path: str, holds_volumes: bool, records: bool = False) -> dict[str, 
     nearest = next(ancestor for ancestor in above if _mode(ancestor) is not None)
     disk = os.statvfs(nearest)
     real = os.path.realpath(path)
+    device, options = _mount("self", real)
     facts: dict[str, Any] = {
         # The parent process is in the host's mount namespace. The agent has one of its own.
-        "propagated": _device("self", real) == _device(str(os.getppid()), real),
+        "propagated": device == _mount(str(os.getppid()), real)[0],
         "resolved": {ancestor: os.path.realpath(ancestor) for ancestor in above},
         "mode": _mode(path),
         "writable": os.access(nearest, os.W_OK | os.X_OK),
-        "read_only": bool(disk.f_flag & os.ST_RDONLY),
+        # Since Linux 6.15, an ext4 that has stopped writing says so only in its options.
+        "read_only": bool(disk.f_flag & os.ST_RDONLY) or b"emergency_ro" in options,
         "size": disk.f_blocks * disk.f_frsize,
         "free": disk.f_bavail * disk.f_frsize,
     }
@@ -414,13 +416,14 @@ def _is_mounted(name: str) -> bool:
     return False
 
 
-def _device(pid: str, path: str) -> bytes:
-    """Return the device that holds a real path in the mount namespace of a process."""
+def _mount(pid: str, path: str) -> tuple[bytes, list[bytes]]:
+    """Return the device and options of a real path's file system, as a process sees it."""
     escaped = os.fsencode(path).replace(b"\\", b"\\134").replace(b" ", b"\\040") + b"/"
     with open(f"/proc/{pid}/mountinfo", "rb") as file:
         rows = [line.split(b" ") for line in file]
     above = [row for row in reversed(rows) if escaped.startswith(row[4].rstrip(b"/") + b"/")]
-    return max(above, key=lambda row: len(row[4]))[2] if above else b""
+    row = max(above, key=lambda row: len(row[4]), default=None)
+    return (row[2], row[-1].strip().split(b",")) if row else (b"", [])
 
 
 def _mode(path: str) -> int | None:

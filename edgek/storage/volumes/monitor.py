@@ -438,7 +438,7 @@ class Monitor:
             volumes.problems[name] = problem
         elif inspection is not None:
             problem = checks.writing(inspection) if is_writable(volume) else ""
-            reason = reason if inspection.read_only else "DiskFull"
+            reason = "ReadOnly" if inspection.read_only else "DiskFull"
             exists = name in inspection.names if directory else inspection.mode is not None
             if exists and self._is_scan_due(volume, inspection):
                 self._scans[name] = DiskScan(

@@ -11,6 +11,7 @@ from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.controllers.storage import stranded
 from tests.support.benches.replicated_claims import copied, running
+from tests.support.objects.storagekit import report
 
 SNAPSHOT = {"namespace": "default", "claim": "data", "takenAt": "2026-01-01T00:00:00Z"}
 
@@ -63,3 +64,11 @@ def test_a_terminal_is_asked(remove, capfd):
     remove("n2", answer=True)
     remove("n3", answer=False, yes=True)
     assert remove.removed == ["n2", "n3"]
+
+
+@pytest.mark.parametrize(("reason", "advice"), [("DiskFull", "drain"), ("ReadOnly", "volume cp")])
+def test_volumes_are_copied_if_their_disk_allows_no_move(remove, capfd, reason, advice):
+    report(remove.bench, "n2", volumes=[{"name": "v", "problem": "no", "problemReason": reason}])
+    with pytest.raises(Failure, match="Nothing was removed"):
+        remove("n2", answer=False)
+    assert f"first save its volumes: edgek {advice} " in capfd.readouterr().err

@@ -1,18 +1,23 @@
 """What the owners of projects and of manifests read about a lost host or its disk."""
 
+import io
 import json
 
 import pytest
 
 from edgek.api.core import Node
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PART_TIME, PATH, USED_BY, USED_BY_CLAIM, USER
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Condition
 from edgek.cli.cluster import members
+from edgek.cluster.store.api import PutStatus
 from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.runtime.writes import edit
 from edgek.status.behaviours.registry import summary
 from edgek.status.explain import shortages
 from edgek.status.words.translate import message_of
+from edgek.storage.layout import on_disk
 from edgek.util import files
 from edgek.util.classes import evolve
 from tests.support import command_lines
@@ -143,3 +148,34 @@ def test_pinning_is_told_once_a_pinned_host_is_away():
     cluster.away("n2")
     assert "no majority" in told(cluster)["now"]
     assert told(cluster)["command"] == "edgek node failover n2"
+
+
+@pytest.mark.parametrize(("options", "expected"), [("rw", False), ("rw,emergency_ro", True)])
+def test_a_volume_is_read_only_once_its_ext4_has_stopped_writing(
+    tmp_path, monkeypatch, options, expected
+):
+    table = f"1 0 8:1 / / rw - ext4 a emergency_ro\n2 1 8:2 / {tmp_path} rw - ext4 b {options}\n"
+    monkeypatch.setattr(on_disk, "open", lambda *_: io.BytesIO(table.encode()), raising=False)
+    assert on_disk.inspect(str(tmp_path / "data"), holds_volumes=False)["read_only"] is expected
+
+
+def test_the_files_of_a_read_only_data_disk_are_copied_first():
+    cluster = site()
+    (volume,) = cluster.snapshot.list(PersistentVolume)
+    report = {"name": volume.key.name, "problem": "it is read-only", "problemReason": "ReadOnly"}
+    kit.report(cluster, volume.node(), volumes=[report])
+    (cause,) = summary(cluster.snapshot, cluster.now).causes
+    message = message_of(cause, cluster.snapshot, cluster.now)
+    assert "takes no more writes" in message["happened"]
+    assert message["command"] == "edgek volume cp default/rows:/ FOLDER"
+
+
+def test_a_service_that_waits_says_so_once():
+    cluster = site()
+    (pod,) = cluster.snapshot.list(Pod)
+    waiting = {"reason": "WaitingForDependency", "message": "it waits for the container cache"}
+    container = {"name": "db", "state": {"waiting": waiting}}
+    cluster.commit(PutStatus(pod.key, {"phase": "Pending", "containerStatuses": [container]}))
+    cause = summary(cluster.snapshot, cluster.now).causes[0]
+    message = message_of(cause, cluster.snapshot, cluster.now)
+    assert f"{message['happened']} {message['now']}".count("waits") == 1
