@@ -157,7 +157,8 @@ def _ask_agent(context: Context, project: Project, name: str, policy: str) -> Do
     answer = context.client.request("POST", f"{PATH}/pull?{urlencode(query)}").json()
     if "problem" in answer:
         hint = f"to build it, run `edgek compose build {name}`" if name in project.built else ""
-        message = f"pull {service['image']} for {name}: {answer['problem']}"
+        where = f" on host {answer['node']}" if "node" in answer else ""  # It is another host.
+        message = f"pull {service['image']} for {name}{where}: {answer['problem']}"
         raise Failure(message, hint, reason=FAILED)
     return answer
 
