@@ -13,12 +13,17 @@ from attrs import evolve
 
 from edgek.api import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
+from edgek.api.kinds.node import Node
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory
+from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.steps import remedy_of
+from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle.gc import owner_key
+from edgek.controllers.nodes.disk_pressure import is_failing
 from edgek.controllers.settled import (
     QUEUE,
     SETTLED,
@@ -62,6 +67,18 @@ def _with_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
     return rewinds.during_rollback(cause, snapshot)
 
 
+def _host(key: ObjectKey, snapshot: Snapshot) -> str:
+    """Return the node to whose disk the object writes, or ""."""
+    match obj := snapshot.find(key):
+        case Pod():
+            return obj.spec.node_name or ""
+        case PersistentVolumeClaim() if volume := claims.volume_of(obj, snapshot):
+            return volume.node()
+        case VolumeReplica() if obj.status.copy:
+            return obj.status.copy.node
+    return ""
+
+
 class _Graph:
     def __init__(self, verdicts: Mapping[ObjectKey, Settled], snapshot: Snapshot) -> None:
         self._verdicts = verdicts
@@ -70,7 +87,10 @@ class _Graph:
             key: [] for key, verdict in verdicts.items() if verdict.state != SETTLED
         }
         self._roots: dict[ObjectKey, tuple[ObjectKey, ...]] = {}
+        failing = {node.key.name: node.key for node in snapshot.list(Node) if is_failing(node)}
         for key, verdict in verdicts.items():
+            if failing and verdict.state == UNSETTLED and (host := _host(key, snapshot)) in failing:
+                self._link(key, failing[host])  # Nothing can be mended there before the disk.
             owners = _owners(key, snapshot)
             self._written[key] = owners[-1] if owners else key
             for cause in verdict.causes:

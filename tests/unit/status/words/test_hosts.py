@@ -179,3 +179,16 @@ def test_a_service_that_waits_says_so_once():
     cause = summary(cluster.snapshot, cluster.now).causes[0]
     message = message_of(cause, cluster.snapshot, cluster.now)
     assert f"{message['happened']} {message['now']}".count("waits") == 1
+
+
+def test_a_failing_disk_is_the_one_cause_of_what_fails_on_it():
+    cluster = site()
+    (volume,), (pod,) = map(cluster.snapshot.list, (PersistentVolume, Pod))
+    report = {"name": volume.key.name, "problem": "it is read-only", "problemReason": "ReadOnly"}
+    kit.report(cluster, "n2", volumes=[report])
+    waiting = {"reason": "CreateContainerConfigError", "message": "cannot write the pod's files"}
+    container = {"name": "db", "state": {"waiting": waiting}}
+    cluster.commit(PutStatus(pod.key, {"phase": "Pending", "containerStatuses": [container]}))
+    refuse_writes(cluster, "Read-only file system")
+    causes = summary(cluster.snapshot, cluster.now).causes
+    assert [cause.source.kind for cause in causes if cause.state == "Unsettled"] == ["Node"]
