@@ -135,7 +135,8 @@ def _dates(secret: Secret, found: Validity, now: float) -> Settled:
             return Settled(SETTLING, reason, changes_in_s=wait_s)
         steps = Step("check this host's clock"), Step("store a valid one:", store)
         return Settled(UNSETTLED, reason, changes_in_s=wait_s, remedy=steps)
-    soon = Caution(f"{what} expires at {end}", f"renew it, and store the new one: {store}")
+    remedy = f"renew it, and store the new one: {store}"
+    soon = Caution(f"{what} expires at {end}", remedy, steps=renew)
     is_soon = now >= found.warn_at()
     return Settled(
         SETTLED,

@@ -38,7 +38,7 @@ from edgek.status.behaviours.pod import (
 from edgek.status.behaviours.replicaset import READY, plan_pods
 from edgek.status.explain import owners
 from edgek.status.explain.dry_run import PodSet, active_pods, uid_of
-from edgek.status.explain.remedies import exceeded_quota
+from edgek.status.explain.remedies import exceeded_quota, of_unready
 from edgek.status.printers.describe import Reader, created
 from edgek.status.printers.describe_pods import Page, conditions, labels, owner_of, pod_template
 from edgek.status.printers.tables import AGE, NAME, NONE, TEMPLATE, Column, count, selector_text
@@ -79,6 +79,10 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
             if late := owners.told(d, snapshot, " has not become ready in time"):
                 undo = Step("read", wording.compose_command("logs", d, snapshot))
             steps, told = (found[1].steps, found[1].told) if found else ((), None)
+            if not (steps or late or snapshot.owned(ReplicaSet, d.metadata.uid or "")[1:]):
+                unready = snapshot.get(Pod, *found[0][1:]) if found else None
+                undo = wording.edit("correct it", d)  # There is no template to go back to.
+                steps = of_unready(unready, snapshot) if unready else ()
             return Settled(
                 UNSETTLED, reason, since_s, remedy=steps or undo, told=told or late, quotes=quotes
             )

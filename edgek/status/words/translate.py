@@ -56,13 +56,15 @@ def _finished(cause: Cause, told: Told, projects: list[str]) -> Message:
     first = steps[0] if steps and not steps[0].is_choice else Step("")
     choices = [_with_period(step.text()) for step in steps if step is not first]
     command = _acting(first).command
+    # The plain remedy of a manifest may end in a command, which a period would spoil.
+    is_as_written = not (projects or command or choices)
     return {
         "projects": projects,
         "service": told.service,
         "happened": _with_period(told.happened),
         "log": list(told.log),
         "now": _with_period(told.now),
-        "next": _with_period(first.text()),
+        "next": first.text() if is_as_written else _with_period(first.text()),
         "command": str(command),
         "action": _action(command),
         "choices": [text[0].upper() + text[1:] for text in choices],

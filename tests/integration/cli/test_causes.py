@@ -79,7 +79,7 @@ async def test_a_warning_is_shown_and_fails_nothing(tmp_path, monkeypatch):
     async with serving() as world:
         await world.put_pod()
         edgek = Edgek(world, tmp_path)
-        shown = "Warning    pod/web: it expires soon\n           Next: renew it.\n"
+        shown = "Warning    pod/web: it expires soon\n           Next: renew it\n"
         assert await edgek("wait", "--settled", "--fail-fast") == f"Settled\n{shown}"
         assert f"Settled: 1 warning, listed below\n\n{shown}" in await edgek("status")
         why = await edgek("why", "pod/web")

@@ -6,13 +6,16 @@ import pytest
 
 from edgek.api.advice import login
 from edgek.api.core import Node
+from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cluster.store.api import PutStatus
 from edgek.host.runtime import pull_advice
 from edgek.status.behaviours.registry import summary
 from edgek.status.words.translate import message_of
+from tests.support.benches.controllerkit import deployment_yaml
 from tests.support.objects import storagekit as kit
+from tests.support.services import webhook
 
 IMAGE, PLAIN = "reg.lan:5000/app:1", "http: server gave HTTP response to HTTPS client"
 
@@ -90,3 +93,29 @@ def test_a_cordon_is_lifted_by_the_hosts_name():
     cluster.apply(kit.manifest("Pod", "web", spec=spec))
     cluster.settle()
     assert advice_of(cluster)["command"] == "edgek uncordon n2"
+
+
+def never_ready(cluster, image):
+    manifest = deployment_yaml(replicas=1, image=image, extra="  progressDeadlineSeconds: 30\n")
+    cluster.apply(manifest.replace("ports:", "readinessProbe: {tcpSocket: {port: 81}}, ports:"))
+    cluster.settle()
+    state = {"running": {"startedAt": times.epoch_to_wire(cluster.now)}}
+    running = {"name": "c", "started": True, "ready": False, "state": state}
+    for pod in cluster.live():
+        cluster.commit(PutStatus(pod.key, {"phase": "Running", "containerStatuses": [running]}))
+    cluster.advance(40)
+    return advice_of(cluster)
+
+
+def test_only_a_deployment_with_an_earlier_template_is_advised_to_go_back():
+    cluster = kit.three_nodes()
+    first = never_ready(cluster, "a:1")
+    assert "TCP port 81" in first["next"]
+    assert first["command"].startswith("edgek logs web-")
+    assert never_ready(cluster, "a:2")["command"] == "edgek rollout undo deployment/web"
+
+
+def test_no_period_is_added_to_a_command_in_a_plain_remedy():
+    cluster, remedy = kit.three_nodes(), "correct it: edgek edit deployment/web"
+    cause = webhook.cause("web", steps=remedy)
+    assert message_of(cause, cluster.snapshot, cluster.now)["next"] == remedy
