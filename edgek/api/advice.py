@@ -10,7 +10,8 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.steps import Command, Expanded, Step, edgek
 
-RETRY_UP = edgek("compose", "up", "-d", "--retry")
+UP = edgek("compose", "up", "-d")
+RETRY_UP = UP.plus("--retry")
 
 
 def command(verb: str, key: ObjectKey, *arguments: str) -> Command:

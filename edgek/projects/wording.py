@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from edgek.api.advice import RETRY_UP, command, namespace_words
+from edgek.api.advice import RETRY_UP, UP, command, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.job import Job
@@ -17,8 +17,6 @@ from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 if TYPE_CHECKING:
     from edgek.controllers.storage.places import Place
-
-EDIT_FILE = "edit the Compose file"
 
 
 def has_compose(snapshot: Snapshot, namespace: str | None = None) -> bool:
@@ -78,11 +76,6 @@ def claim_title(namespace: str, name: str, snapshot: Snapshot) -> str:
     return f"the folder {path}" if path else f"the volume {name}"
 
 
-def host_title(namespace: str, name: str, snapshot: Snapshot) -> str:
-    """Return "host attic" in a Compose project, or else "node attic"."""
-    return f"{'host' if has_compose(snapshot, namespace) else 'node'} {name}"
-
-
 def place_title(place: Place, snapshot: Snapshot) -> str:
     """Return what the owner calls a place with data, such as "the folder ./data"."""
     if place.claim is not None and is_of_compose(place.claim):
@@ -123,7 +116,7 @@ def edit(what: str, obj: Object) -> Step:
         return Step(f"{what}:", command("edit", obj.key))
     if CREATOR in meta.annotations or CREATOR in meta.labels:
         return Step(f"{what} in the Compose file, and push it")
-    return Step(f"{what} in the Compose file, and run", edgek("compose", "up", "-d"))
+    return Step(f"{what} in the Compose file, and run", UP)
 
 
 def has_up(workload: Object) -> bool:

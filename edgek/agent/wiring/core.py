@@ -7,14 +7,9 @@ from collections.abc import Iterator
 from edgek.agent.wiring.host import Host
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.pod import (
-    DEVICES_ATTACHED,
-)
+from edgek.api.kinds.pod import DEVICES_ATTACHED
 from edgek.api.meta import Condition, ObjectKey
-from edgek.api.pod import (
-    DEVICES_ACCESSIBLE,
-    Pod,
-)
+from edgek.api.pod import DEVICES_ACCESSIBLE, Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import ephemeral
 from edgek.controllers.ipam import member

@@ -15,13 +15,7 @@ import trio
 
 from edgek.api.core import Service
 from edgek.api.sensors import OpenConnectionsSensor
-from edgek.autoscaling.sensors.interface import (
-    Agent,
-    Environment,
-    Reader,
-    Reading,
-    SensorError,
-)
+from edgek.autoscaling.sensors.interface import Agent, Environment, Reader, Reading, SensorError
 from edgek.network.nftables.conntrack import Conntrack
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.expressions import TCP

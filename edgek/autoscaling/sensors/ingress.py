@@ -14,13 +14,7 @@ import trio
 from edgek.api.ingress import Ingress
 from edgek.api.sensors import RequestRateSensor, ResponseLatencySensor
 from edgek.autoscaling.sensors.counters import quantile
-from edgek.autoscaling.sensors.interface import (
-    Agent,
-    Environment,
-    Reader,
-    Reading,
-    SensorError,
-)
+from edgek.autoscaling.sensors.interface import Agent, Environment, Reader, Reading, SensorError
 from edgek.network.ingress.counters import BOUNDS_MS, REQUESTS, TABLE, parse
 from edgek.network.ingress.proxy import Proxy
 from edgek.network.ingress.task import directory

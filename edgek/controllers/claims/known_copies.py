@@ -15,6 +15,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.api.steps import Command, edgek
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replicas
@@ -102,8 +103,8 @@ def best_other(claim: PersistentVolumeClaim, snapshot: Snapshot, noun: str = "no
     return f"the {named}; a snapshot or the trash may have newer data"
 
 
-def recover_command(claim: ObjectKey) -> str:
-    return f"edgek volume recover {claim.namespace}/{claim.name}"
+def recover_command(claim: ObjectKey) -> Command:
+    return edgek("volume", "recover", f"{claim.namespace}/{claim.name}")
 
 
 def problem_of(volume: PersistentVolume, snapshot: Snapshot) -> str:

@@ -212,10 +212,8 @@ def _can_never_start(container: ContainerStatus) -> bool:
 def _is_held_up(container: ContainerStatus) -> bool:
     """Return whether it waits for a registry or for Podman."""
     waiting = container.state.waiting
-    return waiting is not None and waiting.reason in (
-        *start_errors.NO_IMAGE,
-        "CreateContainerError",
-    )
+    reasons = (*start_errors.NO_IMAGE, "CreateContainerError")
+    return waiting is not None and waiting.reason in reasons
 
 
 def _has_crashed_twice(pod: Pod, finding: Finding, snapshot: Snapshot) -> bool:

@@ -77,7 +77,8 @@ async def status(
         if verdict.state == UNSETTLED and _has_failed_for_good(key, view, now):
             entries[-1]["failedForGood"] = True
     causes = []
-    for cause in sorted((*whole.causes, *conflicts.warnings(context)), key=_is_in_progress):
+    found = (*whole.causes, *conflicts.warnings(context))
+    for cause in sorted(found, key=lambda cause: cause.state == SETTLING):
         await turn.rest()
         causes.append(_with_message(context, cause))
     projects = {"projects": await overviews(context, view, now)} if overviews else {}
@@ -95,10 +96,6 @@ async def status(
         **_host_status(context),
         **projects,
     }
-
-
-def _is_in_progress(cause: Cause) -> bool:
-    return cause.state == SETTLING
 
 
 def _has_failed_for_good(key: ObjectKey, snapshot: Snapshot, now: float) -> bool:

@@ -177,9 +177,8 @@ def _storage(claim: PersistentVolumeClaim, view: Snapshot) -> Iterator[Missing]:
         return
     name = claims.class_name(claim, view)
     if name == FOLDER_CLASS:  # It has no StorageClass, and its verdict has the remedy.
-        yield Missing(
-            f"the folder of the claim {claim.key.name}", str(command("why", claim.key)), why
-        )
+        look = str(command("why", claim.key))
+        yield Missing(f"the folder of the claim {claim.key.name}", look, why)
         return
     found = claims.storage_class(name, view)
     static = found and (found.provisions() or found.provisioner == "kubernetes.io/no-provisioner")

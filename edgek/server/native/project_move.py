@@ -266,9 +266,8 @@ def _is_used(top: Path, node: str, snapshot: Snapshot) -> bool:
 
 def _state(plan: Plan, snapshot: Snapshot, now: float) -> answers.MoveProgress:
     noun = "host" if has_compose(snapshot, plan.project) else "node"
-    states = [
-        move.state(v, snapshot, noun) for v in move_plan.moving_volumes(plan.project, snapshot)
-    ]
+    moving = move_plan.moving_volumes(plan.project, snapshot)
+    states = [move.state(volume, snapshot, noun) for volume in moving]
     progress, is_stalled = max(states, key=lambda state: state[1], default=("", False))
     volumes = [part.volume for part in plan.parts]
     failed = next(filter(None, (move.move_of(v, pv.MOVE_FAILED) for v in volumes)), None)

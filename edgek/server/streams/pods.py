@@ -331,9 +331,8 @@ def pod_and_container(context: Context, route: Route, query: Query) -> tuple[Pod
     if wanted not in everyone:
         raise BadRequest(f"container {wanted[:253]} is not valid for pod {name}")
     if not pod.spec.node_name:
-        raise BadRequest(
-            f"pod {name} is not assigned to a node yet", hint=str(command("why", pod.key))
-        )
+        hint = command("why", pod.key)
+        raise BadRequest(f"pod {name} is not assigned to a node yet", hint=str(hint))
     return pod, wanted
 
 

@@ -49,8 +49,11 @@ _AFTER_REHEARSAL = Step(
 )
 
 
-def _is_for_projects(schedule: BackupSchedule, snapshot: Snapshot) -> bool:
-    return any(wording.has_compose(snapshot, name) for name in schedule.spec.namespaces or (None,))
+def _protect_or(otherwise: Command, schedule: BackupSchedule, snapshot: Snapshot) -> Command:
+    """The owner of a Compose project starts and resumes backups with `edgek protect`."""
+    if any(wording.has_compose(snapshot, name) for name in schedule.spec.namespaces or (None,)):
+        return edgek("protect", "--to", schedule.spec.repository)
+    return otherwise
 
 
 def _told(schedule: BackupSchedule, rest: str, *, start: str = "The backups") -> Told:
@@ -63,9 +66,8 @@ def _told(schedule: BackupSchedule, rest: str, *, start: str = "The backups") ->
 def _failed(schedule: BackupSchedule, snapshot: Snapshot) -> Settled:
     status, is_complete = schedule.status, schedule.status.has_only_cleanup_failed()
     failure, advice, output = released_texts.backup_problem(status.problems[0])
-    again = command("annotate", schedule.key, RUN_NOW, "--overwrite")
-    if _is_for_projects(schedule, snapshot):
-        again = edgek("protect", "--to", schedule.spec.repository)
+    run_now = command("annotate", schedule.key, RUN_NOW, "--overwrite")
+    again = _protect_or(run_now, schedule, snapshot)
     if source := released_texts.unsaved_claim(failure):
         title = wording.claim_title(source["namespace"], source["name"], snapshot)
         failure = f"{title} of {source['namespace']} on host {source['node']}: {source['error']}"
@@ -89,10 +91,9 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     leader = home.home_of(schedule, snapshot) if waiting else ""
     held = _told(schedule, f"wait for host {leader}") if leader in snapshot.presence.away else None
     if schedule.spec.suspend:
-        patch = resume = command("patch", schedule.key, "-p", '{"spec": {"suspend": false}}')
-        if _is_for_projects(schedule, snapshot):
-            resume = edgek("protect", "--to", schedule.spec.repository)
-        step, told = Step("resume with", resume), _told(schedule, "are suspended")
+        patch = command("patch", schedule.key, "-p", '{"spec": {"suspend": false}}')
+        step = Step("resume with", _protect_or(patch, schedule, snapshot))
+        told = _told(schedule, "are suspended")
         caution = Caution("it is suspended, and saves nothing", str(patch), steps=step, told=told)
         return Settled(SETTLED, warnings=(caution,))
     if schedule.is_requested() and not waiting:
@@ -105,9 +106,8 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
     if (left_s := due + PATIENCE_S - now) <= 0:
         cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
-        ways = (
-            way_on(schedule, snapshot) if waiting else map(Step, ("run it less often", "save less"))
-        )
+        less = Step("run it less often"), Step("save less")
+        ways = way_on(schedule, snapshot) if waiting else less
         told = held or _told(schedule, f"have missed the run of {times.epoch_to_wire(due)}")
         return Settled(UNSETTLED, reason, -left_s, remedy=ways, told=told)
     if failed := [each for each in status.rehearsals if each.problem]:
@@ -130,9 +130,8 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         way = steps_of(way_on(schedule, snapshot))
         # The message about an absent host has the next step.
         steps = [evolve(step, is_choice=bool(held)) for step in way]
-        cautions.append(
-            Caution(f"its next run is {waiting}", remedy_of(way), steps=steps, told=held)
-        )
+        text = f"its next run is {waiting}"
+        cautions.append(Caution(text, remedy_of(way), steps=steps, told=held))
     if FOLDERS not in schedule.metadata.annotations:
         cautions += _without_folders(schedule, snapshot)
     reason = ""

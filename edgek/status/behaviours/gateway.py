@@ -243,9 +243,7 @@ _COLUMNS = {
     ),
 }
 GATEWAY_CLASS = Behaviour(
-    kind=GatewayClass,
-    columns=(NAME, *_COLUMNS[GatewayClass.KIND], AGE),
-    describe=_describe,
+    kind=GatewayClass, columns=(NAME, *_COLUMNS[GatewayClass.KIND], AGE), describe=_describe
 )
 GATEWAY = Behaviour(
     kind=Gateway,

@@ -47,14 +47,8 @@ if TYPE_CHECKING:
     from edgek.controllers.admission.host_names import Named
 
 _OF_LABELS = {
-    "PathTaken": (
-        "another route has its host name and path",
-        "change its router's rule",
-    ),
-    MISSING: (
-        "one of its middlewares does not exist",
-        "correct its router's middlewares",
-    ),
+    "PathTaken": ("another route has its host name and path", "change its router's rule"),
+    MISSING: ("one of its middlewares does not exist", "correct its router's middlewares"),
 }
 
 

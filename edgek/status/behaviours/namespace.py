@@ -51,9 +51,5 @@ NAMESPACE = Behaviour(
     kind=Namespace,
     settled=_settled,
     describe=_describe,
-    columns=(
-        NAME,
-        Column("Status", lambda d, _: namespace_phase(d)),
-        AGE,
-    ),
+    columns=(NAME, Column("Status", lambda d, _: namespace_phase(d)), AGE),
 )

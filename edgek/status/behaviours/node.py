@@ -91,10 +91,10 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         from edgek.status.explain import absences  # An idle agent does not need its memory.
 
         return evolve(absences.of_node(name, snapshot, now), warnings=tuple(_label_warnings(node)))
+    since_s = seconds_since(ready.last_transition_time, now)
+    reason = f"{ready.reason}: {ready.message}"
     if disk_pressure.is_failing(node):
-        since_s = seconds_since(ready.last_transition_time, now)
         steps, told = shortages.of_failing_disk(name)
-        reason = f"{ready.reason}: {ready.message}"
         return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
     if (full := get_condition(node.status.conditions, DISKS_HAVE_ROOM)) is not None:
         since_s = seconds_since(full.last_transition_time, now)
@@ -105,7 +105,6 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         steps = shortages.of_disk(full, name, snapshot)
         told = shortages.told(f"A disk of host {name} is full", full, snapshot)
         return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, warnings=warnings)
-    since_s = seconds_since(ready.last_transition_time, now)
     if ready.status == "True":
         verdict = _problem(node, snapshot, now)
         if verdict is None and ready.reason == "AgentDegraded":
@@ -113,7 +112,6 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             verdict = Settled(UNSETTLED, reason, since_s, remedy=_doctor(name))
         verdict = verdict or Settled(SETTLED, ready.message or "ready", since_s)
         return evolve(verdict, warnings=tuple(_warnings(node, snapshot)))
-    reason = f"{ready.reason}: {ready.message}"
     if ready.reason == "AgentStarting" and since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     short = get_condition(node.status.conditions, "DiskPressure")
@@ -133,9 +131,8 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
         names = (name for name in twice.facts.get(PROJECTS, "").split() if name[0] != "-")
         purpose = "to stop that and see which job may have started it"
         stop = Step("run:", sudo_edgek("adopt", *names), condition=purpose, host=node.key.name)
-        return Settled(
-            UNSETTLED, reason, seconds_since(twice.last_transition_time, now), remedy=stop
-        )
+        since_s = seconds_since(twice.last_transition_time, now)
+        return Settled(UNSETTLED, reason, since_s, remedy=stop)
     files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
     if files is not None and files.status == "False":
         since_s = seconds_since(files.last_transition_time, now)
@@ -175,9 +172,8 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         elif condition.type == NAMES_RESOLVE:
             remedy = "start that host's name server, or name a working one in its /etc/resolv.conf"
             what = f"cannot resolve outside names: {condition.message}"
-            yield Caution(
-                f"its pods {what}", remedy, told=Told(f"Containers on host {name} {what}")
-            )
+            told = Told(f"Containers on host {name} {what}")
+            yield Caution(f"its pods {what}", remedy, told=told)
         elif condition.reason == NEARLY_FULL:
             text = f"its disk is nearly full: {condition.message}"
             told = shortages.told(f"A disk of host {name} is nearly full", condition, snapshot)
@@ -248,12 +244,9 @@ def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         if names := tuple(displaced.projects(node.key.name, snapshot)):
             text = f"these projects have left it, and run on another host: {', '.join(names)}"
             back = edgek("project", "move", "--back", node.key.name)
-            yield Caution(
-                text,
-                f"move them back with `{back}`",
-                steps=Step("move them back with", back),
-                told=Told(f"Host {node.key.name}: {text}", projects=names),
-            )
+            step = Step("move them back with", back)
+            told = Told(f"Host {node.key.name}: {text}", projects=names)
+            yield Caution(text, f"move them back with `{back}`", steps=step, told=told)
 
 
 def _why(node: Node, snapshot: Snapshot, now: float) -> Iterator[str]:
@@ -372,7 +365,4 @@ NODE = Behaviour(
 )
 
 
-MEMBER = Behaviour(
-    kind=Member,
-    columns=(NAME, AGE),
-)
+MEMBER = Behaviour(kind=Member, columns=(NAME, AGE))

@@ -30,10 +30,7 @@ def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:
         Caution(
             f"it selects the namespace {name}, which does not exist",
             f"correct spec.namespaces, or run: edgek create namespace {name}",
-            steps=(
-                Step("correct its namespaces"),
-                Step("run", edgek("create", "namespace", name)),
-            ),
+            steps=(Step("correct its namespaces"), Step("run", edgek("create", "namespace", name))),
         )
         for name in notifier.spec.namespaces
         if snapshot.get(Namespace, "", name) is None

@@ -199,10 +199,9 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         reason, hint = released_texts.split_hint(taken.message or "")
         since_s = seconds_since(taken.last_transition_time, now)
         told = owners.told(pod, snapshot, f": {reason}", owners.IS_DOWN)
-        steps = (remedies.change("publish another port", pod, snapshot), Step(hint))
-        return Settled(
-            UNSETTLED, reason, since_s, remedy=steps if told else hint, told=told, topic=reason
-        )
+        other = remedies.change("publish another port", pod, snapshot)
+        steps = (other, Step(hint)) if told else hint
+        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=reason)
     closed = get_condition(pod.status.conditions, FOLDERS_WRITABLE)
     if closed is not None and not podstate.is_deleting(pod):
         reason, hint = released_texts.split_hint(closed.message or "")
@@ -308,8 +307,8 @@ def _unchecked(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     probes = get_condition(pod.status.conditions, PROBES_PASSING)
     if probes is None or probes.reason != PROBE_NOT_RUN:
         return None
-    host, in_vain = pod.spec.node_name or "", "if that does not help"
-    doctor = Step("run", sudo_edgek("doctor"), host=host, condition=in_vain)
+    host = pod.spec.node_name or ""
+    doctor = Step("run", sudo_edgek("doctor"), host=host, condition="if that does not help")
     return Settled(
         UNSETTLED,
         f"its health is not checked: {probes.message}",
@@ -330,9 +329,8 @@ def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settle
         reason = f"{named('container', failing)} stopped passing the readiness probe{answer}"
         if since_s < GRACE_S:
             return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
-        return Settled(
-            UNSETTLED, reason, since_s, remedy=remedies.of_unready(pod, snapshot), told=told
-        )
+        remedy = remedies.of_unready(pod, snapshot)
+        return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=told)
     if probes is not None and probes.reason == PROBE_REJECTED:
         slow = Step("add a startupProbe", condition="if it only starts slowly")
         steps = (*remedies.of_unready(pod, snapshot), slow)
@@ -374,7 +372,7 @@ def _warnings(pod: Pod, snapshot: Snapshot) -> tuple[Caution, ...]:
         return ()
     text = f"PriorityClass {pod.spec.priority_class_name} does not exist, so the priority is 0"
     steps = Step("create it"), remedies.change("correct the name", pod, snapshot)
-    released = f"create it, or correct the name: {wording.EDIT_FILE}"
+    released = "create it, or correct the name: edit the Compose file"
     is_service = wording.service_of(pod, snapshot)
     return (Caution(text, released if is_service else remedy_of(steps), steps=steps),)
 

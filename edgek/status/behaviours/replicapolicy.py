@@ -29,9 +29,8 @@ def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Settled:
         key = lack.claim.key
         reason = f"the claim {key.namespace}/{key.name} has no replica"
         if lack.obstacle:
-            step = Step(
-                "accept that with", edgek("data", "--waive", key.name, *namespace_words(key))
-            )
+            waive = edgek("data", "--waive", key.name, *namespace_words(key))
+            step = Step("accept that with", waive)
             return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=step)
         if replicas.is_lost(lack.node, snapshot):
             return Settled(

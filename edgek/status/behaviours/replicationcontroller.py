@@ -7,7 +7,4 @@ from attrs import evolve
 from edgek.api.kinds.replicationcontroller import ReplicationController
 from edgek.status.behaviours.replicaset import REPLICA_SET
 
-REPLICATION_CONTROLLER = evolve(
-    REPLICA_SET,
-    kind=ReplicationController,
-)
+REPLICATION_CONTROLLER = evolve(REPLICA_SET, kind=ReplicationController)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from edgek.api.codec import structure_lenient
 from edgek.api.document import Document
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
+from edgek.api.steps import remedy_of
 from edgek.api.stored.point_requests import open_requests
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled, at_rest
@@ -26,16 +27,11 @@ def _history_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settl
         return verdict
     from edgek.projects.updates.records import overtaken
 
-    project = own.key.namespace
-    warnings = (
-        Caution(
-            overtaken.problem(mark),
-            overtaken.remedy(mark, project, snapshot),
-            steps=overtaken.steps(mark, project, snapshot),
-        )
-        for mark in overtaken.pending(own, snapshot)
-    )
-    return evolve(verdict, warnings=(*verdict.warnings, *warnings))
+    warnings = list(verdict.warnings)
+    for mark in overtaken.pending(own, snapshot):
+        steps = overtaken.steps(mark, own.key.namespace, snapshot)
+        warnings.append(Caution(overtaken.problem(mark), remedy_of(steps), steps=steps))
+    return evolve(verdict, warnings=tuple(warnings))
 
 
 def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settled:

@@ -90,7 +90,7 @@ def _own_address_problem(service: Service, snapshot: Snapshot) -> _Problem:
     ip = own_address(service)
     if older := older_hosts(levels.ANNOTATIONS[Service.KIND][OWN_ADDRESS], snapshot):
         reason = f"the older edgek on {named('host', older)} cannot serve the address {ip}"
-        return reason, "upgrade edgek there"
+        return reason, UPGRADE
     how = "set x-edgek.address to" if wording.is_of_compose(service) else "choose"
     remedy = wording.edit(f"{how} an unused address of the hosts' LAN", service)
     if ip not in held_addresses(service):

@@ -38,6 +38,7 @@ from edgek.status.printers.ages import age, human
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
+from edgek.util.classes import evolve
 from edgek.util.humanize import binary_size
 
 
@@ -113,32 +114,16 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
     restored = replica.metadata.annotations.get(RESTORED, "") in map(str, epochs)
     if restored and not replica.status.node and len(snapshot.list(Node)) == 1:
         return Settled(SETTLED, "it was restored, and has no copy until a host joins", made_s)
-    failure = _failure(replica, volume, snapshot, now)
-    if failure:
-        nodes = {volume.node(), replica.status.node or ""} & snapshot.presence.away.keys()
-        has_target = replica.status.node and failure == replica.status.problem
-        if not (nodes or has_target):  # After a failover, it waits for the old host.
-            nodes = set(snapshot.presence.away)
-        causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
-        first = "give it a second host with room for the copy"
-        if failure == replica.status.problem:
-            first = "remove the cause, and the pass is repeated by itself"
-        remedy: str | Steps = Step(first), Step("change it:", edit)
-        if not (causes or replicas.target(replica, volume, snapshot, now)[0]):
-            remedy = _awaited_host(snapshot) or remedy
-        reason = f"{failure}; {line}"
-        words = told(f": {_failure(replica, volume, snapshot, now, 'host')}")
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=words, causes=causes)
+    if failed := _failed(replica, volume, snapshot, now):
+        return evolve(failed, since_s=since_s)
     if verdict := replica_checks.verdict(replica, snapshot, now):
         return verdict
-    waiting = _waiting(replica, volume, snapshot, now, since_s)
-    if waiting:
+    if waiting := _waiting(replica, volume, snapshot, now, since_s):
         return waiting
     if copy is None or copy.epoch < volume.epoch():
         which = " of the claim's new volume" if copy else ""
-        words = replica_checks.told(
-            replica, snapshot, ": making the first copy of its present data"
-        )
+        fact = ": making the first copy of its present data"
+        words = replica_checks.told(replica, snapshot, fact)
         return Settled(SETTLING, f"making the first copy{which}", since_s, told=words)
     left_s = spec.stale_after_s() - since_s
     if left_s <= 0:
@@ -155,6 +140,27 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         reason, words = f"making a copy on another node; {line}", told(" moves to another host")
         return Settled(SETTLING, reason, since_s, changes_in_s=left_s, told=words)
     return Settled(SETTLED, line, made_s, changes_in_s=left_s)
+
+
+def _failed(
+    replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
+) -> Settled | None:
+    if not (failure := _failure(replica, volume, snapshot, now)):
+        return None
+    nodes = {volume.node(), replica.status.node or ""} & snapshot.presence.away.keys()
+    has_target = replica.status.node and failure == replica.status.problem
+    if not (nodes or has_target):  # After a failover, it waits for the old host.
+        nodes = set(snapshot.presence.away)
+    causes = tuple(ObjectKey(Node.KIND, "", node) for node in sorted(nodes))
+    first = "give it a second host with room for the copy"
+    if failure == replica.status.problem:
+        first = "remove the cause, and the pass is repeated by itself"
+    remedy: str | Steps = Step(first), Step("change it:", command("edit", replica.key))
+    if not (causes or replicas.target(replica, volume, snapshot, now)[0]):
+        remedy = _awaited_host(snapshot) or remedy
+    reason = f"{failure}; {_copy_line(replica, snapshot, now)}"
+    words = _told(replica, snapshot, now, f": {_failure(replica, volume, snapshot, now, 'host')}")
+    return Settled(UNSETTLED, reason, remedy=remedy, told=words, causes=causes)
 
 
 def _awaited_host(snapshot: Snapshot) -> str:

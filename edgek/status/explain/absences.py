@@ -99,7 +99,7 @@ def _copies(claim: PersistentVolumeClaim) -> Command:
     """Return the command that lists the copies of a claim's data."""
     if COMPOSE_PROJECT in claim.metadata.labels:
         return edgek("project", "history", claim.key.namespace)
-    return edgek("volume", "recover", f"{claim.key.namespace}/{claim.key.name}")
+    return known_copies.recover_command(claim.key)
 
 
 def excused(

@@ -6,6 +6,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.api.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.claims.known_copies import recover_command
 from edgek.controllers.settled import Told
 from edgek.projects import wording
 
@@ -22,7 +23,7 @@ def told(
 
 
 def recover(claim: ObjectKey, sentence: str = "choose among its copies with") -> Step:
-    return Step(sentence, edgek("volume", "recover", f"{claim.namespace}/{claim.name}"))
+    return Step(sentence, recover_command(claim))
 
 
 def dismissal(claim: PersistentVolumeClaim) -> Command:

@@ -147,9 +147,8 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
             f"move it back with `{back}`, or give that up with `{forget}`, which keeps the files"
         )
         steps = (leave, Step("give that up as", edgek("help", "recovery"), " shows"))
-    told = Told(
-        f"What {project} has left on host {old.node()} is stale: {paths}", "Nothing uses it"
-    )
+    happened = f"What {project} has left on host {old.node()} is stale: {paths}"
+    told = Told(happened, "Nothing uses it")
     return Caution(text, remedy, cause=first.key, steps=steps, told=told)
 
 

@@ -40,10 +40,8 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
             again = edgek("update", "-n", key.namespace, "--dry-run")
             remedy = f"what runs is not affected; to check again now, run `{again}`"
             text = f"its tags cannot be checked: {problems}"
-            told = Told(
-                f"For {key.namespace}, tags cannot be checked: {problems}.",
-                "What runs is not affected.",
-            )
+            happened = f"For {key.namespace}, tags cannot be checked: {problems}."
+            told = Told(happened, "What runs is not affected.")
             step = Step("check again now with", again)
             warnings.append(Caution(text, remedy, key, steps=step, told=told))
     return evolve(verdict, warnings=(*verdict.warnings, *warnings))

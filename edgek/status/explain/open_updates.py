@@ -64,13 +64,10 @@ def verdict(
     if service := wording.service_of(workload, snapshot):
         accept = wording.update(workload).plus("--accept")
         told = _not_working(service, attempt.namespace, closed, running.told, why_off)
+    logs = _logs(workload, snapshot)
     steps = (
         _way_back(workload, update, snapshot),
-        Step(
-            "it passes by itself; see",
-            _logs(workload, snapshot),
-            condition="if it is still starting",
-        ),
+        Step("it passes by itself; see", logs, condition="if it is still starting"),
         Step("run", accept, condition="to keep it as it is"),
     )
     topic = f"update {attempt.number}"
@@ -172,9 +169,8 @@ def _way_back(workload: Workload, update: Update, snapshot: Snapshot) -> Step:
     project, group = workload.key.namespace, update.group
     members = groups.workloads(project, snapshot) if group else []
     changed = [it for it in members if (own := update_of(it)) and own.new] or [workload]
-    names = (
-        ", ".join(wording.place_name(project, it, snapshot) for it in group.lacks) if group else ""
-    )
+    lacks = group.lacks if group else ()
+    names = ", ".join(wording.place_name(project, it, snapshot) for it in lacks)
     risk = names and f", which runs the old version on the newer {names}"
     if group and group.purpose and group.claims:
         caveat = empty_points.restore_warning(project, group.snapshot, snapshot)

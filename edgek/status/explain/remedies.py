@@ -8,7 +8,7 @@ from functools import partial
 from attrs import evolve
 
 from edgek.api import released_texts
-from edgek.api.advice import command, login, namespace_words
+from edgek.api.advice import UP, command, login, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
 from edgek.api.core import ConfigMap, Node
@@ -271,9 +271,7 @@ def _of_start(pod: Pod, state: ContainerStateWaiting, snapshot: Snapshot) -> str
         case "Disk":
             return Step("make its disk available, and it starts by itself", host=host)
         case "Folder":
-            up = Step(
-                "run", edgek("compose", "up", "-d"), " in a terminal, which offers another way"
-            )
+            up = Step("run", UP, " in a terminal, which offers another way")
             back = Step("put the folder back as it was", host=host)
             return (back, up) if COMPOSE_SERVICE in pod.metadata.labels else back
         case "CdiSpec":
@@ -345,9 +343,8 @@ def of_exit(
     if cause:
         own = change("it cannot start, so check its command and its mounts", pod, snapshot)
         return start_errors.limit_remedy(cause, host or "") or own
-    return Step(
-        "read why it exits:", wording.logs(pod, container.name, snapshot, previous=not last)
-    )
+    logs = wording.logs(pod, container.name, snapshot, previous=not last)
+    return Step("read why it exits:", logs)
 
 
 def _of_eviction(pod: Pod, snapshot: Snapshot) -> Step:

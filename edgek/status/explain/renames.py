@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import PurePosixPath
 
-from edgek.api.advice import command
+from edgek.api.advice import UP, command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolumeclaim import (
@@ -64,8 +64,7 @@ def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution
             yield _succeeded(old, new, snapshot, is_at_its_mount=new in at_its_mounts)
     if not has_told and (service := replaced_in(old, snapshot.list(Deployment, old.key.namespace))):
         since = f"since `up` has given {service} other files in its place"
-        put = "if it should have this data, put the mount back and run"
-        again = Step(put, edgek("compose", "up", "-d"))
+        again = Step("if it should have this data, put the mount back and run", UP)
         yield Caution(
             f"nothing uses its data, {since}",
             f"{again.text()}; or, to go on without it: `{done}`",

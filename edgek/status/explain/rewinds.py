@@ -7,14 +7,13 @@ from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.steps import Step, Steps, edgek, remedy_of
 from edgek.api.stored.group_record import RESTORE, REVERTING
-from edgek.api.stored.update_record import ROLLED_BACK, Update
+from edgek.api.stored.update_record import Update
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import UNSETTLED, Cause, Caution, Settled, Told
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
-from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import group_state, project_attempts
 from edgek.projects.updates.records.empty_points import restore_command
 from edgek.status.explain.rollback_words import moment, of_held_back, taken_back
@@ -129,18 +128,6 @@ def is_by_hand(update: Update) -> bool:
     if group is None:
         return False
     return group.purpose == RESTORE and group.is_over and group.is_undone_by_hand
-
-
-def of_workload(
-    workload: Workload, update: Update, running: Settled, snapshot: Snapshot
-) -> Settled | None:
-    """Return the verdict on a workload that a person has restored, or None for any other.
-
-    It runs what that person asked for, so the difference from its spec is only a warning."""
-    is_restored = update.state == ROLLED_BACK and is_by_hand(update)
-    if not (is_restored and probation.is_current(update, workload)):
-        return None
-    return evolve(running, warnings=(*running.warnings, caution(workload, snapshot)))
 
 
 def caution(workload: Workload, snapshot: Snapshot) -> Caution:

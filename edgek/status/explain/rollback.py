@@ -10,7 +10,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.workloadpolicy import PolicyRollback
 from edgek.api.machinery import times
 from edgek.api.podspec import references
-from edgek.api.steps import Step
+from edgek.api.steps import Step, steps_of
 from edgek.api.stored import digests
 from edgek.api.stored.restarts import STAMP, restarts_of
 from edgek.api.stored.update_record import PASSED, ROLLED_BACK, Update, as_run
@@ -40,12 +40,13 @@ def verdict(
     waiting = None if running.state == SETTLED else _not_restored(workload, snapshot)
     if waiting is not None:
         return evolve(waiting, since_s=since_s, warnings=running.warnings)
-    if restored := rewinds.of_workload(workload, update, running, snapshot):
-        return restored
     if update.state == ROLLED_BACK:
         if not probation.is_current(update, workload):
             waits = Settled(SETTLING, "the controller has not processed the change yet")
             return waits if running.state == SETTLED else running
+        if rewinds.is_by_hand(update):  # It runs what a person asked for, so this is no fault.
+            caution = rewinds.caution(workload, snapshot)
+            return evolve(running, warnings=(*running.warnings, caution))
         return _rolled_back(workload, update, running, snapshot, since_s)
     own = running
     is_tried = update.is_open and update.good and probation.pods_to_update(workload)
@@ -71,12 +72,9 @@ def _rolled_back(
         is_rolled_back=True,
     )
     if not wording.service_of(workload, snapshot):
-        corrections = (
-            *_corrections(workload, update, running, snapshot),
-            "apply a corrected template",
-        )
+        first = steps_of(_correction(workload, update, running, snapshot))
         retry = Step("try this one again:", wording.retry(workload))
-        return evolve(own, remedy=(*map(Step, corrections), retry))
+        return evolve(own, remedy=(*first, Step("apply a corrected template"), retry))
     project = workload.key.namespace
     members = group_updates.rolled_back(project, update, snapshot) if update.group else []
     if not members or members[0].key != workload.key:  # The first one tells of them all.
@@ -96,23 +94,21 @@ def _not_restored(workload: Workload, snapshot: Snapshot) -> Settled | None:
     return None
 
 
-def _corrections(
-    workload: Workload, update: Update, running: Settled, snapshot: Snapshot
-) -> tuple[str, ...]:
-    """Return what a person can do about a rollback, other than to retry or change the template."""
+def _correction(workload: Workload, update: Update, running: Settled, snapshot: Snapshot) -> str:
+    """Return what helps after a rollback, other than a retry or another template, or ""."""
     before = update.good.metadata.annotations.get(STAMP, "") if update.good else ""
     if restarts_of(workload).stamp != before:
-        return ("correct the changed ConfigMap or Secret",)
+        return "correct the changed ConfigMap or Secret"
     good = probation.pods_of(as_run(workload), snapshot)[0] if running.state == UNSETTLED else ()
     fails = any(not (podstate.is_ready(p) or away_since(p, snapshot.presence)) for p in good)
     if fails and (names := _unsaved(workload, snapshot)):
-        return (f"put back {names} if it changed too",)
+        return f"put back {names} if it changed too"
     if digests.has_record(workload):
         from edgek.status.explain import offers
 
         if failed := offers.undone(workload, snapshot):
-            return (f"wait for a newer image than {failed}",)
-    return ()
+            return f"wait for a newer image than {failed}"
+    return ""
 
 
 def _unsaved(workload: Workload, snapshot: Snapshot) -> str:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from datetime import datetime
 
 from edgek.api import released_texts
+from edgek.api.advice import UP
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.steps import Step, Steps, edgek
 from edgek.api.stored import digests
@@ -109,7 +110,7 @@ def put_back(images: Iterable[str], workload: Workload, risk: str = "") -> Step:
     """Return the step that makes the file name these images again."""
     change = f"put {_joined(images)} back into the Compose file"
     if wording.has_up(workload):
-        return Step(f"{change}, and run", edgek("compose", "up", "-d"), risk)
+        return Step(f"{change}, and run", UP, risk)
     return Step(f"{change}, and push that to git{risk}")
 
 

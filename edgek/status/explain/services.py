@@ -44,10 +44,8 @@ def failure(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
             how = " (OOMKilled)" if end.reason == "OOMKilled" else ""
             reason = f"{title} ended with exit code {end.exit_code}{how}"
             reason += ", and its `restart` setting does not start it again"
-            steps, top = (
-                [remedies.of_exit(pod, c, snapshot, last=True)],
-                top_workload(pod, snapshot),
-            )
+            steps = [remedies.of_exit(pod, c, snapshot, last=True)]
+            top = top_workload(pod, snapshot)
             if isinstance(top, Workload) and top.REVISIONED:
                 restart = wording.compose_command("restart", pod, snapshot, c.name)
                 restart = restart or command("rollout restart", top.key)
@@ -65,11 +63,9 @@ def _unhealthy(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
         Step("read", wording.logs(pod, sick[0], snapshot)),
         Step("correct its `healthcheck`; a slow start needs a `start_period`"),
     )
-    since_s = seconds_since(found.last_transition_time, now)
-    told = owners.told(
-        pod, snapshot, " is unhealthy", "It keeps running.", found.message or "", sick[0]
-    )
-    return Settled(UNSETTLED, found.message or "", since_s, remedy=remedy, told=told)
+    since_s, reason = seconds_since(found.last_transition_time, now), found.message or ""
+    told = owners.told(pod, snapshot, " is unhealthy", "It keeps running.", reason, sick[0])
+    return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=told)
 
 
 def _by_container(snapshot: Snapshot) -> dict[tuple[str, str], list[Pod]]:

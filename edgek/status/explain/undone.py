@@ -49,7 +49,6 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
         others = (it for it in own.warnings if it != rewinds.caution(workload, snapshot))
         remedy = f"{put_back}, or try {names} again: {retry}"
         return evolve(own, warnings=(*others, Caution(reason, remedy, steps=steps, told=told)))
-    warnings = own.warnings
     return Settled(
-        UNSETTLED, reason, remedy=steps, told=told, warnings=warnings, is_rolled_back=True
+        UNSETTLED, reason, remedy=steps, told=told, warnings=own.warnings, is_rolled_back=True
     )

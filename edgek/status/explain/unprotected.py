@@ -32,6 +32,7 @@ from edgek.projects.updates.attempts import coverage
 
 WAIVER_LEVEL = 4
 _AS_CLAIM = Step("make it a claim, as", edgek("help", "data"), " shows")
+_CREATE = edgek("create", "-f", "-")
 _APPLY = "apply the project again, and follow what it prints about a grant"
 Lack = tuple[Place, str, Steps]  # the place, what it lacks, and how it gets that
 
@@ -143,14 +144,9 @@ def _replicas(own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
         spec |= {"nodeName": model.spec.node_name} if model.spec.node_name else {}
         meta = {"name": place.name, "namespace": place.namespace}
         doc = {"apiVersion": model.API_VERSION, "kind": model.KIND, "metadata": meta, "spec": spec}
-        create = Command(
-            ("echo", json.dumps(doc), Expanded("|"), *edgek("create", "-f", "-").words)
-        )
-        yield (
-            place,
-            "has no replica",
-            (Step("give it one with", create) if place.claim else _AS_CLAIM,),
-        )
+        create = Command(("echo", json.dumps(doc), Expanded("|"), *_CREATE.words))
+        step = Step("give it one with", create) if place.claim else _AS_CLAIM
+        yield place, "has no replica", (step,)
 
 
 def _undo(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:

@@ -141,9 +141,8 @@ def _newer_images(project: Project) -> Iterator[answers.WorkloadImage]:
 def activity(project: Project) -> answers.Activity:
     """Say which hosts of the project's pods are unreachable, and what is replacing its data."""
     hosts = {pod.spec.node_name or "" for pod in project.snapshot.list(Pod, project.name)}
-    wait = min(
-        _data_changes(project), key=lambda wait: not wait.remedy, default=group_waits.NOTHING
-    )
+    waits = _data_changes(project)
+    wait = min(waits, key=lambda wait: not wait.steps, default=group_waits.NOTHING)
     return {
         "unreachable": sorted(host for host in hosts if host in project.snapshot.presence.away),
         "agentStopped": sorted(hosts & project.snapshot.presence.restarting),
@@ -162,7 +161,7 @@ def _data_changes(project: Project) -> Iterator[Wait]:
     attempt = project_attempts.under_way(project.name, snapshot)
     if attempt and attempt.group.purpose == group_record.RESTORE:
         waits = list(project_attempts.waits(attempt, snapshot))
-        if attempt.group.phase != group_record.REVERTING and any(wait.remedy for wait in waits):
+        if attempt.group.phase != group_record.REVERTING and any(wait.steps for wait in waits):
             return  # The data is untouched until a person acts, who may first stop and copy it.
         yield Wait("a restore is under way")
         yield from waits

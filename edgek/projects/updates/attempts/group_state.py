@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from edgek.api.advice import UP
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.steps import Step, edgek
@@ -25,11 +26,7 @@ from edgek.util.classes import evolve, frozen
 SPLIT_S = 60.0  # The records of one commit have reached every node after this long.
 STUCK = Wait(
     "its update is stuck, because the services' records of it disagree",
-    Step(
-        "in the project's folder, run",
-        edgek("compose", "down"),
-        then=Step("run", edgek("compose", "up", "-d")),
-    ),
+    Step("in the project's folder, run", edgek("compose", "down"), then=Step("run", UP)),
 )
 
 

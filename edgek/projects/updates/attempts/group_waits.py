@@ -136,7 +136,8 @@ def majority_waits(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:
 
 def unreachable(node: str, namespace: str, snapshot: Snapshot) -> Wait:
     """Return the Wait for a node that does not answer."""
-    awaited = f"{wording.host_title(namespace, node, snapshot)} is unreachable"
+    noun = "host" if wording.has_compose(snapshot, namespace) else "node"
+    awaited = f"{noun} {node} is unreachable"
     if node in part_time.absent(snapshot):
         return Wait(awaited, f"switch on the part-time host {node}")
     name = node.lstrip("-")  # It may come from an edited record.
@@ -196,9 +197,8 @@ def _image_wait(part: Part, error: str, snapshot: Snapshot) -> Wait:
         return Wait(fetching)
     service = wording.service_of(part.workload, snapshot)
     if not service:
-        return Wait(
-            f"{fetching}: {error}", map(Step, ("correct the image", "wait for its registry"))
-        )
+        steps = Step("correct the image"), Step("wait for its registry")
+        return Wait(f"{fetching}: {error}", steps)
     said, hint = released_texts.split_hint(error)
     wait = Step(hint or "wait for its registry", condition="if the name is right")
     failed = f"the image of service {service} could not be pulled"

@@ -125,7 +125,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
 
 def most_urgent_wait(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
     """Return the first wait that needs a person, or else the first of all."""
-    return min(waits(attempt, snapshot), key=lambda wait: not wait.remedy, default=None)
+    return min(waits(attempt, snapshot), key=lambda wait: not wait.steps, default=None)
 
 
 def stuck_rewind(namespace: str, snapshot: Snapshot) -> Attempt | None:
@@ -133,7 +133,7 @@ def stuck_rewind(namespace: str, snapshot: Snapshot) -> Attempt | None:
     attempt = under_way(namespace, snapshot)
     if attempt is None or attempt.group.phase != REVERTING:
         return None
-    return attempt if any(wait.remedy for wait in waits(attempt, snapshot)) else None
+    return attempt if any(wait.steps for wait in waits(attempt, snapshot)) else None
 
 
 def data_host_wait(namespace: str, snapshot: Snapshot) -> Wait | None:

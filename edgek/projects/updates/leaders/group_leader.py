@@ -160,10 +160,10 @@ class Leader:
         snapshot = self.snapshot
         plan = groups.planned(attempt.namespace, group.policy, snapshot)
         if plan:
-            needs_person = any(wait.remedy for wait in self.waits)
+            needs_person = any(wait.steps for wait in self.waits)
             if edited := waiting_edits.apply_early(plan, attempt, snapshot, is_stuck=needs_person):
                 return self._begin(edited)
-        is_stuck = group.phase == STOPPING and any(wait.remedy for wait in self.waits)
+        is_stuck = group.phase == STOPPING and any(wait.steps for wait in self.waits)
         if plan is None or group.phase == WAITING or is_stuck or _key(plan) != _key(attempt):
             return self._begin(plan)
         if group.phase == STOPPING:

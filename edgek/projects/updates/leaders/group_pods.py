@@ -106,9 +106,8 @@ def _why_project_stops(pod: Pod, top: Object, snapshot: Snapshot) -> str:
         is_client = isinstance(top, Deployment) and DEPENDS_ON in pod.metadata.annotations
         if not (is_client and group.purpose == RESTORE):
             return ""
-        if any(
-            HOLD in volume.metadata.annotations for volume in attempt.volumes(snapshot).values()
-        ):
+        volumes = attempt.volumes(snapshot).values()
+        if any(HOLD in volume.metadata.annotations for volume in volumes):
             return "its project is being restored"
     if group.phase == REVERTING or _node_has_saved(pod, attempt, snapshot):
         return "its project is being " + ("restored" if group.purpose == RESTORE else "saved")

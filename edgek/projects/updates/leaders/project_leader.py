@@ -123,10 +123,10 @@ class ProjectLeader:
         if request and group.phase != REVERTING:
             if is_cancelled(self.history, request):
                 return self._abort(attempt, _CANCELLED)
-            if wait and wait.remedy:
+            if wait and wait.steps:
                 return self._abort(attempt, wait)
         if wait:
-            return self._unblock(attempt) if wait.remedy else _LATER
+            return self._unblock(attempt) if wait.steps else _LATER
         if group.phase == FETCHING:
             heard = home.acknowledged(self.history, self.snapshot)
             return Result(self._enter(attempt, STOPPING)) if heard.open else heard.result

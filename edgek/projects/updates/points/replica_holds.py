@@ -7,7 +7,7 @@ that is half restored. This holds for the projects that have a history.
 
 from __future__ import annotations
 
-from edgek.api.advice import command
+from edgek.api.advice import UP, command
 from edgek.api.steps import Step, edgek
 from edgek.api.stored.group_record import PROBATION, REVERTING, SWITCHING
 from edgek.api.stored.update_record import group_of
@@ -51,6 +51,6 @@ def of(namespace: str, snapshot: Snapshot) -> Hold | None:
                 accept = wording.update(workload).plus("--accept")
             return Hold("the update has passed", Step("if the new version works, run:", accept))
     if overtaken.pending(own, snapshot):
-        finish = Step("finish the update in the project's folder:", edgek("compose", "up", "-d"))
+        finish = Step("finish the update in the project's folder:", UP)
         return Hold("the update that `run` began has passed", finish)
     return None

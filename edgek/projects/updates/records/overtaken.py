@@ -7,11 +7,12 @@ point has a copy of the marks of its time, and a restore brings those back.
 
 from __future__ import annotations
 
+from edgek.api.advice import UP
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_RUN
-from edgek.api.steps import Step, Steps, edgek, remedy_of
+from edgek.api.steps import Step, Steps
 from edgek.api.stored import digests
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -91,14 +92,11 @@ def problem(mark: Overtaken) -> str:
     )
 
 
-def remedy(mark: Overtaken, namespace: str, snapshot: Snapshot) -> str:
-    """It is part of a warning's id, so it stays as it was released."""
-    return remedy_of(steps(mark, namespace, snapshot))
-
-
 def steps(mark: Overtaken, namespace: str, snapshot: Snapshot) -> Steps:
-    """Return the steps to finish the update, or to restore the data from before the new image."""
-    forward = Step("finish the update with", edgek("compose", "up", "-d"))
+    """Return the steps to finish the update, or to restore the data from before the new image.
+
+    Their text is part of a warning's id, so it stays as it was released."""
+    forward = Step("finish the update with", UP)
     if snapshot.get(RestorePoint, namespace, mark.point) is None:
         return (forward,)
     restore = empty_points.restore_command(namespace, mark.point)

@@ -22,6 +22,7 @@ from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.steps import remedy_of
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.point_requests import DONE, REFUSED, open_requests, requests_of
 from edgek.cluster.cache.snapshot import Snapshot
@@ -85,7 +86,7 @@ def decide(
         )
     for held in overtaken.pending(project, snapshot):
         if history.is_same(image, held.old):
-            remedy = overtaken.remedy(held, namespace, snapshot)
+            remedy = remedy_of(overtaken.steps(held, namespace, snapshot))
             return Decision(
                 reason=podstate.OVERTAKEN, message=overtaken.problem(held), remedy=remedy
             )
