@@ -131,7 +131,7 @@ def _starts_with_update(workload: Workload, snapshot: Snapshot) -> bool:
     if tried and names_in(tried) != names_in(wanted(workload)):
         return True  # The data may have been replaced by that of the images which it names now.
     state = group_state.state_of(workload, snapshot)
-    return bool(state and state.phase in good_template.BEFORE_SWITCH and not state.remedy)
+    return bool(state and state.phase in good_template.BEFORE_SWITCH and not state.wait.steps)
 
 
 def _may_have_saved_config(workload: Workload, snapshot: Snapshot) -> bool:

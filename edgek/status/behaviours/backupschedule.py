@@ -123,17 +123,7 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         remedy = "label the claims that `edgek get pvc -A` lists, or correct or remove the selector"
         reason = "no claim matches spec.selector, so it saves no volume"
         return Settled(UNSETTLED, reason, remedy=remedy)
-    remedy = "mount its disk; if it is meant to be empty, create any file in it"
-    cautions = [Caution(f"path {path} {NO_FILES}", remedy) for path in status.empty_paths()]
-    cautions += _outdated_kit(schedule, snapshot)
-    if waiting:
-        way = steps_of(way_on(schedule, snapshot))
-        # The message about an absent host has the next step.
-        steps = [evolve(step, is_choice=bool(held)) for step in way]
-        text = f"its next run is {waiting}"
-        cautions.append(Caution(text, remedy_of(way), steps=steps, told=held))
-    if FOLDERS not in schedule.metadata.annotations:
-        cautions += _without_folders(schedule, snapshot)
+    cautions = list(_warnings(schedule, waiting, held, snapshot))
     reason = ""
     if status.phase == PARTIAL:
         hosts = named("host", status.awaited_hosts())
@@ -144,6 +134,22 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
             remedy = f"switch {hosts} on, and the rest is saved by itself"
             cautions.append(Caution(f"{reason}, and none has been complete {since}", remedy))
     return Settled(SETTLED, reason, changes_in_s=left_s, warnings=tuple(cautions))
+
+
+def _warnings(
+    schedule: BackupSchedule, waiting: str, held: Told | None, snapshot: Snapshot
+) -> Iterator[Caution]:
+    remedy = "mount its disk; if it is meant to be empty, create any file in it"
+    for path in schedule.status.empty_paths():
+        yield Caution(f"path {path} {NO_FILES}", remedy)
+    yield from _outdated_kit(schedule, snapshot)
+    if waiting:
+        way = steps_of(way_on(schedule, snapshot))
+        # The message about an absent host has the next step.
+        steps = [evolve(step, is_choice=bool(held)) for step in way]
+        yield Caution(f"its next run is {waiting}", remedy_of(way), steps=steps, told=held)
+    if FOLDERS not in schedule.metadata.annotations:
+        yield from _without_folders(schedule, snapshot)
 
 
 def _outdated_kit(schedule: BackupSchedule, snapshot: Snapshot) -> Iterator[Caution]:

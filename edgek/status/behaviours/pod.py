@@ -187,14 +187,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             step = remedy(pod, lacks, remedies.restart(pod, snapshot), snapshot)
             return Settled(UNSETTLED, lacks.message or "", since_s, remedy=step)
     if pod.status.phase == podstate.FAILED:
-        in_use = remedies.taken_port(pod, snapshot) if pod.status.reason == "NodePorts" else None
-        if in_use:
-            return evolve(in_use, since_s=ended_s)
-        why = ": ".join(t for t in (pod.status.reason, pod.status.message) if t)
-        reason = f"failed: {why or _last_exits(pod)}"
-        told = owners.told(pod, snapshot, " has failed", owners.IS_DOWN, why or _last_exits(pod))
-        step = remedies.of_failure(pod, snapshot)
-        return Settled(UNSETTLED, reason, ended_s, remedy=step, told=told)
+        return evolve(_failed(pod, snapshot), since_s=ended_s)
     if taken := get_condition(pod.status.conditions, PORTS_FREE):
         reason, hint = released_texts.split_hint(taken.message or "")
         since_s = seconds_since(taken.last_transition_time, now)
@@ -221,6 +214,15 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         if verdict.state == UNSETTLED:
             return failovers.of_dependent(pod, verdict, snapshot)
     return verdict
+
+
+def _failed(pod: Pod, snapshot: Snapshot) -> Settled:
+    if pod.status.reason == "NodePorts" and (in_use := remedies.taken_port(pod, snapshot)):
+        return in_use
+    why = ": ".join(filter(None, (pod.status.reason, pod.status.message))) or _last_exits(pod)
+    told = owners.told(pod, snapshot, " has failed", owners.IS_DOWN, why)
+    step = remedies.of_failure(pod, snapshot)
+    return Settled(UNSETTLED, f"failed: {why}", remedy=step, told=told)
 
 
 def _removed(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:

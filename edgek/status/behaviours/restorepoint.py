@@ -45,10 +45,10 @@ def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settl
     state = point_requests.state_of(own.key.namespace, request.id, snapshot)
     work = f"the restore to {request.target}" if request.target else "a restore point"
     since_s = max(0.0, now - request.asked_at)
-    if state and state.remedy:
-        reason = f"{work} waits: {state.awaited}"
+    if state and state.wait.steps:
+        reason = f"{work} waits: {state.wait.awaited}"
         return Settled(UNSETTLED, reason, since_s, remedy=state.wait.steps)
-    detail = f": {state.awaited}" if state and state.awaited else ""
+    detail = f": {state.wait.awaited}" if state and state.wait.awaited else ""
     return Settled(SETTLING, f"{work} is under way{detail}", since_s)
 
 

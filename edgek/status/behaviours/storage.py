@@ -8,7 +8,7 @@ from pathlib import Path
 from attrs import evolve
 
 from edgek.api import levels
-from edgek.api.advice import command
+from edgek.api.advice import UP, command
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import restorepoint
@@ -158,8 +158,8 @@ def _out_of_reach(
         step = folders.grant_step(volume, users)
         if claim.folder() and folders.Folders(node.status.grants).holding(Path(path)):
             # A grant opens all that is in its folder, so the path leads out of that.
-            condition, up = f"if {path} has become a link", edgek("compose", "up", "-d")
-            step = Step("run", up, " in the project's folder", host=name, condition=condition)
+            condition = f"if {path} has become a link"
+            step = Step("run", UP, " in the project's folder", host=name, condition=condition)
         if step:
             return Settled(UNSETTLED, problem, remedy=step, told=told(claim, snapshot, fact))
     if not name:

@@ -41,9 +41,9 @@ def verdict(
     topic, since_s = f"group {state.policy}", max(0.0, now - state.since)
     rollback = f"rollback ({state.fault})" if state.fault else "restore"
     doing = rollback if state.phase == REVERTING else "update"
-    reason = f"its group's {doing} {'waits' if state.remedy else 'is under way'}"
-    reason += f": {state.awaited}" * bool(state.awaited)
-    if state.remedy:
+    reason = f"its group's {doing} {'waits' if state.wait.steps else 'is under way'}"
+    reason += f": {state.wait.awaited}" * bool(state.wait.awaited)
+    if state.wait.steps:
         told = _waiting(workload, state) if wording.service_of(workload, snapshot) else None
         return Settled(UNSETTLED, reason, since_s, remedy=state.wait.steps, told=told, topic=topic)
     if state.phase == PROBATION or (state.phase == WAITING and own.state == UNSETTLED):
@@ -71,7 +71,7 @@ def _after(workload: Workload, update: Update, own: Settled, snapshot: Snapshot)
 def _waiting(workload: Workload, state: group_state.GroupState) -> Told:
     """Tell of an upgrade or a rollback that cannot go on without a person."""
     work = "rollback" if state.phase == REVERTING else "upgrade"
-    told = state.wait.told or Told(state.awaited)
+    told = state.wait.told or Told(state.wait.awaited)
     return evolve(told, happened=f"The {work} of {workload.key.namespace} waits: {told.happened}.")
 
 

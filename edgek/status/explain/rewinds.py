@@ -112,7 +112,7 @@ def during_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
         return cause
     advice: Steps = (Step("wait: its update is being rolled back"),)
     if state.wait.steps:
-        advice = because(f"its rollback waits ({state.awaited})", state.wait.steps)
+        advice = because(f"its rollback waits ({state.wait.awaited})", state.wait.steps)
     return evolve(cause, remedy=remedy_of(advice), steps=advice, recurring=False)
 
 

@@ -166,12 +166,13 @@ def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, 
         state = state or "it is being rolled back"
     if state:
         group = group_state.state_of(workload, snapshot)
-        if group and group.remedy:
-            return "Waiting", f"{group.awaited}; {group.remedy}"
+        if group and group.wait.steps:
+            return "Waiting", f"{group.wait.awaited}; {group.wait.remedy}"
         if not group and (problem := snapshots.problem(workload, snapshot)):
             return "Waiting", "; ".join(problem)
         if group and group.fault and not group.is_over:
-            return "Updating", f"the update has failed, and is undone: {group.awaited or state}"
+            doing = group.wait.awaited or state
+            return "Updating", f"the update has failed, and is undone: {doing}"
         verdict = settled(workload, snapshot, now)
         told = verdict.reason if verdict.state != SETTLED else ""
         if wording.service_of(workload, snapshot):
@@ -179,7 +180,7 @@ def _progress(workload: Workload, snapshot: Snapshot, now: float) -> tuple[str, 
             told = why if verdict.state == UNSETTLED else ""
             if group and group.phase != PROBATION:
                 told = "its new version is being prepared"
-        return "Updating", (group and group.awaited) or told or state
+        return "Updating", (group and group.wait.awaited) or told or state
     if update and update.state == ROLLED_BACK and now < update.since + RETURN_S:
         old = probation.pods_of(workload, snapshot)[1]
         if not any(podstate.is_active(pod) and podstate.is_ready(pod) for pod in old):

@@ -167,7 +167,7 @@ def _data_changes(project: Project) -> Iterator[Wait]:
         yield from waits
     elif request := open_request(project, group_record.RESTORE):
         queued = state_of(project.name, request.id, snapshot)
-        if queued and not queued.remedy:
+        if queued and not queued.wait.steps:
             yield Wait("a restore is about to begin")
     for update in project_attempts.open_updates(project.name, snapshot):
         if update.group.phase == group_record.REVERTING and update.group.claims:
@@ -417,13 +417,13 @@ def request_item(project: Project, progress: RequestState, now: float) -> answer
     return {
         "request": request.id,
         "phase": progress.phase,
-        "awaited": progress.awaited,
+        "awaited": progress.wait.awaited,
         "copiedBytes": progress.copied_bytes,
         "outcome": request.outcome,
         "point": request.point,
         "confirmed": request.is_confirmed,
         "problem": request.problem,
-        "remedy": request.remedy or progress.remedy,
+        "remedy": request.remedy or progress.wait.remedy,
         "notes": notes,
         "unready": list(unready(project, now)) if is_restored else [],
     }

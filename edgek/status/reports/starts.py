@@ -212,16 +212,16 @@ def _of_update(workload: Workload, own: Start, snapshot: Snapshot, now: float) -
         return _on_probation(workload, own, snapshot, now)
     if group_state.stuck_in_s(workload, snapshot, now) == 0:
         return Start(Stage.FAILED, group_state.STUCK.awaited, group_state.STUCK.remedy)
-    if not state.remedy:
-        return Start(Stage.UPDATING, state.awaited)
+    if not state.wait.steps:
+        return Start(Stage.UPDATING, state.wait.awaited)
     if not is_pending:
         return own
     # The update may only be waiting for a dependency that is on its way.
     members = (it for it in _services(workload.key.namespace, snapshot) if it.key in state.members)
     others = (_of_pods(it, snapshot, now) for it in members if not _has_pending_edit(it))
     if any(other.stage in (Stage.STARTING, Stage.STARTED) for other in others):
-        return Start(Stage.UPDATING, state.awaited)
-    return Start(Stage.FAILED, f"its update waits: {state.awaited}", state.remedy)
+        return Start(Stage.UPDATING, state.wait.awaited)
+    return Start(Stage.FAILED, f"its update waits: {state.wait.awaited}", state.wait.remedy)
 
 
 def _on_probation(workload: Workload, own: Start, snapshot: Snapshot, now: float) -> Start:

@@ -50,7 +50,7 @@ def _is_silent_port(cause: Cause, workload: Workload, snapshot: Snapshot) -> boo
 def _under_way(workload: Workload, update: Update, state: GroupState, snapshot: Snapshot) -> Told:
     project = workload.key.namespace
     service = wording.service_of(workload, snapshot)
-    doing = state.awaited and f"At the moment, {state.awaited}."
+    doing = state.wait.awaited and f"At the moment, {state.wait.awaited}."
     if update.group and update.group.purpose == RESTORE:
         return Told(f"Service {service} of {project} is being restored.", doing, service=service)
     if state.phase == REVERTING and state.cause == workload.key:

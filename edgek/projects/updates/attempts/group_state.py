@@ -44,15 +44,6 @@ class GroupState:
     since: float = 0.0
 
     @property
-    def awaited(self) -> str:
-        return self.wait.awaited
-
-    @property
-    def remedy(self) -> str:
-        """It is "" unless a person must act."""
-        return self.wait.remedy
-
-    @property
     def is_over(self) -> bool:
         """Whether the update has ended as Passed or RolledBack."""
         return self.phase in (ROLLED_BACK, PASSED)

@@ -44,15 +44,6 @@ class RequestState:
     wait: Wait = NOTHING
     copied_bytes: int = 0
 
-    @property
-    def awaited(self) -> str:
-        return self.wait.awaited
-
-    @property
-    def remedy(self) -> str:
-        """It is "" unless a person must act."""
-        return self.wait.remedy
-
 
 def ask_snapshot(
     history: ProjectHistory, id: str, now: float, next_images: Iterable[ImageVersion] = ()

@@ -222,16 +222,16 @@ def _await_point(
     if state is None:
         return evolve(_wait(image), writes=request)
     is_refused = state.request.outcome == REFUSED
-    if not (is_refused or state.remedy):
-        return _wait(image, state.awaited)
-    problem = state.request.problem if is_refused else state.awaited
+    if not (is_refused or state.wait.steps):
+        return _wait(image, state.wait.awaited)
+    problem = state.request.problem if is_refused else state.wait.awaited
     if goes_ahead:
         writes = history.record_start(project, image)
         if awaited_id == own_id and not is_refused:
             writes += point_requests.cancel(project, own_id)
         warning = f'The image "{image.image}" starts without a restore point: {problem}'
         return Decision(writes=writes, message=warning)
-    remedy = state.remedy or state.request.remedy or "edgek tries again every minute"
+    remedy = state.wait.remedy or state.request.remedy or "edgek tries again every minute"
     is_due = is_refused and abs(now - state.request.asked_at) >= ASK_AGAIN_S
     return evolve(_wait(image, problem, remedy), writes=request if is_due else ())
 

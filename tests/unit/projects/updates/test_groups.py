@@ -224,7 +224,7 @@ def test_a_folder_becomes_a_claim_without_a_waiver_unless_an_image_changes_too(n
     bench.apply(*database(), web(number))
     bench.work()
     if number == 2:
-        assert "with the images that run now first" in bench.state().remedy
+        assert "with the images that run now first" in bench.state().wait.remedy
         bench.apply(web(1))
         bench.work()
     assert (bench.steps, bench.pod_of("db").spec.volumes[0].host_path) == ([], None)
@@ -239,7 +239,7 @@ def test_it_waits_for_a_stopped_member_only_if_another_needs_it():
     bench.scale("db", 0)
     bench.apply(web(2))
     bench.work()
-    assert "edgek start deployment/db" in bench.state().remedy
+    assert "edgek start deployment/db" in bench.state().wait.remedy
     bench.scale("db", 1)
     bench.work()
     bench.work(PROBATION_S + 1)
@@ -305,7 +305,7 @@ def test_a_migration_runs_after_the_snapshot_and_its_failure_is_rolled_back():
     assert (bench.running(), bench.snapshot.list(Job)) == (OLD, ())
     bench.apply(web(3, needs=needs))
     bench.work()
-    assert bench.state().remedy == "apply the project again"
+    assert bench.state().wait.remedy == "apply the project again"
 
 
 @pytest.mark.parametrize(("image", "is_skipped"), [("web:1", True), ("migrate:1", False)])

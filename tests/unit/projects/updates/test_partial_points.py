@@ -62,7 +62,7 @@ def test_any_other_update_waits_for_an_answer_while_edits_pass(ruled):
     host.commit(*edit(old, digests.taken(old, {"web:1": MOVED}, NODE)))
     host.work()
     host.up(db(value="b"), service("web", value="b", volume=DOCUMENTS))
-    assert "`edgek data -n default --leave-out /home/pi/Documents`" in host.state().remedy
+    assert "`edgek data -n default --leave-out /home/pi/Documents`" in host.state().wait.remedy
     assert {pod.metadata.annotations[CONFIG_HASH] for pod in host.live()} == {"b"}
     host.apply(answers(leaveOut=["/home/pi"]))
     host.work()
@@ -110,7 +110,7 @@ def test_a_lack_of_room_needs_an_answer_each_time():
     host.failure = {"lacks_room": True, "fits_without": ["tables"]}
     host.edit_tag()
     assert (host.running(), host.why_held(host.pod_of("db"))) == (OLD, "")
-    assert "--leave-out tables --once`" in host.state().remedy
+    assert "--leave-out tables --once`" in host.state().wait.remedy
     occasion = coverage.next_point_id("default", host.snapshot)
     host.apply(answers(leaveOutOnce=["tables"], occasion=occasion))
     host.work()

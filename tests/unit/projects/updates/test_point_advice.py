@@ -135,7 +135,7 @@ def test_a_stuck_rollback_fails_a_stop_only_once_it_replaces_the_data():
     bench.fails_in = STOPPING
     bench.crash("web")
     bench.work(600)
-    assert "edgek stop" in bench.state().remedy
+    assert "edgek stop" in bench.state().wait.remedy
     assert not activity(Project("default", bench.snapshot))["awaited"]
     bench.fails_in = REVERTING
     bench.work(600)

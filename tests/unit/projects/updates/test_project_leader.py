@@ -102,7 +102,7 @@ def test_a_rollback_that_cannot_save_the_present_waits_for_a_discard():
     bench.fails_in = STOPPING
     bench.crash("web")
     bench.work(600)
-    assert f"{point} --discard-present" in bench.state().remedy
+    assert f"{point} --discard-present" in bench.state().wait.remedy
     assert all(map(bench.why_held, bench.live()))
     assert bench.restore(point, discards=True).request.outcome == DONE
     assert (bench.running(), bench.points()) == (OLD, [point])
@@ -118,7 +118,7 @@ def test_the_advice_to_keep_the_present_on_another_disk_ends_with_the_old_versio
     if is_rollback:
         bench.crash("web")
         bench.work()
-    refusal = bench.state() if is_rollback else bench.restore(point).request
+    refusal = bench.state().wait if is_rollback else bench.restore(point).request
     assert "`edgek volume cp -n default tables:/ tables`" in refusal.remedy
     for name in ("web", "db"):
         bench.scale(name, 0)
@@ -160,7 +160,7 @@ def test_a_stuck_restore_goes_on_without_a_claim_that_is_left_out():
     bench = WithHistory()
     bench.update()
     bench.fails_in = REVERTING
-    assert "--leave-out tables" in bench.restore(bench.points()[0]).remedy
+    assert "--leave-out tables" in bench.restore(bench.points()[0]).wait.remedy
     bench.apply(group_policy(restorePoints={"leaveOut": ["tables"]}))
     bench.work()
     assert (bench.restored, bench.running()) == ([], OLD)
@@ -231,7 +231,8 @@ def test_a_host_that_has_started_without_its_replicas_host_says_what_it_waits_fo
     start_alone(bench)
     bench.apply(web(2))
     request = bench.ask(point_requests.ask_snapshot)
-    for told in (request, bench.state(), restore_plan.named("default", point, bench.snapshot)):
+    plan = restore_plan.named("default", point, bench.snapshot)
+    for told in (request.wait, bench.state().wait, plan):
         assert "edgek node remove other" in told.remedy
     assert (bench.running(), bench.points()) == (OLD, [point])
 
