@@ -171,7 +171,7 @@ async def test_a_full_repository_with_one_backup_is_not_promised_room(it):
     await it.apply(run="2", wait_s=120)
     prunes = it.repository.calls.count("prune")
     await trio.sleep(HOUR)
-    assert it.verdict().remedy.startswith("no lower `keep` would free room")
+    assert it.verdict().steps[-1].text().startswith("no lower `keep` would free room")
     assert it.repository.calls.count("prune") == prunes, "retries do not prune again"
 
 
