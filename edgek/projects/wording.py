@@ -50,7 +50,8 @@ def service_of(obj: Object, snapshot: Snapshot, container: str = "") -> str:
     name = container or obj.metadata.labels[COMPOSE_SERVICE]
     record = snapshot.find(ObjectKey("Service", obj.key.namespace, name))
     aliases = listed(record.metadata.annotations, ALIASES) if record else ()
-    return next((alias for alias in aliases if dns_name(alias) == name), name)
+    # In a command, a name that begins with a dash would be an option.
+    return next((it for it in aliases if dns_name(it) == name and it[0] != "-"), name)
 
 
 def title(obj: Object, snapshot: Snapshot) -> str:

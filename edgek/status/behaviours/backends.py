@@ -67,9 +67,9 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
     for node in snapshot.list(Node):
         name, problem = node.metadata.name, get_condition(node.status.conditions, ROUTES_SERVED)
         if problem is not None and name not in snapshot.presence.away:
-            remedy = f"see what is wrong: edgek why node/{name}"
+            remedy: str | Step = Step("see what is wrong:", edgek("why", f"node/{name}"))
             if problem.reason == "ProxyMissing":
-                remedy = f"on {name}, run: apt-get install haproxy"
+                remedy = Step("run:", Command(("sudo", "apt-get", "install", "haproxy")), host=name)
             reason = f"host {name} does not serve it: {problem.message}"
             if problem.reason == PORT_IN_USE:
                 reason, remedy = released_texts.split_hint(reason)

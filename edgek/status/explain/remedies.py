@@ -164,13 +164,13 @@ def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled
     lack, what, other = _UNSCHEDULABLE[obstacle]
     if service := wording.service_of(pod, snapshot):
         what = _CHANGE_OF_SERVICE.get(obstacle, what)
-    if obstacle == "Requests" and (excess := _excess(pod, snapshot)):
+    if excess := obstacle == "Requests" and _excess(pod, snapshot):
         what, other = f"{excess}, so {what}", "add a larger host"
     steps = [change(what, pod, snapshot)] * bool(what)
     steps += [Step(other.format("services" if service else "pods"))] * bool(other)
     if obstacle == "Selector":
         steps.append(Step("label a host:", edgek("label", "node", "NODE", "KEY=VALUE")))
-    if "Cordon" in obstacles:
+    if "Cordon" in obstacles and not excess:
         names = [node.key.name for node in snapshot.list(Node) if node.spec.unschedulable]
         uncordon = edgek("uncordon", names[0] if len(names) == 1 else "NODE")
         suitable = "if a cordoned host suits it" * (obstacle != "Cordon")

@@ -119,3 +119,15 @@ def test_no_period_is_added_to_a_command_in_a_plain_remedy():
     cluster, remedy = kit.three_nodes(), "correct it: edgek edit deployment/web"
     cause = webhook.cause("web", steps=remedy)
     assert message_of(cause, cluster.snapshot, cluster.now)["next"] == remedy
+
+
+@pytest.mark.parametrize(("memory", "verb"), [("1Mi", "uncordon"), ("1Pi", "delete")])
+def test_no_host_is_uncordoned_for_a_pod_that_is_too_large_for_all(memory, verb):
+    cluster = kit.three_nodes()
+    cluster.edit(Node, "n1", lambda doc: doc.setdefault("spec", {}).update(unschedulable=True), "")
+    large = {"name": "c", "image": IMAGE, "resources": {"requests": {"memory": memory}}}
+    selector = {"kubernetes.io/hostname": "n1"} if verb == "uncordon" else {}
+    spec = {"nodeSelector": selector, "containers": [large]}
+    cluster.apply(kit.manifest("Pod", "web", spec=spec))
+    cluster.advance(700)
+    assert advice_of(cluster)["steps"][0]["command"][1] == verb

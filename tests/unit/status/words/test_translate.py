@@ -10,7 +10,7 @@ from attrs import evolve
 from edgek.api.answers.messages import lines
 from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
-from edgek.api.core import Node
+from edgek.api.core import Node, Service
 from edgek.api.kinds.backupschedule import CLEANUP_PROBLEM, BackupSchedule
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH, USED_BY, USED_BY_CLAIM, USER
 from edgek.api.kinds.pod import FOLDERS_WRITABLE, PORTS_FREE
@@ -370,3 +370,11 @@ def test_a_hosts_hint_is_not_split_and_ends_with_the_restart():
     report(cluster, [closed], state={"running": {}})
     message = message_of(*causes(cluster), cluster.snapshot, cluster.now)
     assert message["next"] == f"{hint}: `edgek compose -p default restart my_db`."
+
+
+def test_a_services_alias_does_not_become_an_option():
+    cluster = site("pbank")
+    alias = {"edgek.dev/aliases": "-pbank"}
+    cluster.edit(Service, "pbank", lambda doc: doc["metadata"].update(annotations=alias))
+    crash(cluster, "")
+    assert told(cluster)["command"] == "edgek compose -p default logs pbank"
