@@ -190,13 +190,25 @@ def wrong_image_name(owner, site):
     owner.follow(said, "correct the image", "feeds")
 
 
-def taken_port(owner, site):
+def take_port(site):
     site.one.run("systemd-run --collect --unit other python3 -m http.server -d /srv 8080")
     until(lambda: site.one.run("ss -Hltn sport = 8080"), "the other program", PATIENCE_S)
+
+
+def taken_port(owner, site):
+    take_port(site)
     ports = re.search(r"ports: .*", site.run("proxy", "cat compose.yaml"))[0]
     owner.edit("proxy", ports, 'ports: ["80:80", "8080:80"]')
-    said = owner.run(UP, "proxy", code=1)
-    assert re.search(r"^proxy +Failing ", owner.look_into("proxy", "8080"), re.MULTILINE)
+    assert "nothing was changed: the port 8080" in owner.run(UP, "proxy", code=1)
+    assert re.search(r"^proxy +Running ", owner.run("edgek status"), re.MULTILINE)
+    # The other program takes the port again while the service is stopped.
+    site.one.run("systemctl stop other")
+    owner.run(UP, "proxy")
+    owner.run("edgek compose stop", "proxy")
+    take_port(site)
+    owner.run("edgek compose start", "proxy", code=1)
+    said = owner.look_into("proxy", "8080")
+    assert re.search(r"^proxy +Failing ", said, re.MULTILINE)
     owner.edit("proxy", "8080:", "8081:")
     owner.follow(said, "port", "proxy")
     site.await_writes()

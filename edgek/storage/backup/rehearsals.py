@@ -127,7 +127,7 @@ class Rehearsals:
                 raise Conflict("a restore is running")
             title = f"claim {part.get('claim')}"
             share_bytes = (sample_bytes or SAMPLE_BYTES) // len(parts)
-            show = partial(reporter.show, f"rehearsal of {title}")
+            show = partial(reporter.show, f"rehearsal of {project}")
             await show(0, 0)
             try:
                 found = await self._hosts.rehearse(

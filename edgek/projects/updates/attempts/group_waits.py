@@ -200,7 +200,7 @@ def _image_wait(part: Part, error: str, snapshot: Snapshot) -> Wait:
         steps = Step("correct the image"), Step("wait for its registry")
         return Wait(f"{fetching}: {error}", steps)
     said, hint = released_texts.split_hint(error)
-    wait = Step(hint or "wait for its registry", condition="if the name is right")
+    wait = Step(hint) if hint else Step("wait for its registry", condition="if the name is right")
     failed = f"the image of service {service} could not be pulled"
     told = Told(failed, "The earlier version stays, and edgek keeps trying.", (said,), service)
     correct = wording.edit("correct the image", part.workload)
