@@ -182,7 +182,11 @@ def plan(
             "make room there, or name a path on another disk",
         )
     commands = list(_root_commands(found, docs, used)) if found["givesGrants"] else []
-    lines = [*_folder_lines(target.node, found), *given.notes, *grant_lines(found, commands)]
+    lines = [
+        *_folder_lines(target.node, found, record.owner),
+        *given.notes,
+        *grant_lines(found, commands),
+    ]
     if not record.by_administrator and {*found["files"].values()} - {"same"}:
         author = f"{record.author or 'somebody'}, who is no administrator"
         lines += [f"These files were applied by {author}. Check them:"]
@@ -298,7 +302,7 @@ def _host_network_ports(pods: Sequence[Doc]) -> Iterator[int]:
             yield from (port["containerPort"] for port in container.get("ports", ()))
 
 
-def _folder_lines(node: str, found: Survey) -> Iterator[str]:
+def _folder_lines(node: str, found: Survey, former_owner: str) -> Iterator[str]:
     path, first, owner = found["path"], found["firstMissing"], found["owner"]
     if first:
         above = "" if first == path else f", from {first} down,"
@@ -306,7 +310,9 @@ def _folder_lines(node: str, found: Survey) -> Iterator[str]:
     written = sorted(name for name, state in found["files"].items() if state != "same")
     if written:
         yield f"{path} on {node} gets the files of the last apply: {', '.join(written)}."
-    if written and owner == "root":
+    if written and owner == "root" and not former_owner:
+        yield "They belong to root."
+    elif written and owner == "root":
         files = [PurePosixPath(path, name) for name in written]
         made = {up for file in files for up in file.parents if first and up.is_relative_to(first)}
         paths = map(str, sorted({*made, *files}))

@@ -20,7 +20,7 @@ from edgek.api.kinds.backupschedule import (
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.api.steps import Command, Expanded, Step, edgek, remedy_of, steps_of
+from edgek.api.steps import Command, Expanded, Step, edgek, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.settled import (
@@ -107,7 +107,7 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         cause = "the one before has not ended" if status.phase == RUNNING else "no node began it"
         reason = f"the run of {times.epoch_to_wire(due)} was missed: {waiting or cause}"
         less = Step("run it less often"), Step("save less")
-        ways = way_on(schedule, snapshot) if waiting else less
+        ways = way_on(schedule, snapshot, "host" if held else "node") if waiting else less
         told = held or _told(schedule, f"have missed the run of {times.epoch_to_wire(due)}")
         return Settled(UNSETTLED, reason, -left_s, remedy=ways, told=told)
     if failed := [each for each in status.rehearsals if each.problem]:
@@ -144,10 +144,10 @@ def _warnings(
         yield Caution(f"path {path} {NO_FILES}", remedy)
     yield from _outdated_kit(schedule, snapshot)
     if waiting:
-        way = steps_of(way_on(schedule, snapshot))
+        released = remedy_of(way_on(schedule, snapshot))
         # The message about an absent host has the next step.
-        steps = [evolve(step, is_choice=bool(held)) for step in way]
-        yield Caution(f"its next run is {waiting}", remedy_of(way), steps=steps, told=held)
+        steps = [evolve(step, is_choice=bool(held)) for step in way_on(schedule, snapshot, "host")]
+        yield Caution(f"its next run is {waiting}", released, steps=steps, told=held)
     if FOLDERS not in schedule.metadata.annotations:
         yield from _without_folders(schedule, snapshot)
 

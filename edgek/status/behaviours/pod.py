@@ -252,8 +252,8 @@ def _out_of_reach(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     if (away := away_since(pod, snapshot.presence)) is not None:
         node = ObjectKey(Node.KIND, "", pod.spec.node_name or "")
         message, since_s = away_message(pod, snapshot, now) or "", max(0.0, now - away.since)
-        remedy = remedies.of_absence(node.name, snapshot)
-        return Settled(UNSETTLED, message, since_s, remedy=remedy, causes=(node,))
+        steps = remedies.of_absence(node.name, snapshot)
+        return Settled(UNSETTLED, message, since_s, remedy=steps, causes=(node,))
     stopped, cut_off = cut_off_message(pod, snapshot, now), snapshot.presence.cut_off
     if stopped is None or cut_off is None:
         return None

@@ -158,18 +158,19 @@ def overdue(obj: Object, reason: str, since_s: float, snapshot: Snapshot) -> Set
     return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=causes, topic=f"home {node}")
 
 
-def way_on(obj: Object, snapshot: Snapshot) -> str:
+def way_on(obj: Object, snapshot: Snapshot, noun: str = "node") -> Steps:
     """Return the remedy for an object about which no reachable node can decide."""
     node, presence = home.home_of(obj, snapshot), snapshot.presence
     missing = sorted(presence.away.keys() - presence.off)
     if node in missing or (node in presence.off and not missing):
-        return remedies.of_absence(node, snapshot)
+        return remedies.of_absence(node, snapshot, noun)
     if not missing or home.prevails(snapshot):
-        return f"see what holds up its home node: edgek why node/{node}"
-    remedy = f"bring {named('node', missing)} back"
+        return (Step(f"see what holds up its home {noun}:", edgek("why", f"node/{node}")),)
+    back = f"bring {named(noun, missing)} back"
     if part_time.absent(snapshot).issuperset(missing):
-        return remedy
-    return f"{remedy}, and mark each that is off on purpose: edgek label node NAME {PART_TIME}=true"
+        return (Step(back),)
+    mark = edgek("label", "node", "NAME", f"{PART_TIME}=true")
+    return (Step(f"{back}, and mark each that is off on purpose:", mark),)
 
 
 def lacks_pins(snapshot: Snapshot) -> bool:

@@ -368,11 +368,12 @@ def of_failure(pod: Pod, snapshot: Snapshot) -> Step:
     return remove
 
 
-def of_absence(node: str, snapshot: Snapshot) -> str:
+def of_absence(node: str, snapshot: Snapshot, noun: str = "node") -> Steps:
     """Return the remedy for whatever waits for an unreachable node."""
+    back = Step(f"bring {noun} {node} back")
     if node in snapshot.presence.off:
-        return f"bring node {node} back"
-    return f"bring node {node} back, or switch it off and run `edgek node failover {node}`"
+        return (back,)
+    return back, Step("switch it off and run", edgek("node", "failover", node))
 
 
 def of_replacement(node: str, snapshot: Snapshot) -> str:

@@ -30,6 +30,7 @@ from edgek.controllers.storage import move as steps
 from edgek.controllers.storage import move_checks, rewinds, stops, superseded, switch
 from edgek.controllers.storage.move import Move
 from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.projects import wording
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Pause, Progress
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -229,7 +230,10 @@ class Mover:
             """Keep the copy's progress for the next report."""
             if pause is None:  # Its last pass is not the move's last one.
                 now = evolve(now, phase="Copying")
-            attempt.text = _progress_text(now, volume if len(attempt.volumes) > 1 else None)
+            key = volume.claim_key() if len(attempt.volumes) > 1 else None
+            snapshot = self._context.snapshot
+            title = wording.claim_title(key.namespace, key.name, snapshot) if key else ""
+            attempt.text = _progress_text(now, title)
             attempt.done_bytes = now.done_bytes
             attempt.total_bytes = now.total_bytes
 
@@ -402,7 +406,7 @@ class Mover:
 
         async def show(progress: Progress) -> None:
             facts = {"doneBytes": str(progress.done_bytes), "totalBytes": str(progress.total_bytes)}
-            await self._report(names, steps.PROGRESS, _progress_text(progress, None), **facts)
+            await self._report(names, steps.PROGRESS, _progress_text(progress), **facts)
 
         try:
             await self._volumes.points.write(volume, show)
@@ -498,12 +502,11 @@ def _finish(move: Move, snapshot: Snapshot, copied_until: int | None) -> Sequenc
     return *move_plan.current(move, snapshot).following(snapshot), *writes
 
 
-def _progress_text(progress: Progress, among_others: PersistentVolume | None) -> str:
-    """Describe a copy's phase and bytes. The text names the claim of `among_others`, if given."""
-    key = among_others.claim_key() if among_others is not None else None
+def _progress_text(progress: Progress, title: str = "") -> str:
+    """Describe a copy's phase and bytes. `title` tells its claim from others that move with it."""
     what = _PHASES.get(progress.phase, progress.phase.lower())
-    if key:
-        what += f" for claim {key.name}"
+    if title:
+        what += f" for {title}"
     total = f" of {binary_size(progress.total_bytes)}" if progress.total_bytes else ""
     return f"{what} ({binary_size(progress.done_bytes)}{total})" if progress.done_bytes else what
 
