@@ -17,7 +17,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import KINDS
-from edgek.api.steps import Command, Step, edgek
+from edgek.api.steps import Command, Step, Steps, edgek
 from edgek.cluster.cache import claims, node_liveness, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import known_copies
