@@ -302,7 +302,7 @@ def test_a_login_and_its_pods_change_each_others_files(host):
     assert login("cat later own/file") == "login\npod\npod\nlogin\nwww\n"
 
     revoke = f"edgek host revoke folder {quoted}"
-    assert "Delete the pods" in host.attempt(revoke).stderr
+    assert "Stop what uses it" in host.attempt(revoke).stderr
     host.run("edgek delete pod/puid pod/www")
     until(lambda: host.attempt(revoke).returncode == 0, "the end of the containers", PATIENCE_S)
     assert login("stat -c %U:%a suid; rm -r own new") == "pi:755\n"

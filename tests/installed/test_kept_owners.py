@@ -78,7 +78,7 @@ def test_every_image_uses_the_folder_with_the_owners_that_docker_gives(boot):
     assert "new/x" in host.attempt("edgek doctor").stdout
 
     revoke = "edgek host revoke folder /srv/app"
-    assert "Delete the pods" in host.attempt(revoke).stderr
+    assert "Stop what uses it" in host.attempt(revoke).stderr
     host.run("edgek delete pod/db pod/user pod/root pod/made")
     until(lambda: host.attempt(revoke).returncode == 0, "the end of the containers", PATIENCE_S)
     assert host.run("stat -c %u:%a /srv/app/new/x") == "0:755\n"

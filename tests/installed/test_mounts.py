@@ -130,7 +130,7 @@ def test_a_pool_is_unsettled_without_its_grant_and_keeps_its_owners_with_it(host
     host.settle()
     assert inside(host, "pool", "cat /pool/films/old") == "old\nnew\n"
 
-    assert "Delete the pods" in host.attempt("edgek host revoke folder /mnt/pool").stderr
+    assert "Stop what uses it" in host.attempt("edgek host revoke folder /mnt/pool").stderr
     remove(host, "pool")
     host.run("edgek host revoke folder /mnt/pool")
     until(lambda: host.attempt("pgrep -x bindfs").returncode != 0, "the end of bindfs", PATIENCE_S)
