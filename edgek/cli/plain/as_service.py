@@ -9,21 +9,57 @@ from getopt import GetoptError, getopt
 from edgek.api.document import Doc
 from edgek.util.safe_text import yaml_text
 
-# Each word has the names of a flag, and last its key in Compose.
-_LISTS = """p,publish,ports v,volume,volumes e,env,environment l,label,labels device,devices dns
-    env-file,env_file cap-add,cap_add cap-drop,cap_drop add-host,extra_hosts"""
-_VALUES = """name,container_name restart u,user w,workdir,working_dir m,memory,mem_limit cpus gpus
-    hostname shm-size,shm_size net,network,network_mode init privileged read-only,read_only"""
+# The keys of a service, each with the names of its flag.
+_LISTS = {
+    "ports": ("p", "publish"),
+    "volumes": ("v", "volume"),
+    "environment": ("e", "env"),
+    "labels": ("l", "label"),
+    "devices": ("device",),
+    "dns": ("dns",),
+    "env_file": ("env-file",),
+    "cap_add": ("cap-add",),
+    "cap_drop": ("cap-drop",),
+    "extra_hosts": ("add-host",),
+}
+_VALUES = {
+    "container_name": ("name",),
+    "restart": ("restart",),
+    "user": ("u", "user"),
+    "working_dir": ("w", "workdir"),
+    "mem_limit": ("m", "memory"),
+    "cpus": ("cpus",),
+    "gpus": ("gpus",),
+    "hostname": ("h", "hostname"),
+    "shm_size": ("shm-size",),
+    "network_mode": ("net", "network"),
+    "init": ("init",),
+    "privileged": ("privileged",),
+    "read_only": ("read-only",),
+}
+_KEYS = {flag: key for key, flags in (_LISTS | _VALUES).items() for flag in flags}
 # Docker's other long flags take a value.
-_SWITCHES = """detach init interactive no-healthcheck oom-kill-disable privileged publish-all quiet
-    read-only rm sig-proxy tty"""
+_SWITCHES = (
+    "detach",
+    "init",
+    "interactive",
+    "no-healthcheck",
+    "oom-kill-disable",
+    "privileged",
+    "publish-all",
+    "quiet",
+    "read-only",
+    "rm",
+    "sig-proxy",
+    "tty",
+)
 _SHORT = "diPqta:c:e:h:l:m:p:u:v:w:"
 
 
 def hint(args: Sequence[str]) -> str:
     """Return how to run the container with Compose, or "" if it is not meant to serve."""
     names = {word[2:].partition("=")[0] for word in args if word.startswith("--")}
-    longs = [name if name in _SWITCHES.split() else f"{name}=" for name in names]
+    longs = [name if name in _SWITCHES else f"{name}=" for name in names]
     try:
         flags, (image, *command) = getopt([arg.replace("$", "$$") for arg in args], _SHORT, longs)
     except (GetoptError, ValueError):
@@ -46,10 +82,9 @@ def hint(args: Sequence[str]) -> str:
 def _add(service: Doc, flag: str, value: str) -> bool:
     """Give the service a flag's key. Return False if the flag is left out."""
     value = value.removeprefix("=")  # as in -p=80:80
-    for entry in (*_LISTS.split(), *_VALUES.split()):
-        key = entry.rpartition(",")[2]
-        if flag in entry.split(",") and (key != "network_mode" or value in ("host", "none")):
-            given = True if flag in _SWITCHES.split() else value
-            service[key] = [*service.get(key, ()), given] if entry in _LISTS.split() else given
-            return True
-    return flag in ("d", "detach")
+    key = _KEYS.get(flag)
+    if key is None or (key == "network_mode" and value not in ("host", "none")):
+        return flag in ("d", "detach")
+    given = True if flag in _SWITCHES else value
+    service[key] = [*service.get(key, ()), given] if key in _LISTS else given
+    return True
