@@ -78,10 +78,10 @@ Steps = tuple[Step, ...]  # alternatives, of which the first is the next step
 
 
 def steps_of(advice: str | Step | Iterable[Step]) -> Steps:
-    """A text is one plain step."""
-    if isinstance(advice, str):
-        return (Step(advice),) if advice else ()
-    return (advice,) if isinstance(advice, Step) else tuple(advice)
+    """A text is one plain step. One that says nothing, as from an empty hint, is left out."""
+    given = Step(advice) if isinstance(advice, str) else advice
+    steps = (given,) if isinstance(given, Step) else given
+    return tuple(step for step in steps if step.sentence or step.command)
 
 
 def remedy_of(steps: Iterable[Step]) -> str:

@@ -8,7 +8,7 @@ import pytest
 
 from edgek.api import advice
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Command, Expanded, Step, edgek, remedy_of
+from edgek.api.steps import Command, Expanded, Step, edgek, remedy_of, steps_of
 from tests.support.command_lines import parse
 from tests.support.paths import ROOT
 
@@ -108,6 +108,11 @@ def test_a_name_stays_one_word_in_the_printed_line():
 
 def test_only_a_pipeline_needs_a_shell():
     assert Command((Expanded("ps | head"),)).argv() == ["sh", "-c", "ps | head"]
+
+
+def test_an_empty_hint_is_no_step():
+    assert steps_of([Step("wait"), Step("")]) == steps_of("wait") == (Step("wait"),)
+    assert steps_of("") == ()
 
 
 def test_the_remedy_has_every_way():
