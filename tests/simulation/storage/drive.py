@@ -93,7 +93,7 @@ class Drive:
             (trio._path, "run_sync", self._in_thread),
             (os, "fsync", bool),
             (os, "statvfs", self.statvfs), (os, "rename", self._rename),
-            (on_disk, "_device", lambda *_: b""), (on_disk, "_is_mounted", self._is_mounted),
+            (on_disk, "_mount", lambda *_: (b"", [])), (on_disk, "_is_mounted", self._is_mounted),
             (on_disk, "probe", lambda _: {}), (disks, "_read", _table),
             (task, "os", SimpleNamespace(**{**vars(os), "major": lambda _: 8, "minor": bool})),
             (host, "run", self._run), (stored, "lock", _lock), (node, "pause_pid", lambda _: 1),
