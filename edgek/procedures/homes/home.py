@@ -310,14 +310,9 @@ def _folder_lines(node: str, found: Survey, former_owner: str) -> Iterator[str]:
     written = sorted(name for name, state in found["files"].items() if state != "same")
     if written:
         yield f"{path} on {node} gets the files of the last apply: {', '.join(written)}."
-    if written and owner == "root" and not former_owner:
-        yield "They belong to root."
-    elif written and owner == "root":
-        files = [PurePosixPath(path, name) for name in written]
-        made = {up for file in files for up in file.parents if first and up.is_relative_to(first)}
-        paths = map(str, sorted({*made, *files}))
-        command = f"sudo chown -h USER: {shlex.join(paths)}"
-        yield f"They belong to root. To edit them as another user, run afterwards: {command}"
+    if written and owner == "root":
+        former = f", and not to {former_owner}" if former_owner else ""
+        yield f"They belong to root{former}, until you chown them and the new folders."
     for name in (name for name in written if found["files"][name] == "differs"):
         yield f"The {name} that is there differs, and is kept beside it under another name."
     for name in found["absent"]:

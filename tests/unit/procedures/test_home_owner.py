@@ -9,11 +9,7 @@ def plan_text(owner, first_missing, former="pi"):
     return "\n".join(home._folder_lines("attic", found, former))
 
 
-def test_only_what_root_makes_is_handed_over_and_never_the_data():
-    assert plan_text("root", "/srv").endswith("USER: /srv '/srv/my blog' '/srv/my blog/.env'")
-    assert plan_text("root", "").endswith("chown -h USER: '/srv/my blog/.env'")
-    assert "chown" not in plan_text("pi", "/srv")
-
-
-def test_files_that_had_no_other_owner_need_no_step():
-    assert plan_text("root", "/srv", former="").endswith("\nThey belong to root.")
+def test_the_plan_names_the_owner_that_root_replaces():
+    assert "\nThey belong to root, and not to pi, until you chown" in plan_text("root", "/srv")
+    assert "\nThey belong to root, until you chown" in plan_text("root", "", former="")
+    assert "root" not in plan_text("pi", "/srv")
