@@ -65,7 +65,7 @@ def warnings(context: Context) -> Iterator[Cause]:
         else:
             after = ", which shows the edit, and make it again"
             other = Step("ask a cluster administrator to run", dismiss)
-        steps = Step("run", edgek("conflicts"), after), other
+        steps = (Step("run", edgek("conflicts"), after, then=other),)  # `why` does not list it.
         topic = f"lost edit {key}"
         yield Cause(key, key, WARNING, reason, remedy_of(steps), topic=topic, steps=steps)
 
