@@ -31,7 +31,7 @@ from edgek.cluster.security.trust import Trust, chosen_address
 from edgek.cluster.store.api import Delete, Document, Store, key_in
 from edgek.config import Config
 from edgek.errors import BadRequest, Compacted, Conflict, Forbidden, NotFound
-from edgek.util.classes import Factory, define
+from edgek.util.classes import Factory, define, evolve
 
 log = logging.getLogger(__name__)
 
@@ -103,7 +103,7 @@ class ClusterAdmin:
         if not me.address:
             raise Conflict(
                 "create token: this host has no IP address that other hosts can reach",
-                hint="connect it to a network, or set node_ip",
+                hint="connect it to a network",
             )
         record, secret = self._trust.tokens.issue(ttl_s=ttl_s, uses=uses, now=self._now())
         issuers = tuple(join_address(a, me.peer_port) for a in self._peers.addresses())
@@ -166,6 +166,7 @@ class ClusterAdmin:
             network, witness = network_of(self._config), self._config.witness
             open_ranges = self._config.open_ranges
             who = Newcomer(name or me.name, key, node_ip, network, witness, level, own, open_ranges)
+            who = evolve(who, listener_key=me.public_key, peer_port=me.peer_port)
             welcome, local = await newcomer.ask(token, who)
             by_default = local == me.address and not chosen_address(self._config.state_dir)
             chosen = "" if node_ip or by_default else local

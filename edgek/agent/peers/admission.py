@@ -2,13 +2,13 @@
 
 The order of the steps makes a token single-use and a lost response harmless:
 
-    1. Check the proof, the network settings, the token, the name and the addresses.
+    1. Check the proof, the network settings, the token, the name and the way back.
        Then a lone node takes the address at which it was reached as its own.
     2. Record the token's use on disk. After a crash here, the same key may retry.
     3. The roster halves this node's address blocks and creates the Member in one synced commit.
     4. Send the response. If it is lost, the same key gets it again.
 
-Joins are admitted one at a time. This module does not decide how blocks are split.
+Joins are admitted one at a time, but none waits for the check of another's way back.
 """
 
 from __future__ import annotations
@@ -16,18 +16,20 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import trio
 
 from edgek import __version__
-from edgek.agent.peers import frames, levels
+from edgek.agent.peers import frames, levels, tls
+from edgek.agent.peers.dialer import DIAL_TIMEOUT_S, connect
 from edgek.agent.peers.directory import MEMBER, Directory, PeerIdentity
 from edgek.agent.peers.listener import TLSStream
 from edgek.api.meta import ObjectKey
 from edgek.cluster.membership import Membership, View
-from edgek.cluster.security import joining, nodekey, tokens
-from edgek.cluster.security.joining import CHALLENGE_BYTES, Ask, Seed, Welcome
+from edgek.cluster.security import certificates, joining, nodekey, tokens
+from edgek.cluster.security.joining import ALPN, CHALLENGE_BYTES, Ask, Seed, Welcome
 from edgek.cluster.security.trust import Trust
 from edgek.cluster.store.api import Document, Store
 from edgek.cluster.store.layout import node_id
@@ -57,6 +59,7 @@ class Admission:
     _directory: Directory
     _roster: MemberAdmission
     _network: Mapping[str, str]  # `joining.network_of(config)`
+    _pods_port: int  # the UDP port of the pods' tunnel
     _me: Callable[[], Seed]  # It returns this node's address.
     _addresses: Callable[[], tuple[str, ...]]  # It returns all that this node could use.
     _choose: Callable[[str], None]  # It durably makes one of them this node's address.
@@ -85,13 +88,13 @@ class Admission:
     async def admit(self, ask: Ask, challenge: bytes, local: str, remote: str) -> Welcome:
         """`local` and `remote` are the addresses of the connection. Raises TokenRefused, Forbidden,
         BadRequest or Unavailable to refuse the join."""
+        self._check_proof(ask, challenge)
+        self._check_network(ask)
+        self._check_entitled(ask)
+        self._check_address(ask, remote)
+        await _check_way_back(ask, remote, self._me(), self._pods_port)
         async with self._one_at_a_time:
-            self._check_proof(ask, challenge)
-            self._check_network(ask)
-            self._count_use(ask, dry=True)  # First, so that names stay secret without a token.
-            self._check_level(ask)
-            known = self._known(ask)
-            self._check_address(ask, remote)
+            known = self._check_entitled(ask)  # The token or the name may have gone meanwhile.
             self._use_address(ask, local)
             member = known if known is not None else await self._make_member(ask)
             if levels.recorded(member) != ask.level:  # If this fails, the newcomer records it.
@@ -126,23 +129,26 @@ class Admission:
                 "restart it, and join again",
             )
 
-    def _check_level(self, ask: Ask) -> None:
+    def _check_entitled(self, ask: Ask) -> Document | None:
+        """Checks the token, the level and the name. Returns its Member if it has one already."""
+        self._count_use(ask, dry=True)  # First, so that names stay secret without a token.
         if ask.level < self._store.level:
             raise Forbidden(
                 f"admit {ask.node_name}: its edgek is too old for this cluster, which uses feature "
                 f"level {self._store.level}; {ask.node_name} has level {ask.level}",
                 hint=f"upgrade edgek on {ask.node_name}, then join again with the same token",
             )
+        return self._known(ask)
 
     def _check_address(self, ask: Ask, remote: str) -> None:
         """An older edgek announces its default route's address, which hosts behind NAT share."""
         claimed = next(iter(ask.addresses), remote)
         if claimed != remote and claimed in self._addresses():
             name = ask.node_name
-            raise Forbidden(
+            raise PeerRefused(
                 f"admit {name}: its address {claimed} is also one of {self._trust.node_name}",
-                hint=f'set node_ip = "{remote}" in /etc/edgek/agent.toml on {name}, restart its '
-                "agent, and join again with the same token",
+                hint=f"if {name} has another address, set node_ip to it in /etc/edgek/agent.toml "
+                "there and restart its agent; or connect both hosts to a VPN and use a new token",
             )
 
     def _use_address(self, ask: Ask, local: str) -> None:
@@ -152,13 +158,14 @@ class Admission:
         if local == me.address or local not in self._addresses():
             return
         members = {doc["metadata"]["name"] for doc in self._store.list(MEMBER).docs}
-        if members - {me.name, ask.node_name}:
+        if others := ", ".join(sorted(members - {me.name, ask.node_name})):
             raise PeerRefused(
                 f"admit {ask.node_name}: it reached {me.name} at {local}, but the members use "
                 f"{me.address}",
-                hint=f"let {ask.node_name} reach {me.address}; or, if every member reaches "
-                f'{local}, set node_ip = "{local}" in /etc/edgek/agent.toml on {me.name}, and on '
-                "each other member its address in that network, and restart their agents",
+                hint=f'if every member reaches {local}, set node_ip = "{local}" in '
+                f"/etc/edgek/agent.toml on {me.name}, and on {others} the address that `ip route "
+                f"get {local}` shows there as src, restart their agents, and join again; or let "
+                f"{ask.node_name} and {me.address} connect to each other",
             )
         self._choose(local)
 
@@ -198,6 +205,48 @@ class Admission:
     def _peers(self) -> tuple[Seed, ...]:
         """This node first, then all live ones."""
         return (self._me(), *live_seeds(self._membership.view, self._directory))
+
+
+async def _check_way_back(ask: Ask, remote: str, me: Seed, pods_port: int) -> None:
+    """Connects to a newcomer whose address is not its source, which fails behind plain NAT.
+    `remote` is the source of the request, and `pods_port` the UDP port of the pods' tunnel.
+    Raises PeerRefused, upon which the newcomer tries the token's next address."""
+    translated = next((address for address in ask.addresses if address != remote), "")
+    if not translated or (ask.witness and not ask.listener_key):
+        return  # A witness in a container joins before it listens.
+    port, addresses = ask.peer_port or me.peer_port, dict.fromkeys((ask.addresses[0], remote))
+    answered = trio.Event()
+
+    async def call(address: str) -> None:
+        key = await _key_at(address, port)
+        if key not in ("", me.public_key) and ask.listener_key in ("", key):
+            answered.set()
+            nursery.cancel_scope.cancel()
+
+    with trio.move_on_after(DIAL_TIMEOUT_S):
+        async with trio.open_nursery() as nursery:
+            for address in addresses:
+                nursery.start_soon(call, address)
+    if not answered.is_set():
+        raise PeerRefused(
+            f"admit {ask.node_name}: it is behind NAT or a firewall: its address {translated} "
+            f"arrives as {remote}, and it does not answer {me.name} on TCP {port} at "
+            f"{' or '.join(addresses)}",
+            hint="connect both hosts to a VPN such as Tailscale or WireGuard, remove node_ip if it "
+            f"is set, and join with a new token; or forward TCP {port}, TCP and UDP "
+            f"{me.gossip_port} and UDP {pods_port} from {remote} to {ask.node_name}",
+        )
+
+
+async def _key_at(address: str, port: int) -> str:
+    """The public key of the agent that listens there, or "" if none does."""
+    with suppress(EdgekError, trio.BrokenResourceError):
+        async with await connect(address, address, port) as transport:
+            stream = trio.SSLStream(transport, tls.anonymous_client(ALPN))
+            await stream.do_handshake()
+            if stream.selected_alpn_protocol() == ALPN:
+                return certificates.read(stream.getpeercert(binary_form=True) or b"").public_key
+    return ""
 
 
 def live_seeds(view: View, directory: Directory) -> tuple[Seed, ...]:

@@ -36,7 +36,8 @@ from edgek.util.classes import evolve, frozen
 ASK_TIMEOUT_S = 60.0  # the issuer syncs its disk twice before it responds
 _SET_NODE_IP = (
     "If it has several interfaces, set node_ip in its /etc/edgek/agent.toml to its address in the "
-    "network that it shares with this host, restart its agent, and create a new token"
+    "network that it shares with this host, restart its agent, and create a new token. If it is "
+    "behind NAT, connect both hosts to a VPN such as Tailscale, and create a new token"
 )
 
 
@@ -56,6 +57,8 @@ class Newcomer:
     imported_level: int = 1  # the feature level that the objects it imports need
     own: tuple[str, ...] = ()  # the addresses, with the port, at which this agent itself answers
     open_ranges: tuple[str, ...] = ()  # the ranges that it takes from the cluster
+    listener_key: str = ""  # as in Ask
+    peer_port: int = 0
 
 
 async def ask(token: Token, who: Newcomer) -> tuple[Welcome, str]:
@@ -151,10 +154,12 @@ def _ask(token: Token, who: Newcomer, proof: bytes, local: str) -> Ask:
         public_key=who.key.public,
         proof=proof,
         version=__version__,
-        addresses=(who.node_ip or local,),
+        addresses=(who.node_ip, local) if who.node_ip else (local,),
         network=who.network,
         witness=who.witness,
         level=LEVEL,
+        listener_key=who.listener_key,
+        peer_port=who.peer_port,
     )
 
 

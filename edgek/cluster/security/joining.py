@@ -114,8 +114,11 @@ class Ask:
     network: Mapping[str, str]  # what all members must agree on: `network_of`
     witness: bool = False
     level: int = 1  # the feature level of its agent
+    listener_key: str = ""  # which its listener shows until the join; "" if older or not listening
+    peer_port: int = 0  # of that listener
 
     def message(self) -> dict[str, Any]:
+        listener = {"listenerKey": self.listener_key, "peerPort": self.peer_port}
         return {
             "ask": {
                 "token": self.token_id,
@@ -128,6 +131,7 @@ class Ask:
                 "addresses": list(self.addresses),
                 "network": dict(self.network),
                 "witness": self.witness,
+                **{name: value for name, value in listener.items() if value},
                 **_level_field(self.level),
             }
         }
@@ -141,6 +145,8 @@ def read_ask(message: dict[str, Any]) -> Ask:
         raise BadRequest("read join request: expected addresses")
     if not isinstance(network, dict) or not all(isinstance(v, str) for v in network.values()):
         raise BadRequest("read join request: expected a network")
+    if type(port := found.get("peerPort", 0)) is not int or not 0 <= port < 65536:
+        raise BadRequest("read join request: expected a port")
     ask = Ask(
         token_id=_text(found, "token"),
         secret=_bytes(found, "secret"),
@@ -153,6 +159,8 @@ def read_ask(message: dict[str, Any]) -> Ask:
         network=network,
         witness=found.get("witness") is True,
         level=_level(found),
+        listener_key=_text(found, "listenerKey") if "listenerKey" in found else "",
+        peer_port=port,
     )
     if not NAME.fullmatch(ask.node_name):
         raise BadRequest("read join request: invalid node name", hint="use a-z, 0-9, - and .")

@@ -227,18 +227,20 @@ async def test_a_lone_issuer_moves_to_the_address_that_is_reached_and_a_member_s
         with pytest.raises(PeerRefused, match=f"at {NAT}, but the members use {LAN}") as refused:
             await third.cluster.join(only_at(NAT, first), "")
         assert f'node_ip = "{NAT}"' in refused.value.hint
+        assert f"on n2 the address that `ip route get {NAT}` shows" in refused.value.hint
         assert first.store.get(key_of("n3")) is None
         await third.cluster.join(token, "")  # Its first address is refused, and its second works.
         assert chosen_address(first.state_dir) == LAN
 
 
-async def test_a_host_that_announces_an_address_of_the_issuer_is_told_its_own(tmp_path):
+async def test_a_host_that_announces_an_address_of_the_issuer_is_refused(tmp_path):
     first = make_host(tmp_path / "1", "n1", interfaces=(NAT, LAN))
     second = make_host(tmp_path / "2", "n2", node_ip=LAN)
     async with running(first):
         with pytest.raises(Forbidden, match=f"its address {LAN} is also one of n1") as refused:
             await second.cluster.join(line(first), "")
-        assert f'node_ip = "{NAT}"' in refused.value.hint
+        assert "node_ip" in refused.value.hint
+        assert NAT not in refused.value.hint, "the connection's source may be a router's address"
         assert first.cluster.list_tokens()["tokens"][0]["state"] == "usable"
 
 
