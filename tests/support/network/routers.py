@@ -24,6 +24,7 @@ HOME_RULES = """table ip home {
   }
 }
 """
+TCP_HEADERS_BYTES = 40
 _numbers = itertools.count()
 
 
@@ -152,9 +153,14 @@ class Router(Namespace):
     def black_hole(self, *hosts: Plugged, largest: int = 1400) -> Iterator[None]:
         """Drop larger packets without the ICMP error that would tell the sender.
 
-        A veth passes many segments as one packet, so the hosts must send them one by one.
+        As a DSL router does, it lowers the segment size of the TCP connections that it can see. A
+        veth passes many segments as one packet, so the hosts must send them one by one.
         """
+        clamp = f"tcp flags syn tcp option maxseg size set {largest - TCP_HEADERS_BYTES}"
+        hook = "type filter hook forward priority -10;"
         with ExitStack() as undo:
+            nft(self.name, f"table ip clamp {{ chain segments {{ {hook} {clamp}; }}; }}")
+            undo.callback(nft, self.name, "delete table ip clamp")
             for host in hosts:
                 ip(host.netns, "link set eth0 gso_max_segs 1")
                 undo.callback(ip, host.netns, "link set eth0 gso_max_segs 65535")
