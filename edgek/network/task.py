@@ -33,7 +33,7 @@ from edgek.cluster.cache.cache import Cache, Changes
 from edgek.cluster.membership import Membership, View
 from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
-from edgek.host.facts.health import HIDES_LAN, HealthRegistry
+from edgek.host.facts.health import HIDES_LAN, MULTICAST, HealthRegistry
 from edgek.network import lan
 from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker
 from edgek.network.external import unannounced_facts
@@ -47,6 +47,7 @@ from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.links.thread import LinkThread
 from edgek.network.links.wireguard import WireGuardConfig
 from edgek.network.listeners import TCP, listening
+from edgek.network.multicast_table import MulticastTable
 from edgek.network.nftables.conntrack import Conntrack
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.expressions import UDP
@@ -67,6 +68,7 @@ PROBLEMS_MAX = 5  # of peers, named in the Node's condition; status has all
 SHADOWED_MAX = 5  # overlaps named in the Node's condition; status has all
 PART = "network"  # this component's name in the health registry
 SCALING_KINDS = [kind.cls for kind in REGISTRY.kinds if kind.scale or kind.cls is Autoscaler]
+_OF_SERVICES = ("Service", "EndpointSlice")  # kinds that no multicast group depends on
 _SCALING = frozenset(cls.KIND for cls in SCALING_KINDS)
 
 Wake = Callable[[ObjectKey, ObjectKey], Awaitable[None]]  # takes a workload and the called Service
@@ -172,6 +174,7 @@ class _Reconciler:
         stack.callback(self._routes.close)
         self.tracker = ChangeTracker(config, cache, self.dataplane.desired, self._routes, prefix)
         stack.callback(lambda: self.tracker.keeper.close() if self.tracker.keeper else None)
+        self._multicast = MulticastTable(config, table, self.tracker.guard)
         self.dataplane.foresee = self.tracker.foresee
         if membership is not None:
             self.tracker.view = membership.view
@@ -180,6 +183,8 @@ class _Reconciler:
         self._dirty: set[ObjectKey] = set()
         self._host_ports = HostPorts()
         self._swept = False
+        self._groups_dirty = True
+        self._multicast_problem = ""  # as last reported
         self._audited = False
         self._foreign_dirty = True
         self._uses: _FeaturesInUse | None = None  # None: to be read again
@@ -256,6 +261,7 @@ class _Reconciler:
             touched = self._table_events.read()
             if touched.ours:
                 self.dataplane.distrust()
+                self._multicast.planned_for = None
             if touched.any:
                 self._foreign_dirty = True
                 self._wake_up()
@@ -313,6 +319,7 @@ class _Reconciler:
             self._wake = trio.Event()
             keys, self._dirty = self._dirty, set()
             self.tracker.read(keys)
+            self._groups_dirty |= any(key.kind not in _OF_SERVICES for key in keys)
             await self.keep()
             self.dataplane.health.pending = bool(self._retry_s) or self._wake.is_set()
 
@@ -342,7 +349,17 @@ class _Reconciler:
             self._retry_s = 0.0
             self.dataplane.notify()
         self._logged = refusals
+        self._keep_multicast()
         self._report()
+
+    def _keep_multicast(self) -> None:
+        if not self._groups_dirty and self._multicast.planned_for is not None:
+            return
+        self._groups_dirty = False
+        problem = self._multicast.keep(self._cache.snapshot, self._routes.routes)
+        if self._health is not None and problem != self._multicast_problem:
+            self._multicast_problem = problem
+            self._health.report(MULTICAST, ok=not problem, reason="Limited", message=problem)
 
     async def _keep_flows(self) -> None:
         await self._keep_table()
@@ -353,6 +370,7 @@ class _Reconciler:
         block = self.tracker.block()
         if not self.tracker.links_dirty:
             return
+        self._groups_dirty = True  # They follow the routes.
         self.tracker.links_dirty = False  # what happens meanwhile is looked at next
         try:
             # pyroute2's messages are cycles. Those that survive a collection would stay for long.

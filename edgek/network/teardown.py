@@ -23,6 +23,8 @@ def teardown() -> tuple[str, ...]:
     """Return what was removed. What is not there is fine. Raises NetworkUnavailable."""
     removed = []
     with closing(KernelTable()) as table:
+        if table.set_multicast(None):
+            removed.append("table edgek-multicast")
         try:
             if table.remove():
                 removed.append("table edgek")

@@ -319,6 +319,20 @@ def dnsmasq() -> Path:
     return _cached("dnsmasq", recipe, build) / "dnsmasq.tar"
 
 
+def discovery() -> Path:
+    """An archive with an image of Cyclone DDS's tools, Avahi and socat."""
+    packages = "cyclonedds-tools avahi-daemon libnss-mdns socat"
+
+    def build(into: Path) -> None:
+        image = into / "work" / "image"
+        image.parent.mkdir(parents=True)
+        _debian(image, packages)
+        _save(image, {"discovery.tar": ("localhost/discovery:1", "docker-archive", [])}, into)
+        shutil.rmtree(image.parent)
+
+    return _cached("discovery", (SUITE, packages), build) / "discovery.tar"
+
+
 def go_client() -> Path:
     """fixtures/go-client, built with Debian 13's client-go. The compiled libraries are kept too."""
     source = FIXTURES / "go-client"
@@ -454,7 +468,7 @@ def parts_of(tier: str) -> list[Callable[[], object]]:
     stories += [mariadb, wheel]
     if release.is_available():
         stories.append(environments.released_environment)
-    long = [go_client, haproxy, dnsmasq, site, functools.partial(bare.system, 12)]
+    long = [go_client, haproxy, dnsmasq, discovery, site, functools.partial(bare.system, 12)]
     long += [functools.partial(one_file, arch) for arch in architectures]
     # The first tier's hosts run only the sample, whose image they make themselves.
     return {"first": [], "stories": stories, "long": stories + long}[tier]

@@ -26,6 +26,7 @@ PORT_IN_USE = "PortInUse"  # its reason, if the proxy does not get a port of the
 ROUTE_REFUSED = "RouteRefused"  # its reason, if the proxy lacks only those that the message names
 # Only while the host's proxy gets no answers for some routes: "KEY: fault; remedy (since T) | ...".
 BACKENDS_REACHED = "BackendsReached"
+MULTICAST_COPIED = "MulticastCopied"  # only while the host leaves out part of a multicast group
 DISKS_HAVE_ROOM = "DisksHaveRoom"  # only while a disk that pods or the agent write to is full
 # The facts of that condition and of the pressure conditions. USED_BY says what uses most, and USER
 # is that pod or claim as NAMESPACE/NAME. PATH is a directory on the disk.

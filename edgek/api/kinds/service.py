@@ -57,6 +57,7 @@ MOVE_ADDRESS = "edgek.dev/move-address"
 OWN_ADDRESS = "edgek.dev/own-address"
 ALIASES = "edgek.dev/aliases"  # An annotation with more names in the Service's namespace.
 NETWORKS = "edgek.dev/networks"  # Namespaces resolve each other's Services that share one.
+NETWORK_LABEL = "network.edgek.dev/"  # With a Compose network's name, a label of the pods in it.
 SHARING_KEYS = ("metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip")
 POOL_KEYS = ("metallb.io/address-pool", "metallb.universe.tf/address-pool")
 _ADDRESSES = re.compile(r"(metallb\.(io|universe\.tf)|kube-vip\.io)/loadbalancerips", re.IGNORECASE)

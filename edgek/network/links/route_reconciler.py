@@ -38,7 +38,7 @@ from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, announceable
-from edgek.network.route_plan import How, Neighbour, Offer, inner, neighbours, plan
+from edgek.network.route_plan import How, Neighbour, Offer, Route, inner, neighbours, plan
 
 
 class RouteReconciler:
@@ -71,6 +71,7 @@ class RouteReconciler:
         self._carried: frozenset[str] = frozenset()
         self._able: frozenset[str] = frozenset()  # who could announce, when last looked
         self.lans: tuple[IPv4Network, ...] = ()  # the host's networks inside the ranges
+        self.routes: frozenset[Route] = frozenset()  # to the peers' pods
         self._rivals: Claims = {}  # the other nodes' claims, when last looked
         self.claims: dict[str, int] = {}  # the addresses that stand here, with their epochs
         self.behind = False  # The store may be stale, so no address is taken or given up.
@@ -149,6 +150,7 @@ class RouteReconciler:
             ipv6=bool(self._prefix),
             lans=self.lans,
         )
+        self.routes = want.routes
         ends = (packed(a) for a in want.ends)
         self._plane.desired.set_tunnel_ends(e for e in ends if e is not None)
         health = self._plane.health

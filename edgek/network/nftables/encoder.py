@@ -10,7 +10,7 @@ import struct
 from collections.abc import Iterable, Mapping
 
 from edgek.network.nftables import expressions as steps
-from edgek.network.nftables.expressions import TABLE, Chain, Map, Program, Rule, Step
+from edgek.network.nftables.expressions import Chain, Map, Program, Rule, Step
 from edgek.network.nftables.nfnl import (
     CREATE,
     DELTABLE,
@@ -59,7 +59,7 @@ def add_program(batch: Batch, program: Program) -> None:
 
 
 def add_table(batch: Batch, marker: str) -> None:
-    body = text_attr(1, TABLE) + attr(6, _comment(marker))
+    body = text_attr(1, batch.table) + attr(6, _comment(marker))
     batch.add(NEWTABLE, CREATE, body, "create table")
 
 
@@ -70,7 +70,7 @@ def add_chain(batch: Batch, chain: Chain) -> None:
 
 def drop_table(batch: Batch, family: int) -> None:
     """Deletes the table of that family with all in it. It must be there."""
-    batch.add(DELTABLE, 0, text_attr(1, TABLE), "delete table", family)
+    batch.add(DELTABLE, 0, text_attr(1, batch.table), "delete table", family)
 
 
 def comment_of(userdata: bytes) -> str:
@@ -87,7 +87,7 @@ def _comment(text: str) -> bytes:
 
 
 def _chain(batch: Batch, chain: Chain) -> None:
-    body = text_attr(1, TABLE) + text_attr(3, chain.name)
+    body = text_attr(1, batch.table) + text_attr(3, chain.name)
     if chain.hook:
         hook = _be32(1, HOOKS[chain.hook]) + _be32(2, chain.priority)
         body += attr(4 | NESTED, hook) + _be32(5, ACCEPT) + text_attr(7, chain.kind)
@@ -96,7 +96,7 @@ def _chain(batch: Batch, chain: Chain) -> None:
 
 def _rules(batch: Batch, chain: Chain) -> None:
     for rule in chain.rules:
-        body = text_attr(1, TABLE) + text_attr(2, chain.name) + _rule(rule)
+        body = text_attr(1, batch.table) + text_attr(2, chain.name) + _rule(rule)
         batch.add(NEWRULE, CREATE | APPEND, body, f"add rule {rule.why!r} to {chain.name}")
 
 
@@ -106,7 +106,7 @@ def _rule(rule: Rule) -> bytes:
 
 
 def _map(batch: Batch, map_: Map, number: int) -> None:
-    body = text_attr(1, TABLE) + text_attr(2, map_.name)
+    body = text_attr(1, batch.table) + text_attr(2, map_.name)
     of_ranges = SET_OF_RANGES | SET_OF_FIELDS if map_.ranges else 0
     learned = SET_OF_TIMEOUTS | SET_LEARNS if map_.learned else 0
     body += _be32(3, (SET_IS_MAP if map_.data else 0) | of_ranges | learned)
@@ -195,6 +195,8 @@ def _parts(step: Step) -> tuple[str, Attributes]:
             return "log", {1: struct.pack(">H", group)}
         case steps.Limit(per_second, burst):
             return "limit", {1: struct.pack(">Q", per_second), 2: struct.pack(">Q", 1), 3: burst}
+        case steps.Duplicate(reg):
+            return "dup", {1: REG32 + reg}
         case steps.Dnat(address, port, ipv6):
             both = {3: REG32 + address, 5: REG32 + port}
             return "nat", {1: DNAT, 2: _family(ipv6), **both}

@@ -11,7 +11,7 @@ from ipaddress import IPv4Network
 
 from edgek.util.classes import field, frozen
 
-TABLE = "edgek"
+TABLE, MULTICAST_TABLE = "edgek", "edgek-multicast"
 INET, IPV4, IPV6 = 1, 2, 10  # NFPROTO_*: both families, or one
 NODE_PORT_ADDRESS = b"\0\0\0\0"  # the address under which NodePorts stand in `services`
 RELAY_ADDRESS = b"\0\0\0\1"  # likewise, for the ports whose IPv6 clients go to `ipv6_relay`
@@ -255,6 +255,13 @@ class Limit:
 
 
 @frozen
+class Duplicate:
+    """Sends a copy of the packet by the route to the IPv4 address in a register."""
+
+    reg: int
+
+
+@frozen
 class Dnat:
     address: int
     port: int
@@ -331,6 +338,7 @@ Step = (
     | Goto
     | Log
     | Limit
+    | Duplicate
     | CtAddress
     | Cgroup
     | Rewrite

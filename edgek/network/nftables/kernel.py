@@ -10,6 +10,7 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 
 from edgek.errors import NetworkUnavailable
 from edgek.network.nftables import encoder
@@ -20,6 +21,7 @@ from edgek.network.nftables.expressions import (
     INET,
     IPV4,
     MAPS,
+    MULTICAST_TABLE,
     TABLE,
     Map,
     Program,
@@ -43,6 +45,7 @@ from edgek.network.nftables.nfnl import (
     grow_buffer,
     list_elements,
     named,
+    text_attr,
 )
 from edgek.network.nftables.nfnl import SO_RCVBUFFORCE as RCVBUFFORCE
 from edgek.network.nftables.render import Changes, Element, count_element
@@ -54,7 +57,7 @@ NFNLGRP_NFTABLES = 7
 EVENT_BUFFER_BYTES = 1 << 20  # overrun means "read all again", so it need not hold a storm
 ACCEPT = 1
 FAMILIES = (INET, IPV4)  # one table of ours stands; of another family: an earlier agent's
-_OUR_TABLE = attr(1, TABLE.encode() + b"\0")[: 4 + len(TABLE) + 1]
+_OUR_TABLES = [text_attr(1, name)[: 4 + len(name) + 1] for name in (TABLE, MULTICAST_TABLE)]
 _MAP_OF = {m.name: m for m in MAPS}
 
 
@@ -138,6 +141,18 @@ class KernelTable(Table):
             encoder.drop_table(batch, family)
         self._netfilter.transact(batch)
         return bool(len(batch))
+
+    def set_multicast(self, program: Program | None) -> bool:
+        """Replace the multicast table, or remove it. Return whether there was one."""
+        batch = Batch(IPV4, MULTICAST_TABLE)
+        with suppress(Drifted):  # There is none.
+            self._netfilter.get(GETTABLE, text_attr(1, MULTICAST_TABLE))
+            encoder.drop_table(batch, IPV4)
+        existed = bool(len(batch))
+        if program is not None:
+            encoder.add_program(batch, program)
+        self._netfilter.transact(batch)
+        return existed
 
     # --- below ---------------------------------------------------------------------------------
 
@@ -251,7 +266,7 @@ class Events:
                 ours = heard = True  # ENOBUFS: some were lost
                 continue
             heard = True
-            ours = ours or _OUR_TABLE in data
+            ours = ours or any(name in data for name in _OUR_TABLES)
 
     def _ignore(self, mine: int) -> None:
         """A socket filter: a datagram whose first message carries our port id never wakes us (a

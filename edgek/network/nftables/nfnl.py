@@ -63,8 +63,8 @@ class Batch:
     """Messages that become true together or not at all. Bounded; build, `finish`, send once.
     `family`: of the table that they are about."""
 
-    def __init__(self, family: int = IPV4) -> None:
-        self._family = family
+    def __init__(self, family: int = IPV4, table: str = TABLE) -> None:
+        self._family, self.table = family, table
         self._out = bytearray()
         self._what: list[str] = [""]  # by sequence number; 0 is the begin
         self._last = 0  # offset of the last message's header

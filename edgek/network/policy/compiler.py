@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Set
 from contextlib import suppress
 from hashlib import blake2b
+from itertools import permutations
 
 from edgek.api.core import Namespace
 from edgek.api.kinds.pod_state import is_terminal
@@ -38,6 +39,8 @@ from edgek.network.nftables.expressions import (
 from edgek.network.nftables.policy_chains import ANYBODY, EGRESS, INGRESS
 from edgek.network.nftables.render import DNS_PORT, packed
 from edgek.network.policy.ranges import (
+    EVERY_PORT,
+    PORT_MAX,
     Class,
     Profile,
     Rule,
@@ -193,6 +196,21 @@ class Guard:
             return True
         spans = opened(inward, Class(frozenset({_ALL_IPV6})))
         return any(low <= TCP <= high and first <= port <= last for low, high, first, last in spans)
+
+    def udp_pairs(self, pods: Iterable[Pod]) -> Iterator[tuple[Pod, Pod]]:
+        """Yield each two of these pods, of any host, of which the policies let the first reach
+        every UDP port of the second."""
+        ends = []
+        for pod in filter(self._routed, pods):
+            classes = {}
+            for direction, blocks in self._policies.blocks.items():
+                within = {text for text in blocks if holds(blocks[text], pod.status.pod_ip or "")}
+                classes[direction] = Class(self._terms(pod) | within, self._names(pod))
+            ends.append((pod, dict(self._profiles(pod, b"")), classes))
+        for (sender, outward, as_source), (listener, inward, as_target) in permutations(ends, 2):
+            may_send = _opens_udp(outward.get(EGRESS), as_target[EGRESS])
+            if may_send and _opens_udp(inward.get(INGRESS), as_source[INGRESS]):
+                yield sender, listener
 
     def set_hosts(self, pod_blocks: Mapping[str, str], upgraded: Set[str]) -> None:
         """Each node's pod block, and the nodes that understand relay addresses."""
@@ -376,6 +394,11 @@ class Guard:
         blocks = self._policies.blocks[EGRESS].items()
         terms |= {text for text, block in blocks if any(holds(block, a) for a in self._dns_ips)}
         return Class(terms, (("dns", UDP, DNS_PORT), ("dns-tcp", TCP, DNS_PORT)))
+
+
+def _opens_udp(profile: Profile | None, class_: Class) -> bool:
+    spans = EVERY_PORT if profile is None else opened(profile, class_)
+    return any(a <= UDP <= b and first <= 1 and last == PORT_MAX for a, b, first, last in spans)
 
 
 def selecting(policies: Mapping[str, Iterable[Compiled]], pod: Pod) -> list[Compiled]:

@@ -14,13 +14,12 @@ import re
 
 from edgek.api.document import Doc
 from edgek.api.kinds import hostports
-from edgek.api.kinds.service import ALIASES, NETWORKS
+from edgek.api.kinds.service import ALIASES, NETWORK_LABEL, NETWORKS
 from edgek.api.podspec import options
 from edgek.api.podspec.validation_security import capability
 from edgek.projects.compose import defaults
 from edgek.projects.compose.draft import Draft, Node, Unit, dns_name
 
-MEMBER = "network.edgek.dev/"  # With a network's name, a label of the pods in it.
 _FAMILIES = {"0.0.0.0": "0.0.0.0/0", "::": "::/0"}  # A host port is open in both.
 _LAN = "see `edgek help lan` for an address on the LAN"
 
@@ -90,7 +89,7 @@ def _join(draft: Draft, unit: Unit, key: str, at: Node) -> Doc:
         else:
             draft.warn(address, "it has no effect: reach the service by its name", _LAN)
     # Docker's name for a project's own network is PROJECT_KEY, by which other projects join it.
-    label = {MEMBER + dns_name(shared or f"{draft.namespace}_{key}"): "true"}
+    label = {NETWORK_LABEL + dns_name(shared or f"{draft.namespace}_{key}"): "true"}
     unit.workload["spec"]["template"]["metadata"]["labels"].update(label)
     peer = {"namespaceSelector": {}, "podSelector": {"matchLabels": label}}
     spec = draft.policy(dns_name(f"network-{key}"), network, label, "Ingress")

@@ -7,13 +7,15 @@ from itertools import islice
 
 from attrs import evolve
 
-from edgek.api import released_texts
+from edgek.api import levels, released_texts
 from edgek.api.advice import command, namespace_flag
+from edgek.api.cluster import Member
 from edgek.api.container import Container
-from edgek.api.core import Node
+from edgek.api.core import Namespace, Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
+from edgek.api.kinds.node import MULTICAST_COPIED
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import (
     CONFIG_CURRENT,
@@ -76,6 +78,8 @@ from edgek.controllers.start_errors import (
 )
 from edgek.controllers.workloads.replicaset import REPLACES, SLOT
 from edgek.host.runtime.pull_advice import CORRECT_NAME
+from edgek.network import multicast
+from edgek.network.policy.compiler import Guard
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.registry import settled
@@ -588,6 +592,7 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
     yield from _claims(pod, snapshot)
     yield from (warning.text for warning in _warnings(pod, snapshot))
     yield from _policies(pod, snapshot)
+    yield from _multicast(pod, snapshot)
     annotations = pod.metadata.annotations
     if SLOT in annotations:
         yield f"holds replica slot {annotations[SLOT]}"
@@ -692,6 +697,31 @@ def _policies(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
             extra = len(names) - POLICIES_SHOWN_MAX
             shown = ", ".join(names[:POLICIES_SHOWN_MAX]) + f" and {extra} more" * (extra > 0)
             yield f"isolated for {type_.lower()} by NetworkPolicy {shown}"
+
+
+def _multicast(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
+    """Name the pod's groups that have other pods, and whatever limits them."""
+    every = multicast.groups(snapshot.list(Pod), snapshot)
+    peers: dict[ObjectKey, Pod] = {}
+    for name in multicast.groups((pod,), snapshot):
+        if len(group := every.get(name, [])) > multicast.PODS_MAX:
+            yield f"no multicast in the {name}: it has more than {multicast.PODS_MAX} pods"
+        elif len(group) > 1:
+            peers |= {p.key: p for p in group if p.key != pod.key}
+            limits = f"only UDP over IPv4, and {multicast.RATE_MAX} packets a second from each pod"
+            yield f"shares multicast and broadcast with the {name}: {limits}"
+    guard = Guard("", "0.0.0.0/0", (), 0)
+    guard.reload(snapshot.list(NetworkPolicy), snapshot.list(Namespace), ())
+    if cut := [key.name for key, p in peers.items() if len([*guard.udp_pairs((pod, p))]) < 2]:
+        cause = "NetworkPolicies do not allow every UDP port"
+        yield f"multicast does not pass both ways with {named('pod', cut)}: {cause}"
+    hosts = {p.spec.node_name or "" for peer in peers.values() for p in (pod, peer)}
+    for name in sorted(hosts):
+        node = snapshot.get(Node, "", name)
+        if name in levels.lacking(multicast.LEVEL, snapshot.list(Member)):
+            yield f"no multicast on node {name} until its edgek is upgraded"
+        elif node and (problem := get_condition(node.status.conditions, MULTICAST_COPIED)):
+            yield f"multicast is limited on node {name}: {problem.message}"
 
 
 def _replaced_pod(uid: str, pod: Pod, snapshot: Snapshot) -> Iterator[str]:

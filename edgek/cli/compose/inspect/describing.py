@@ -14,7 +14,7 @@ LASTING_ID = 7  # So many digits of an ID are the same for all containers of a s
 _COMMAND_CHARS = 20
 _HEALTHY = "edgek.dev/Healthy"  # as in `api/kinds/pod.py`
 _HEALTHCHECK = "edgek.dev/healthcheck"  # as in `api/podspec/options.py`
-_NETWORK = "network.edgek.dev/"  # as in `compose/networks.py`
+_NETWORK = "network.edgek.dev/"  # as in `api/kinds/service.py`
 _USUAL_WAITS = ("ContainerCreating", "WaitingForClient")  # as in `api/kinds/pod_state.py`
 _UNITS_S = {"month": 30 * 86400, "week": 7 * 86400, "day": 86400, "hour": 3600, "minute": 60}
 
