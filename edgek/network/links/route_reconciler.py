@@ -77,6 +77,7 @@ class RouteReconciler:
         self.behind = False  # The store may be stale, so no address is taken or given up.
         self.dirty = True  # something that leads to peers or bars the way may have changed
         self.missing = ""  # the message while no device has this host's address
+        self._had_address = False  # A device has had it since the agent started.
         self.lifetime_s = 0  # of the addresses that it carries, unless renewed; 0: none ends
         self.unannounced: tuple[Unannounced, ...] = ()
         self.seeks_ipv6 = False  # an address is ours to announce, and no device is on its network
@@ -130,15 +131,7 @@ class RouteReconciler:
         if self._around is None:
             self._around = self._read_peers(view)
         key, why = self._encrypt(block)
-        chosen, vpn = chosen_network(self._config.state_dir)
-        own = node_address(self._config.node_ip, chosen, vpn) if self._around or vpn else ""
-        self.missing = ""
-        if own and not is_held(own):
-            device = vpn if own == chosen and vpn else "the device that has it"
-            self.missing = (
-                f"This host's address {own} is missing, so other hosts cannot reach it. Bring up "
-                f"{device}, or set node_ip in agent.toml to another address and restart the agent."
-            )
+        own, self.missing = self._own_address(view)
         want = plan(
             self._around,
             encryption=self._config.encryption,
@@ -160,6 +153,25 @@ class RouteReconciler:
         required = self._config.encryption is Encryption.REQUIRE
         health.plain = (*([why] if why and not required else ()), *want.plain)
         return (*([why] if why and required else ()), *problems)
+
+    def _own_address(self, view: View | None) -> tuple[str, str]:
+        """The source of the tunnel's packets, and a message if no device has it. A `node_ip` that
+        this host never had is a router's, and the tunnel then starts from the way to the peers."""
+        chosen, vpn = chosen_network(self._config.state_dir)
+        own = node_address(self._config.node_ip, chosen, vpn) if self._around or vpn else ""
+        if not own or is_held(own):
+            self._had_address |= bool(own)
+            return own, ""
+        so = "so other hosts cannot reach it. Bring"
+        if self._config.node_ip and not self._had_address:
+            if view is not None and (heard := view.others()):
+                return node_address(chosen=heard[0].address), ""
+            so = "and it hears no other host. Unless a router forwards that address to it, bring"
+        device = vpn if own == chosen and vpn else "the device that has it"
+        return own, (
+            f"This host's address {own} is missing, {so} up {device}, or set node_ip in "
+            "agent.toml to an address that this host has and restart the agent."
+        )
 
     def _encrypt(self, block: str) -> tuple[str, str]:
         """Our key in the encrypted link and "", or "" and why there is none. What is so is offered
