@@ -10,24 +10,29 @@ the address. The highest one wins, so the stale claim of a returning host takes 
 
 Witnesses, nodes with a broken pod network and nodes with Kubernetes' exclusion label are never
 chosen. An IPv6 address is announced only by a node that reports an IPv6 address of its own.
+A node that reports only other networks is passed over. One that has not reported yet is not, so an
+upgrade moves no address that works.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
-from edgek.api import released_texts
+from edgek.api import levels, released_texts
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.kinds.node import ANNOUNCING
+from edgek.api.kinds.node import ANNOUNCING, ON_NETWORKS
 from edgek.api.machinery.dualstack import IPV4, family
 from edgek.api.meta import get_condition
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.membership import View
 from edgek.cluster.ownership import owner_node
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
 CLAIMS_LEVEL = 3  # Agents below this feature level choose by the hash alone.
+NETWORKS_LEVEL = 7  # Agents below this feature level choose without regard to networks.
 
 Claims = Mapping[str, Mapping[str, int]]  # node -> address -> epoch
 
@@ -51,15 +56,13 @@ def unannounced_facts(problems: Sequence[Unannounced]) -> dict[str, str]:
     return {**messages, "outsidePools": " ".join(outside)}
 
 
-def announcers(
-    nodes: Iterable[Node], members: Mapping[str, Member], view: View | None, of: str = IPV4
-) -> frozenset[str]:
+def announcers(snapshot: Snapshot, view: View | None, of: str = IPV4) -> frozenset[str]:
     """Names of the nodes that may announce addresses of that family. `view` None: everybody counts
     as live."""
     able = frozenset(
         node.metadata.name
-        for node in nodes
-        if _able(node, members)
+        for node in snapshot.list(Node)
+        if _able(node, snapshot.get(Member, "", node.key.name))
         and (of == IPV4 or any(family(a.address) == of for a in node.status.addresses))
     )
     if view is None:
@@ -71,6 +74,23 @@ def announcers(
     live = {peer.name: peer.adrift for peer in view.peers.values() if peer.live}
     live.setdefault(view.me, False)
     return able & {n for n, adrift in live.items() if not adrift} or able & live.keys()
+
+
+def networks_of(node: Node) -> Mapping[str, str]:
+    condition = get_condition(node.status.conditions, ON_NETWORKS)
+    return condition.facts if condition is not None else {}
+
+
+def devices_near(address: str, snapshot: Snapshot) -> dict[str, str]:
+    """Return each node's device on the address's network, or "" if it has none. Nodes that have
+    not reported are left out, and so are all while an older member would choose differently."""
+    ip, found = ip_address(address), {}
+    for node in snapshot.list(Node):
+        if facts := networks_of(node):
+            networks = (ip_network(text) for text in facts if "/" in text)
+            near = [(net.prefixlen, facts[str(net)]) for net in networks if ip in net]
+            found[node.key.name] = max(near)[1] if near else ""
+    return {} if levels.lacking(NETWORKS_LEVEL, snapshot.list(Member)) else found
 
 
 def announced(
@@ -114,10 +134,9 @@ def _newest(address: str, able: frozenset[str], claims: Claims) -> list[str]:
     return [name for name, epoch in epochs.items() if epoch == highest]
 
 
-def _able(node: Node, members: Mapping[str, Member]) -> bool:
+def _able(node: Node, member: Member | None) -> bool:
     if EXCLUDED in node.metadata.labels or node.metadata.deletion_timestamp is not None:
         return False
-    member = members.get(node.metadata.name)
     if member is not None and (member.spec.witness or member.metadata.deletion_timestamp):
         return False
     away = get_condition(node.status.conditions, "NetworkUnavailable")

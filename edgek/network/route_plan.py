@@ -85,6 +85,7 @@ class Interface:
 
     index: int
     network: str  # "192.0.2.1/24", "2001:db8::/64"
+    device: str = ""  # its name
 
 
 @frozen

@@ -24,7 +24,7 @@ import trio
 from edgek.api.core import Node
 from edgek.api.kinds.addresspool import L2Advertisement
 from edgek.api.kinds.autoscaler import Autoscaler
-from edgek.api.kinds.node import is_placement_news
+from edgek.api.kinds.node import ON_NETWORKS, is_placement_news
 from edgek.api.kinds.user import User
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
@@ -539,6 +539,9 @@ class _Reconciler:
             return
         if self._swept:
             self._health.report_announced(self._routes.claims)
+        if self._routes.wanted and (networks := self._routes.networks):
+            listed = ", ".join(f"{net} on {on}" for net, on in networks.items() if "/" in net)
+            self._health.report(ON_NETWORKS, ok=True, message=listed, facts=networks)
         health = self.dataplane.health
         overlaps = " ".join(map(str, self._overlaps[:PROBLEMS_MAX]))
         fail = partial(self._health.report, PART, ok=False)

@@ -17,6 +17,8 @@ from edgek.api.quantity import Resources
 from edgek.util.classes import evolve, field, frozen
 
 ANNOUNCING = "Announcing"  # only while the host carries LoadBalancer addresses, which it lists
+# Its facts map each network of the host to its device, and WIRELESS lists the devices on Wi-Fi.
+ON_NETWORKS, WIRELESS = "OnNetworks", "wireless"
 BACKED_UP = "BackedUp"  # A Node has this condition, as False, after a scheduled backup has failed.
 # A condition that a Node has, as False, only while a file in its manifests folder is not applied.
 API_PORT_OPEN = "APIPortOpen"  # A Node has this condition only while it is False.

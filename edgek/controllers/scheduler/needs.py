@@ -20,6 +20,7 @@ from edgek.controllers.policies import lan_policy
 from edgek.controllers.scheduling.affinity import admits
 from edgek.controllers.scheduling.filters import tolerated
 from edgek.controllers.scheduling.need import Need, granted
+from edgek.network.external import devices_near, networks_of
 from edgek.util.classes import evolve, frozen
 
 GRANTS_LEVEL = 3  # Agents of a lower feature level do not publish their grants.
@@ -39,8 +40,10 @@ def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
         from edgek.controllers.scheduling import devices
 
         yield from devices.needs(pod, snapshot.list(Node))
-    if lan_policy(pod, snapshot):
+    if policy := lan_policy(pod, snapshot):
         yield evolve(granted("lan", "a grant for a LAN address"), command=LAN_COMMAND)
+        if policy.spec.lan and "/" in policy.spec.lan.address:
+            yield from _of_fixed_address(policy.spec.lan.address.partition("/")[0], snapshot)
     if name := pod.spec.runtime_class_name:
         from edgek.controllers.scheduling.devices import of_runtime_class
 
@@ -53,6 +56,17 @@ def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
 
         yield from shares.needs(pod, snapshot)
         yield from folders.needs(pod, snapshot)
+
+
+def _of_fixed_address(ip: str, snapshot: Snapshot) -> Iterator[Need]:
+    """If a granted interface is on the address's network, those on other networks will not do.
+    One without an address, such as a VLAN only for pods, may be on any."""
+    devices, nodes = devices_near(ip, snapshot), snapshot.list(Node)
+    lans = {n.key.name: g.options.get("interface") for n in nodes for g in n.grants("lan")}
+    if near := {name for name, device in devices.items() if device == lans.get(name)}:
+        known = {n.key.name for n in nodes if lans.get(n.key.name) in networks_of(n).values()}
+        what = f"a grant for the LAN of {ip}"
+        yield Need(what, LAN_COMMAND, lambda node: node.key.name not in known - near)
 
 
 def _of_host_network(ports: Iterable[int]) -> Iterator[Need]:

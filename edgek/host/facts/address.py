@@ -17,6 +17,7 @@ from pathlib import Path
 _SIOCGIFFLAGS, _SIOCGIFADDR, _IFF_POINTOPOINT = 0x8913, 0x8915, 0x10  # netdevice(7)
 _ANYWHERE = "192.0.2.1"  # TEST-NET-1 (RFC 5737): routed as any other, owned by nobody
 _ANYWHERE_IPV6 = "2001:db8:ffff:ffff::1"  # RFC 3849, likewise
+DEVICES = Path("/sys/class/net")
 _ADDRESSES_IPV6 = Path("/proc/thread-self/net/if_inet6")
 _UNFIT = 0x01 | 0x08 | 0x20 | 0x40  # IFA_F_TEMPORARY, _DADFAILED, _DEPRECATED, _TENTATIVE
 _GLOBAL = "00"  # the scope, of unique local addresses, too
@@ -56,6 +57,12 @@ def vpn_towards(address: str) -> str:
     name = next((name for name, own in _devices().items() if own == source), "")
     flags = struct.unpack_from("H", _ask(name, _SIOCGIFFLAGS) or bytes(2))[0]
     return name if flags & _IFF_POINTOPOINT else ""
+
+
+def is_wireless(device: Path) -> bool:
+    """A bridge, bond or VLAN counts if it has only Wi-Fi below it."""
+    below = [is_wireless(lower) for lower in device.glob("lower_*")]
+    return all(below) if below else any((device / n).exists() for n in ("wireless", "phy80211"))
 
 
 def node_address_ipv6() -> str:

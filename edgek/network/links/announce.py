@@ -7,9 +7,7 @@ notification is repeated after a partition heals or a cable is reconnected.
 
 If another host could take over an address, it has a lifetime that the agent renews, so a host whose
 agent is stopped for good stops answering. On a single host, addresses do not expire.
-
-A host can announce only on a segment that it is attached to. Wi-Fi does not allow a second MAC
-address, so such a host should have the label `external.EXCLUDED`.
+Wi-Fi does not allow a second MAC address, so a Service whose address is there gets a warning.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Listens on netlink for changes to the devices, addresses and routes that edgek depends on.
 
 Most IPv6 events are ignored, because routers renew addresses every few minutes and every pod
-removal causes some. Only the loss of edgek's own addresses and routes counts, and new routes while
-an external address is waiting for its network.
+removal causes some. Only the loss of edgek's own addresses and routes counts, and networks that
+come or go while a LoadBalancer has an IPv6 address.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class LinkEvents:
         self.socket.bind((0, GROUPS))
         self.uplinks_matter = False  # with peers: an uplink that comes or moves changes routes
         self.lans_matter = False  # a LAN overlaps the ranges: it may go, or get a pod's route
-        self.ipv6_matters = False  # an external address waits for its network
+        self.ipv6_matters = False  # a LoadBalancer has an IPv6 address
 
     def close(self) -> None:
         self.socket.close()
@@ -53,7 +53,7 @@ class LinkEvents:
             if type_ not in (RTM_NEWLINK, RTM_DELLINK) and data[16] == socket.AF_INET6:
                 if _concerns_ipv6(type_, data):
                     lost = freed = True
-                moved = moved or (self.ipv6_matters and _is_new_network(type_, data))
+                moved = moved or (self.ipv6_matters and _is_network(type_, data))
                 continue
             ours = _NODE_DEVICE_NAME in data
             lost = lost or type_ in (RTM_DELADDR, RTM_DELROUTE) or ours
@@ -83,6 +83,7 @@ def _concerns_ipv6(type_: int, data: bytes) -> bool:
     return type_ == RTM_DELROUTE and data[17] < 128 and data[21] in (RTPROT_EDGEK, RTPROT_PEER)
 
 
-def _is_new_network(type_: int, data: bytes) -> bool:
+def _is_network(type_: int, data: bytes) -> bool:
     """Our own routes do not count, or every pass that replaces one would cause the next."""
-    return type_ == RTM_NEWROUTE and data[17] < 128 and data[21] not in (RTPROT_EDGEK, RTPROT_PEER)
+    is_route = type_ in (RTM_NEWROUTE, RTM_DELROUTE) and data[20] == RT_TABLE_MAIN
+    return is_route and data[17] < 128 and data[21] not in (RTPROT_EDGEK, RTPROT_PEER)

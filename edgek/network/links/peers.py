@@ -61,9 +61,9 @@ class PeerLinks:
         point to point: what has no link addresses takes only packets it knows (WireGuard)."""
         usable = self._usable()
         return tuple(
-            Interface(int(m["index"]), f"{m.get_attr('IFA_LOCAL')}/{m['prefixlen']}")
+            Interface(index, f"{m.get_attr('IFA_LOCAL')}/{m['prefixlen']}", usable[index])
             for m in self._links.read("get_addr", family=socket.AF_INET)
-            if int(m["index"]) in usable and int(m["prefixlen"]) < 32
+            if (index := int(m["index"])) in usable and int(m["prefixlen"]) < 32
         )
 
     def ipv6_networks(self) -> tuple[Interface, ...]:
@@ -71,17 +71,18 @@ class PeerLinks:
         an address of DHCPv6 does not say its network, the router does."""
         usable = self._usable()
         return tuple(
-            Interface(int(m.get_attr("RTA_OIF")), destination(m))
+            Interface(index, destination(m), usable[index])
             for m in self._dump(socket.AF_INET6, table=RT_TABLE_MAIN)
             if m["type"] == RTN_UNICAST
-            and m.get_attr("RTA_OIF") in usable
+            and (index := m.get_attr("RTA_OIF")) in usable
             and not m.get_attr("RTA_GATEWAY")
             and 0 < m["dst_len"] < 128
             and not m.get_attr("RTA_DST").startswith("fe80:")
         )
 
-    def _usable(self) -> set[int]:
-        return {int(m["index"]) for m in self._links.read("get_links") if _leads_to_neighbours(m)}
+    def _usable(self) -> dict[int, str]:
+        links = filter(_leads_to_neighbours, self._links.read("get_links"))
+        return {int(m["index"]): m.get_attr("IFLA_IFNAME") for m in links}
 
     def apply(self, plan: Plan, *, source: str) -> tuple[str, ...]:
         """Makes it so. `source`: this node's gateway address, which packets of the host itself

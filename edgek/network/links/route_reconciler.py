@@ -7,10 +7,11 @@ and the dataplane. `task` decides when it runs. Starting or stopping a pod cause
 from __future__ import annotations
 
 from collections.abc import Iterable
-from ipaddress import IPv4Network
+from ipaddress import IPv4Network, ip_interface
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
+from edgek.api.kinds.node import WIRELESS
 from edgek.api.machinery.dualstack import FAMILIES, IPV4, family
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
@@ -19,7 +20,7 @@ from edgek.cluster.security.trust import chosen_network
 from edgek.cluster.security.wirekey import verified_offer
 from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
-from edgek.host.facts.address import is_held, node_address
+from edgek.host.facts.address import DEVICES, is_held, is_wireless, node_address
 from edgek.network.blocks import address_spans
 from edgek.network.external import (
     Claims,
@@ -27,18 +28,28 @@ from edgek.network.external import (
     announced,
     announcers,
     claim,
+    devices_near,
     heeds_claims,
     read_claims,
 )
 from edgek.network.ipam import gateway
-from edgek.network.links.announce import Announcer, lifetime_s, uplink
+from edgek.network.links.announce import Announcer, lifetime_s
 from edgek.network.links.host import Links
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, announceable
-from edgek.network.route_plan import How, Neighbour, Offer, Route, inner, neighbours, plan
+from edgek.network.route_plan import (
+    How,
+    Interface,
+    Neighbour,
+    Offer,
+    Route,
+    inner,
+    neighbours,
+    plan,
+)
 
 
 class RouteReconciler:
@@ -80,12 +91,14 @@ class RouteReconciler:
         self._had_address = False  # A device has had it since the agent started.
         self.lifetime_s = 0  # of the addresses that it carries, unless renewed; 0: none ends
         self.unannounced: tuple[Unannounced, ...] = ()
-        self.seeks_ipv6 = False  # an address is ours to announce, and no device is on its network
+        self.seeks_ipv6 = False  # a LoadBalancer has an IPv6 address
+        self._uplinks: tuple[Interface, ...] = ()  # of both families, kept current while `wanted`
+        self.networks: dict[str, str] = {}  # the same, as the facts of the Node's condition
 
     @property
     def wanted(self) -> bool:
         """Whether anything depends on this host's uplinks. Not on a lone host."""
-        return bool(self._around or self._carried)
+        return bool(self._around or self._externals or self._carried)
 
     def close(self) -> None:
         """Leaves all of it standing."""
@@ -120,16 +133,25 @@ class RouteReconciler:
         may have left something. Raises NetworkUnavailable, and stays dirty."""
         if not self.dirty:
             return
-        problems = self._keep_peers(block, view)
+        problems = self._keep_peers(block, view, first)
         self.unannounced = self._keep_announcements(view, first)
         self._plane.health.peers = (*problems, *(each.message for each in self.unannounced))
         self.dirty = False
 
     # --- below ---------------------------------------------------------------------------------
 
-    def _keep_peers(self, block: str, view: View | None) -> tuple[str, ...]:
+    def _read_uplinks(self) -> None:
+        self._uplinks = self._peers.interfaces() + self._peers.ipv6_networks()
+        ordered = sorted(self._uplinks, key=lambda u: -u.index)  # The first device announces.
+        found = {str(ip_interface(u.network).network): u.device for u in ordered}
+        wireless = {device for device in found.values() if is_wireless(DEVICES / device)}
+        self.networks = {**dict(sorted(found.items())), WIRELESS: " ".join(sorted(wireless))}
+
+    def _keep_peers(self, block: str, view: View | None, first: bool) -> tuple[str, ...]:
         if self._around is None:
             self._around = self._read_peers(view)
+        if self.wanted or first:
+            self._read_uplinks()
         key, why = self._encrypt(block)
         own, self.missing = self._own_address(view)
         want = plan(
@@ -138,7 +160,7 @@ class RouteReconciler:
             own_key=key,
             own_block=block,
             own_address=own,
-            interfaces=self._peers.interfaces() if self._around else (),
+            interfaces=tuple(u for u in self._uplinks if ":" not in u.network),
             pod_cidr=self._config.pod_cidr,
             ipv6=bool(self._prefix),
             lans=self.lans,
@@ -205,7 +227,7 @@ class RouteReconciler:
             self.claims = claim(self._announcer.standing(), me, claims)
         rivals = {name: found for name, found in claims.items() if found and name != me}
         claims = {**rivals, me: self.claims}
-        able = self._announcers(view) if self._externals else {IPV4: self._able}
+        able = {f: announcers(self._cache.snapshot, view, f) for f in FAMILIES}
         every = dict.fromkeys(a for found, _ in self._externals.values() for a in found)
         mine = frozenset(self.claims) if self.behind else self._choose(able, view, claims)
         problems = [
@@ -215,16 +237,13 @@ class RouteReconciler:
         ]
         shared = mine and len(nodes) > 1
         self.lifetime_s = lifetime_s(self._config.restart_believed_s) if shared else 0
+        self.seeks_ipv6 = any(":" in a for a in every)
         if mine or self._carried or first:
-            uplinks = self._peers.interfaces() if mine else ()
-            if any(":" in a for a in mine):
-                uplinks += self._peers.ipv6_networks()
-            self.seeks_ipv6 = any(":" in a and uplink(a, uplinks) is None for a in mine)
             # Clients may have learned the link address of a host that has just given way.
             again = not self.behind and (bool(able[IPV4] - self._able) or rivals != self._rivals)
             pool = announceable(mine, self._cache.snapshot, address_spans(self._config.lb_pool))
             problems += self._announcer.apply(
-                mine, uplinks, pool, again=again, lifetime_s=self.lifetime_s
+                mine, self._uplinks, pool, again=again, lifetime_s=self.lifetime_s
             )
             self.claims = claim(self._announcer.standing(), me, claims)
         self._carried = mine
@@ -233,22 +252,19 @@ class RouteReconciler:
         self._plane.health.announced = tuple(sorted(mine & self.claims.keys()))
         return tuple(problems)
 
-    def _announcers(self, view: View | None) -> dict[str, frozenset[str]]:
-        """By family."""
-        snapshot = self._cache.snapshot
-        members = {m.metadata.name: m for m in snapshot.list(Member)}
-        return {f: announcers(snapshot.list(Node), members, view, f) for f in FAMILIES}
-
     def _choose(
         self, able: dict[str, frozenset[str]], view: View | None, claims: Claims
     ) -> frozenset[str]:
-        """Return this host's addresses. Nodes that have endpoints are preferred, but without any,
-        one must still reject clients."""
+        """Return this host's addresses. Of the nodes on an address's network, those with endpoints
+        are preferred, but without any, one must still reject clients. If no node is on the network,
+        another one is chosen, and reports that."""
         chosen: dict[str, frozenset[str]] = {}
         for _, (addresses, among) in sorted(self._externals.items()):
             for address in addresses:
                 allowed = allowed_nodes(address, able[family(address)], self._cache.snapshot)
-                nodes = chosen.get(address, allowed)
+                devices = devices_near(address, self._cache.snapshot)
+                near = frozenset(name for name in allowed if devices.get(name) != "")
+                nodes = chosen.get(address, near or allowed)
                 chosen[address] = nodes & (among or nodes) or nodes
         me, heeded = self._config.node_name, claims if heeds_claims(view, able[IPV4]) else None
         return frozenset(a for a, nodes in chosen.items() if announced((a,), me, nodes, heeded))

@@ -6,7 +6,6 @@ import json
 from collections.abc import Iterator
 
 from edgek.api.advice import command
-from edgek.api.cluster import Member
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import INTERFACES_IGNORED, IPAddressPool, L2Advertisement
 from edgek.api.kinds.service import held_addresses
@@ -54,8 +53,7 @@ def _missing_pools(advertisement: L2Advertisement, snapshot: Snapshot) -> Iterat
 
 
 def _settled(advertisement: L2Advertisement, snapshot: Snapshot, now: float) -> Settled:
-    members = {member.key.name: member for member in snapshot.list(Member)}
-    able = announcers(snapshot.list(Node), members, None)
+    able = announcers(snapshot, None)
     if advertisement.spec.node_selectors and not able & selected_nodes(advertisement, snapshot):
         return Settled(
             UNSETTLED,

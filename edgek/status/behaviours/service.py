@@ -9,6 +9,7 @@ from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
+from edgek.api.kinds.node import WIRELESS
 from edgek.api.kinds.service import (
     MOVE_ADDRESS,
     OWN_ADDRESS,
@@ -24,6 +25,7 @@ from edgek.api.kinds.service import (
     source_ranges_problem,
     unused_source_ranges,
 )
+from edgek.api.machinery.dualstack import family
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.api.steps import Step, Steps, edgek
@@ -31,9 +33,11 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.networking.shared_addresses import awaits_consent, obstacle, ungranted
-from edgek.controllers.settled import UNSETTLED, Settled, named, seconds_since
+from edgek.controllers.settled import UNSETTLED, Caution, Settled, named, seconds_since
 from edgek.network.backends import selected_pods, sockets_of, target_port
-from edgek.network.pools import named_pool, pools_for
+from edgek.network.external import EXCLUDED, announcers, devices_near, networks_of, read_claims
+from edgek.network.nftables.render import is_local, ready_nodes
+from edgek.network.pools import allowed_nodes, named_pool, pools_for
 from edgek.network.routes.usage import routed_ports
 from edgek.projects import wording
 from edgek.status.behaviours.backends import backend_verdict, patch_command, selector_step
@@ -44,6 +48,7 @@ from edgek.status.explain.why import PODS_SHOWN_MAX
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at, selector_at, selector_text
+from edgek.util.classes import evolve
 from edgek.util.humanize import counted
 
 # A reason and its remedy, and perhaps that reason for the owner of a Compose project.
@@ -59,9 +64,43 @@ def _settled(service: Service, snapshot: Snapshot, now: float) -> Settled:
         state = f"It holds the address {held}" if held else "It has no address on the LAN"
         told = tell(service, snapshot, found[0], state, *found[2:])
         return Settled(UNSETTLED, found[0], since_s, remedy=found[1], told=told)
-    return backend_verdict(
-        service, service.spec.ports, routed_ports(service, snapshot), snapshot, now
-    )
+    routed = routed_ports(service, snapshot)
+    verdict = backend_verdict(service, service.spec.ports, routed, snapshot, now)
+    return evolve(verdict, warnings=(*verdict.warnings, *_on_wifi(service, snapshot)))
+
+
+def _on_wifi(service: Service, snapshot: Snapshot) -> Iterator[Caution]:
+    for ip in held_addresses(service):
+        for name, device in devices_near(ip, snapshot).items():
+            node = snapshot.get(Node, "", name) if name not in snapshot.presence.away else None
+            if node and ip in read_claims(node) and device in networks_of(node)[WIRELESS].split():
+                text = f"host {name} announces {ip} on Wi-Fi, where clients may not reach it"
+                cable = Step(f"connect host {name} by cable and turn its Wi-Fi off")
+                label = edgek("label", "node", name, f"{EXCLUDED}=true")
+                other = Step("leave it to another host:", label, condition="if one has a cable")
+                yield Caution(text, cable.sentence, steps=(cable, other))
+
+
+def _unserved(service: Service, ip: str, snapshot: Snapshot) -> _Problem:
+    """Judge an address whose network has hosts, of which none may be able to serve it."""
+    devices, nodes, away = devices_near(ip, snapshot), snapshot.list(Node), snapshot.presence.away
+    if not (near := sorted(name for name, device in devices.items() if device)):
+        return None
+    fit = announcers(snapshot, None, family(ip)) - {n for n in devices if not devices[n]}
+    allowed, where = allowed_nodes(ip, fit, snapshot), f"{named('host', near)} on its network"
+    if not (able := sorted(allowed.difference(away))):
+        excluded = sorted({n.key.name for n in nodes if EXCLUDED in n.metadata.labels} & {*near})
+        steps = [Step(f"bring host {name} back") for name in near if name in allowed]
+        steps += [Step("run", edgek("label", "node", name, f"{EXCLUDED}-")) for name in excluded]
+        steps += [Step(f"select host {name} in an L2Advertisement") for name in near if name in fit]
+        join = Step("connect another host to that network")
+        return f"{ip} is not announced: {where} cannot announce it", (*steps[:1], join)
+    serving = ready_nodes(owned_slices(service, snapshot)).difference(away)
+    if is_local(service) and serving and serving.isdisjoint(able):
+        patch = patch_command(service.key, {"spec": {"externalTrafficPolicy": "Cluster"}})
+        reason = f"externalTrafficPolicy is Local, and no host that can announce {ip} has its pod"
+        return reason, (Step("let hosts pass clients on:", patch), Step(f"run a pod on {able[0]}"))
+    return None
 
 
 def _external_problem(service: Service, snapshot: Snapshot) -> _Problem:
@@ -105,6 +144,8 @@ def _unannounced(service: Service, snapshot: Snapshot, step: Step | None = None)
     An address of `lb_pool` may work all the same, through a route that somebody has set by hand.
     """
     addresses = tuple(held_addresses(service))
+    if found := next(filter(None, (_unserved(service, ip, snapshot) for ip in addresses)), None):
+        return found
     for node in snapshot.list(Node):
         network = get_condition(node.status.conditions, "NetworkUnavailable")
         if network is None or network.reason != "PeersNotReached":

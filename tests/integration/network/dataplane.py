@@ -15,6 +15,7 @@ from edgek.api.apps import Endpoint, EndpointConditions, EndpointPort, EndpointS
 from edgek.api.codec import structure
 from edgek.api.core import Node, NodeSpec, Service, ServicePort, ServiceSpec
 from edgek.api.decoding.decode import admit
+from edgek.api.kinds.node import ON_NETWORKS
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec, PodStatus
@@ -97,7 +98,8 @@ class Board:
 
     def report(self, part, *, ok, reason="", message="", blocking=True, facts=None):
         self.lines[part] = (ok, reason, message)
-        self.history.append(reason)
+        if part != ON_NETWORKS:
+            self.history.append(reason)
 
     def report_announced(self, announced):
         self.announced = announced

@@ -18,7 +18,6 @@ from edgek.agent.clustering import (
 )
 from edgek.api.cluster import Member, MemberSpec
 from edgek.api.codec import unstructure
-from edgek.api.core import Node
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Alone, Peer, State, View
@@ -29,6 +28,8 @@ from edgek.config import Config
 from edgek.controllers.runtime.sharding import eligible_owners
 from edgek.network.external import announcers
 from tests.fakes.store import MemoryStore
+from tests.support.benches.controllerkit import Bench
+from tests.support.objects.memberkit import node
 
 
 def peer(name: str, node_id: str = "", **more) -> Peer:
@@ -68,9 +69,10 @@ def test_a_removed_host_decides_and_announces_nothing_for_as_long_as_nobody_answ
     membership.follow(source)
 
     def acts() -> tuple[bool, bool]:
-        nodes = [Node(metadata=ObjectMeta(name="a"))]
+        bench = Bench()
+        bench.commit(node("a"))
         view = membership.view
-        return "a" in eligible_owners(view), "a" in announcers(nodes, {}, view)
+        return "a" in eligible_owners(view), "a" in announcers(bench.snapshot, view)
 
     membership.hear_removed("c")  # who has not heard yet that it has joined anew
     source.show(peer("a"), peer("b", state=State.DEAD))

@@ -7,11 +7,14 @@ import json
 from functools import partial
 from itertools import combinations
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
 from edgek.api.core import Service
 from edgek.api.decoding.decode import admit
+from edgek.api.kinds.addresspool import address_span
+from edgek.api.kinds.node import ON_NETWORKS
 from edgek.api.kinds.service import SHARING_KEYS, held_addresses, requested_addresses
 from edgek.api.levels import ANNOTATION, LEVEL
 from edgek.api.meta import ObjectKey
@@ -21,9 +24,13 @@ from edgek.cluster.gossip.messages import Alive
 from edgek.cluster.store.api import Apply, Replace
 from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.runtime.sharding import CATCH_UP_S
+from edgek.network.external import announced
+from edgek.network.links import route_reconciler
+from edgek.network.links.announce import uplink
 from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.nftables.render import follows_pods, ready_nodes
 from edgek.network.pools import Pool
+from edgek.network.route_plan import Interface
 from tests.simulation.cluster import agent as cluster_agent
 from tests.simulation.cluster.trials import _apply, _fair
 from tests.simulation.cluster.world import small_limits
@@ -32,6 +39,7 @@ from tests.support.objects import compose
 
 STEP_S = 0.25
 POOL = "192.0.2.200/29"
+LAN, ELSEWHERE = Interface(2, "192.0.2.1/24", "eth0"), Interface(2, "198.51.100.1/24", "eth0")
 
 
 class Devices:
@@ -39,9 +47,11 @@ class Devices:
 
     def __init__(self):
         self.addresses = frozenset()
+        self.uplinks = (LAN,)
+        self.is_older = False  # Its agent neither reports networks nor reads them.
 
-    def apply(self, addresses, _uplinks, pool, **_):
-        self.addresses = frozenset(address for address in addresses if address in Pool(pool))
+    def apply(self, addresses, uplinks, pool, **_):
+        self.addresses = frozenset(a for a in addresses if a in Pool(pool) and uplink(a, uplinks))
         return ()
 
     def standing(self):
@@ -56,8 +66,11 @@ class Announcing:
         desired = SimpleNamespace(set_externals=lambda _: None)
         plane = SimpleNamespace(desired=desired, health=SimpleNamespace())
         self.routes = RouteReconciler(agent.config, agent.cache, None, plane)
-        self.routes._announcer, self.routes._peers = devices, SimpleNamespace(interfaces=tuple)
-        self.routes.behind = True
+        self.devices = self.routes._announcer = devices
+        self.routes._peers = SimpleNamespace(
+            interfaces=lambda: devices.uplinks, ipv6_networks=tuple
+        )
+        self.routes.behind, self.reported = True, None
 
     def keep(self):
         agent, routes = self.agent, self.routes
@@ -70,11 +83,26 @@ class Announcing:
             slices = owned_slices(service, agent.snapshot)
             nodes = ready_nodes(slices, agent.view.is_live) if follows_pods(service) else None
             routes.note(service.key, held_addresses(service), nodes)
-        routes._keep_announcements(agent.view, self.first)
+        routes._read_uplinks()
+        if self.devices.is_older:
+            with patch.object(route_reconciler, "devices_near", lambda *_: {}):
+                routes._keep_announcements(agent.view, self.first)
+        else:
+            routes._keep_announcements(agent.view, self.first)
+            if self.reported != routes.networks:
+                self.reported = routes.networks
+                agent.board.report(ON_NETWORKS, ok=True, facts=routes.networks)
+                agent.wake()
         self.first = False
         if agent.board.announced != routes.claims:
             agent.board.report_announced(routes.claims)
             agent.wake()
+
+
+def record_level(agent, level):
+    member = agent.store.get(key := ObjectKey("Member", "", agent.name))
+    meta = {**member["metadata"], "annotations": {ANNOTATION: str(level)}}
+    agent.commit(Replace(key, {**member, "metadata": meta}, base=member), who="agent")
 
 
 class Lan:
@@ -83,9 +111,7 @@ class Lan:
         self.devices = {name: Devices() for name in self.world.machines}
         self.tasks = {}
         for agent in self.world.agents:  # As `peers.levels` does.
-            member = agent.store.get(key := ObjectKey("Member", "", agent.name))
-            meta = {**member["metadata"], "annotations": {ANNOTATION: str(LEVEL)}}
-            agent.commit(Replace(key, {**member, "metadata": meta}, base=member), who="agent")
+            record_level(agent, LEVEL)
         doc = {
             "apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool",
             "metadata": {"name": "lan"}, "spec": {"addresses": [POOL]},
@@ -208,3 +234,48 @@ def test_a_projects_own_address_needs_no_pool_and_is_on_the_host_of_its_pod(lan)
     world.start(world.machines["n1"])
     lan.run(60)
     assert lan.carriers() == {address: ["n1"]}
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_addresses_stay_with_the_hosts_on_their_network(lan):
+    world = lan.world
+    far, first, second = world.rng.sample(sorted(lan.devices), 3)
+    lan.devices[far].uplinks = (ELSEWHERE,)
+    for n in range(8):
+        balancer(world.agents[0], f"s{n}", 80)
+    lan.run(10)
+    assert all(map(held_addresses, lan.services()))
+    lan.cut_power(first)
+    lan.run(world.rng.uniform(20, 40))
+    assert list(lan.carriers().values()) == [[second]] * 8
+    world.start(world.machines[first])
+    lan.run(20, unchanged=True)
+    lan.devices[far].uplinks, lan.devices[second].uplinks = (LAN,), (ELSEWHERE,)
+    lan.run(10)
+    assert len(lan.services()) == len(lan.carriers()) == 8
+
+
+@pytest.mark.parametrize("seed", seeds(3))
+def test_the_last_upgrade_finds_a_host_for_dead_addresses_and_moves_no_other(lan):
+    world = lan.world
+    far, older = world.rng.choice(sorted(lan.devices)), world.rng.choice(sorted(lan.devices))
+    lan.devices[far].uplinks, lan.devices[older].is_older = (ELSEWHERE,), True
+    record_level(world.machines[older].agent, 6)
+    lan.run(5)
+    pool = Pool((address_span(POOL),)).addresses("IPv4")
+    dead = announced(pool, far, frozenset(lan.devices))
+    for n in range(8):
+        balancer(world.agents[0], f"s{n}", 80)
+    lan.run(10)
+    working = lan.carriers()
+    assert dead
+    assert [len(names) for names in working.values()] == [1] * (8 - len(dead))
+    world.upgrade(world.machines[older], 3)
+    lan.run(1, unchanged=True)
+    lan.devices[older].is_older = False
+    lan.run(world.rng.uniform(4, 10), unchanged=True)
+    record_level(world.machines[older].agent, LEVEL)
+    for _ in range(int(30 / STEP_S)):
+        lan.run(STEP_S)
+        assert {address: lan.carriers().get(address) for address in working} == working
+    assert len(lan.services()) == len(lan.carriers()) == 8

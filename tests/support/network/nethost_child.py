@@ -21,6 +21,7 @@ import trio
 import trio.testing
 
 from edgek.api.codec import structure_lenient, unstructure_part
+from edgek.api.kinds.node import ON_NETWORKS
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
@@ -127,7 +128,8 @@ class Board:
         self.announced = {address: str(epoch) for address, epoch in announced.items()}
 
     def report(self, part, **said) -> None:
-        self.said = said
+        if part != ON_NETWORKS:
+            self.said = said
 
 
 def serve(namespace: str, line: socket.socket, name: str, changes: str) -> None:

@@ -9,14 +9,25 @@ from attrs import evolve
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from edgek.api import levels
 from edgek.api.cluster import Member
-from edgek.api.core import Node, NodeAddress
+from edgek.api.codec import unstructure
+from edgek.api.core import Node, NodeAddress, NodeStatus
+from edgek.api.kinds.node import ON_NETWORKS, WIRELESS
 from edgek.api.machinery.dualstack import IPV6
 from edgek.api.meta import Condition, ObjectMeta
+from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Peer, State, View
 from edgek.errors import Invalid
 from edgek.network.blocks import POOL_MAX, address_spans
-from edgek.network.external import EXCLUDED, announced, announcers, claim, heeds_claims
+from edgek.network.external import (
+    EXCLUDED,
+    announced,
+    announcers,
+    claim,
+    devices_near,
+    heeds_claims,
+)
 from edgek.network.links.announce import device_of, is_ours
 from edgek.network.nftables.headers import surrogate
 
@@ -27,6 +38,18 @@ def node(name: str, *addresses: str, **labels: str) -> Node:
     made = Node(metadata=ObjectMeta(name=name, labels=labels))
     shown = tuple(NodeAddress(type="InternalIP", address=a) for a in addresses)
     return evolve(made, status=evolve(made.status, addresses=shown))
+
+
+def snapshot_of(*objects):
+    cache = Cache()
+    for obj in objects:
+        cache._put(obj.key, unstructure(obj))
+    return cache.snapshot
+
+
+def on_networks(name: str, networks: dict[str, str]) -> Node:
+    condition = Condition(type=ON_NETWORKS, status="True", facts={**networks, WIRELESS: ""})
+    return evolve(node(name), status=NodeStatus(conditions=(condition,)))
 
 
 def broken(name: str) -> Node:
@@ -83,19 +106,19 @@ def test_claims_count_only_if_every_announcer_knows_them(other):
 
 def test_who_may_announce() -> None:
     witness = Member(metadata=ObjectMeta(name="n3"))
-    members = {"n3": evolve(witness, spec=evolve(witness.spec, witness=True))}
     nodes = (node("n1"), node("n2", **{EXCLUDED: ""}), node("n3"), broken("n4"), node("n5"))
-    assert announcers(nodes, members, None) == {"n1", "n5"}
+    snapshot = snapshot_of(*nodes, evolve(witness, spec=evolve(witness.spec, witness=True)))
+    assert announcers(snapshot, None) == {"n1", "n5"}
     dead = Peer(name="n5", node_id="5", state=State.DEAD)
-    assert announcers(nodes, members, View(me="n1", peers={"n5": dead})) == {"n1"}
+    assert announcers(snapshot, View(me="n1", peers={"n5": dead})) == {"n1"}
     # who gets no objects is still heard on the segment: he and the others must choose alike
     n1, n5 = (Peer(name=n, node_id=n) for n in ("n1", "n5"))
     adrift = {"n1": n1, "n5": evolve(n5, adrift=True)}
     for me in adrift:
-        assert announcers(nodes, members, View(me=me, peers=adrift)) == {"n1"}
+        assert announcers(snapshot, View(me=me, peers=adrift)) == {"n1"}
     both = {name: evolve(peer, adrift=True) for name, peer in adrift.items()}
     for me in both:
-        assert announcers(nodes, members, View(me=me, peers=both)) == {"n1", "n5"}
+        assert announcers(snapshot, View(me=me, peers=both)) == {"n1", "n5"}
 
 
 def test_an_address_of_ipv6_is_announced_by_who_has_one() -> None:
@@ -104,8 +127,31 @@ def test_an_address_of_ipv6_is_announced_by_who_has_one() -> None:
         node("n2", "192.0.2.2", "2001:db8::2"),
         node("n3", "192.0.2.3", "2001:db8::3", **{EXCLUDED: ""}),
     )
-    assert announcers(nodes, {}, None) == {"n1", "n2"}
-    assert announcers(nodes, {}, None, IPV6) == {"n2"}
+    snapshot = snapshot_of(*nodes)
+    assert announcers(snapshot, None) == {"n1", "n2"}
+    assert announcers(snapshot, None, IPV6) == {"n2"}
+
+
+@pytest.mark.parametrize(
+    ("address", "level", "devices"),
+    [
+        ("192.0.2.200", 7, {"n1": "eth0", "n2": "", "n3": ""}),
+        ("192.0.2.9", 7, {"n1": "eth1", "n2": "", "n3": ""}),
+        ("2001:db8::200", 7, {"n1": "", "n2": "eth0", "n3": ""}),
+        ("203.0.113.1", 7, {"n1": "", "n2": "", "n3": ""}),
+        ("192.0.2.200", 6, {}),
+    ],
+)
+def test_which_device_of_each_host_is_on_an_addresss_network(address, level, devices) -> None:
+    """n3 has only an address without a network, as in some clouds, and n4 has not reported."""
+    snapshot = snapshot_of(
+        on_networks("n1", {"192.0.2.0/24": "eth0", "192.0.2.0/28": "eth1"}),
+        on_networks("n2", {"198.51.100.0/24": "eth0", "2001:db8::/64": "eth0"}),
+        on_networks("n3", {}),
+        node("n4"),
+        Member(metadata=ObjectMeta(name="n4", annotations={levels.ANNOTATION: str(level)})),
+    )
+    assert devices_near(address, snapshot) == devices
 
 
 def test_nobody_may_and_nothing_is_announced() -> None:

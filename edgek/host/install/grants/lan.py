@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 
 from edgek.api.grant import Grant, host_command
+from edgek.host.facts.address import DEVICES, is_wireless
 from edgek.host.install.grants.base import GrantType
 from edgek.host.install.system import InstallError
 
-DEVICES = Path("/sys/class/net")
 _ETHERNET = "1"
 
 
@@ -19,7 +18,7 @@ def _check(grant: Grant, _: Sequence[Grant]) -> None:
     if name not in known:
         raise InstallError(f"{name!r} is not one of this host's interfaces: {', '.join(known)}")
     device = DEVICES / name
-    if _is_wireless(device):
+    if is_wireless(device):
         raise InstallError(
             f"{name} uses Wi-Fi, where an access point drops the frames of a second MAC address. "
             "Connect this host by cable, or give the pod hostNetwork."
@@ -29,12 +28,6 @@ def _check(grant: Grant, _: Sequence[Grant]) -> None:
     if (device / "master").exists():
         master = (device / "master").resolve().name
         raise InstallError(f"{name} is a port of {master}; run: {host_command('lan', master)}")
-
-
-def _is_wireless(device: Path) -> bool:
-    """A bridge, bond or VLAN counts if it has only Wi-Fi below it."""
-    below = [_is_wireless(lower) for lower in device.glob("lower_*")]
-    return all(below) if below else any((device / n).exists() for n in ("wireless", "phy80211"))
 
 
 LAN = GrantType(
