@@ -73,7 +73,6 @@ def test_a_death_moves_only_what_the_dead_one_had() -> None:
     assert before < after
 
 
-@settings(deadline=None, derandomize=True)
 @given(st.lists(st.frozensets(st.sampled_from(["n1", "n2", "n3"]), min_size=1)))
 def test_an_address_moves_only_when_its_host_goes(history):
     """A host that is away leaves its stale claim behind, and returns without the address."""

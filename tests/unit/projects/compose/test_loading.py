@@ -2,7 +2,7 @@
 
 import pytest
 import yaml
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from edgek.errors import Invalid
@@ -319,7 +319,6 @@ def test_a_small_file_cannot_expand_without_limit():
 SERVICE_KEYS = sorted(keys.PROJECT["services"]["*"])
 
 
-@settings(derandomize=True, deadline=None, database=None)
 @given(st.sampled_from(SERVICE_KEYS), VALUES, VALUES, TEXTS)
 def test_any_value_loads_or_is_refused_with_a_place(key, first, second, env):
     base, override = (
@@ -334,7 +333,6 @@ def test_any_value_loads_or_is_refused_with_a_place(key, first, second, env):
     assert all(each.file.startswith("shop/") and each.line for each in problems)
 
 
-@settings(derandomize=True, deadline=None, database=None)
 @given(TEXTS)
 def test_doubled_dollars_keep_any_text(text):
     written = yaml.safe_dump({"services": {"web": {"image": "a", "user": text.replace("$", "$$")}}})

@@ -2,7 +2,7 @@
 
 import pytest
 import yaml
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from edgek.errors import Invalid
@@ -164,7 +164,6 @@ DOCUMENTS = mappings(
 ).map(lambda doc: yaml.safe_dump(doc).replace(": null", ": !reset null"))
 
 
-@settings(derandomize=True, deadline=None, database=None)
 @given(DOCUMENTS, DOCUMENTS, st.sampled_from(Purpose))
 def test_any_files_that_name_each_other_load_or_are_refused_with_a_place(text, other, purpose):
     try:
