@@ -78,10 +78,11 @@ def site(boot) -> Site:
             host.run(grant)
         return host
 
-    def follow(command: str) -> None:
+    def follow(command: str) -> list[str]:
         done = server.attempt(command)
-        for step in re.findall("sudo (ufw .*)", done.stdout + done.stderr):
-            server.run(step)
+        steps = re.findall(r"sudo (ufw .*?)(?= &&|\. |$)", done.stdout + done.stderr, re.M)
+        server.run("\n".join(steps))
+        return steps
 
     with ThreadPoolExecutor() as pool:
         server, cart, bench = pool.map(installed, ("server", "cart", "bench"))
@@ -92,7 +93,7 @@ def site(boot) -> Site:
         assert not ALARM.search(joined), joined
     server.run("edgek label node bench edgek.dev/part-time=true")
     server.run("edgek apply -f -", pod_paths.WEB)
-    follow("edgek doctor")
+    until(lambda: not follow("edgek doctor"), "the doctor has no more steps", PATIENCE_S)
     assert "deny (incoming)" in server.run("ufw status verbose")
     for host in (server, cart):
         assert "-P FORWARD DROP" in host.run("systemctl is-active docker; iptables -S FORWARD")
