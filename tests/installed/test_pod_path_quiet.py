@@ -30,7 +30,7 @@ from tests.support.polling import until, until_equal
 MINUTES = int(os.environ.get("EDGEK_WIFI_MINUTES", "10"))
 pytestmark = [pytest.mark.long, pytest.mark.timeout(60 * MINUTES + 900)]
 
-ALARM = re.compile(r"cannot reach pods|lose large packets|\(pods: ")
+ALARM = re.compile("cannot reach pods|lose large packets|no-path|loses-large-packets")
 GROUP, PORT = "239.255.0.1", 7400
 ROBOTS = f"""
 apiVersion: v1
