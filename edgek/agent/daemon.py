@@ -104,6 +104,7 @@ from edgek.util.systemd import (
 )
 
 if TYPE_CHECKING:
+    from edgek.agent.path_probes import PathProber
     from edgek.autoscaling.task import Loops
     from edgek.controllers.certificates.task import Jobs
     from edgek.host.runtime.interface import Runtime
@@ -255,6 +256,7 @@ class _Agent:
         self.membership = LiveMembership(
             Peer(name=name, node_id=node_id, level=LEVEL, witness=config.witness, since_s=now)
         )
+        self.paths = OnDemand(self._build_path_prober)
         self.pods_started = trio.Event()
         self.on_stop: list[StopHook] = []
 
@@ -359,6 +361,7 @@ class _Agent:
                 volumes=self._volumes,
                 autoscaling=self._loops,
                 tags=self.tags.get,
+                pod_paths=(lambda s: self.paths.get().ask(s)) if self.config.network else None,
             )
         return context
 
@@ -432,6 +435,16 @@ class _Agent:
             dns.run, config, cache, self.fdstore, membership, prefix, self.health
         )
         await workers.start(http.run, config, cache, self.health, host_ports, prefix)
+        workers.start_soon(self._probe_paths)
+
+    async def _probe_paths(self) -> None:
+        assert self.report.dataplane is not None
+        await (await self.paths.wait(self.tasks.started.wait)).run(self.report.dataplane)
+
+    def _build_path_prober(self) -> PathProber:
+        from edgek.agent.path_probes import PathProber
+
+        return PathProber(self.cluster)
 
     async def _may_announce(self, current: trio.Event) -> None:
         """Wait until the store is recent enough to say which addresses this host carries."""

@@ -85,6 +85,7 @@ class Context:
     volumes: Callable[[], Awaitable[NodeVolumes]] | None = None
     autoscaling: Callable[[], Awaitable[Autoscaling]] | None = None
     tags: Callable[[], Checker] | None = None  # A witness has none.
+    pod_paths: Callable[[float], Awaitable[Document]] | None = None  # `PathProber.ask`
     replicas: Callable[[], Replicas | None] = lambda: None  # None until there is a VolumeReplica
     port_obstacle: Callable[[Pod], str] = lambda _: ""  # why a new pod would wait on this node
     port: Port | None = None  # None if this agent has no TLS port

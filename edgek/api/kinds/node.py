@@ -39,6 +39,7 @@ LACKS_BYTES, LACKS_INODES = "Bytes", "Inodes"
 OLD_CONTAINERS_STOPPED, PROJECTS = "OldContainersStopped", "projects"
 STORES_EQUAL = "StoresEqual"  # only while this store differs from another member's
 NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries
+PODS_REACH_PEERS = "PodsReachPeers"  # only while a probe of the path to another host's pods fails
 MANIFESTS_APPLIED = "ManifestsApplied"
 MANIFEST_PENDING = "ManifestPending"  # its reason while the file is only waiting
 PART_TIME = "edgek.dev/part-time"  # a label: "true" if the host is switched off on purpose at times

@@ -65,7 +65,8 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
         admission = cluster.post(client, "join", {"token": token, "mode": mode, "name": name})
     finally:
         live.clear()
-    now = _wait(client, admission, live, Deadline(timeout_s))
+    deadline = Deadline(timeout_s)
+    now = _wait(client, admission, live, deadline)
     live.clear()
     output.write(
         f"joined cluster {admission['cluster']} as {admission['node']}: "
@@ -78,6 +79,9 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
             f"the volumes of {', '.join(dropped)} stay on this host; `edgek volume trash` lists "
             "those that the cluster has no claim for\n"
         )
+    with suppress(Failure), closing(Client()) as client:  # The host has joined in any case.
+        for path in cluster.probe_paths(client, max(1.0, deadline.left_s)).values():
+            output.write("\n".join(path["message"]) + "\n")
 
 
 def _warn_of_restore_points(client: Client) -> None:

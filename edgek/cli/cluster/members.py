@@ -67,10 +67,11 @@ def _show(response: dict[str, Any], form: str) -> None:
         return
     head = ("NAME", "STATE", "ADDRESS", "SINCE")
     more = ("INCARNATION", "RTT", "VERSION", "NODE ID", "ADMITTED BY", "LEVEL")
-    rows: list[tuple[str, ...]] = [(*head, *more) if form == "wide" else head]
+    rows: list[tuple[str, ...]] = [(*head, *more * (form == "wide"), "POD PATH")]
     for row in response["members"]:
         shown = row | {"state": "off"} if row["name"] in response.get("off", ()) else row
-        rows.append(_cells(shown, response["me"]) + (_more(row) if form == "wide" else ()))
+        cells = _cells(shown, response["me"]) + (_more(row) if form == "wide" else ())
+        rows.append((*cells, row.get("podPath", {}).get("state", "-")))
     output.write(output.table(rows))
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote
@@ -107,6 +107,9 @@ def add(
     console = Terminal()
     name = node_add.add(destination, found, name, flags, console)
     console.say(f"node {name} is ready")
+    with suppress(Failure):  # The host has joined in any case.
+        if path := cluster.probe_paths(Client()).get(name):
+            console.say("\n".join(path["message"]))
 
 
 def _replace(chosen: Options, form: str) -> None:

@@ -137,12 +137,18 @@ def _ask_agent(socket: str) -> list[Finding]:
     timer.start()
     try:
         report = cluster.get(client, "status")
-        found = [*_damaged_images(report), *_verdict(report)]
+        found = []
         with suppress(Failure):  # Only an administrator may list the members.
-            if packages.lacks_rsync(cluster.get(client, "membership")):
+            if packages.lacks_rsync(listed := cluster.get(client, "membership")):
                 fix = packages.install_command([packages.RSYNC])
-                found.insert(0, Finding("packages", WARNING, packages.RSYNC_REASON, (fix,)))
-        return found
+                found.append(Finding("packages", WARNING, packages.RSYNC_REASON, (fix,)))
+            if any("podPath" in member for member in listed["members"]):
+                timer.cancel()  # The agent answers, and a broken path takes longer to confirm.
+                for path in cluster.probe_paths(client).values():
+                    if path["state"] not in ("ok", "not-run"):
+                        found.append(Finding("peers", WARNING, " ".join(path["message"]), ()))
+                report = cluster.get(client, "status")
+        return [*found, *_damaged_images(report), *_verdict(report)]
     finally:
         timer.cancel()
         client.close()

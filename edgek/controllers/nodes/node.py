@@ -35,6 +35,7 @@ from edgek.api.kinds.node import (
     NAMES_RESOLVE,
     OLD_CONTAINERS_STOPPED,
     ON_NETWORKS,
+    PODS_REACH_PEERS,
     ROUTES_SERVED,
     STORES_EQUAL,
     NodeDevice,
@@ -66,6 +67,7 @@ from edgek.host.facts.health import (
     MEMORY,
     MULTICAST,
     NETWORK,
+    PATHS,
     PIDS,
     ROOM,
     RUNTIME,
@@ -228,6 +230,7 @@ def _with_reports(status: NodeStatus, health: HealthRegistry, now: float) -> Nod
         MULTICAST_COPIED: parts.get(MULTICAST, PartHealth(ok=True)),
         DISKS_HAVE_ROOM: parts.get(ROOM),
         OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
+        PODS_REACH_PEERS: parts.get(PATHS, PartHealth(ok=True)),
         STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }
     for type_, report in problems.items():

@@ -171,6 +171,7 @@ class RouteReconciler:
         health = self._plane.health
         health.encrypted = 0  # until it stands
         problems = (*want.problems, *self._peers.apply(want, source=gateway(block)))
+        self._plane.routed = self._around, want.routes
         health.encrypted = sum(r.how is How.ENCRYPTED for r in want.routes)
         required = self._config.encryption is Encryption.REQUIRE
         health.plain = (*([why] if why and not required else ()), *want.plain)

@@ -7,7 +7,7 @@
                                        firewalls that would block the join
     DELETE tokens/ID                   revokes it
     POST   join                        {"token", "mode": "" | "import" | "discard", "name"}
-    GET    membership                  members as gossip sees them
+    GET    membership[?probe=SECONDS]  members as gossip sees them, and the paths to their pods
     GET    removals/NAME               the data that removing a node would strand
     POST   removals/NAME               {"force": bool} removes a node
     GET    removals/NAME/successor     what names a dead or removed node
@@ -38,7 +38,7 @@ from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_t
 from edgek.server.routes import Route, not_allowed
 
 TTL_S_DEFAULT = 86_400
-JOINED_S_MAX = 30  # Clients give up on an agent that is silent for a minute.
+JOINED_S_MAX, PROBE_S_MAX = 30, 45  # Clients give up on an agent that is silent for a minute.
 
 
 async def serve(context: Context, route: Route, request: Request) -> Answer:
@@ -60,7 +60,12 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return Reply.json(cluster.describe())
         case "GET", "membership", ():
             off = sorted(part_time.absent(context.cache.snapshot))
-            return Reply.json({**cluster.members(trio.current_time()), "off": off})
+            asked_s = max(0, min(request.query.integer("probe") or 0, PROBE_S_MAX))
+            paths = await context.pod_paths(asked_s) if context.pod_paths else {}
+            listed = cluster.members(trio.current_time())
+            for row in (row for row in listed["members"] if row["name"] in paths):
+                row["podPath"] = paths[row["name"]]
+            return Reply.json({**listed, "off": off})
         case _, "tokens", rest:
             return await _tokens(cluster, context.config, method, rest, request)
         case "POST", "join", ():

@@ -43,6 +43,7 @@ from edgek.server.statuses import of_error, warning_headers
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers.describe import describe
 from edgek.util import memory
+from edgek.util.humanize import ago
 from edgek.util.timeslice import TimeSlice, pause_after
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ if TYPE_CHECKING:
 
 STATUS_INTERVAL_S = 0.2  # `status?watch=true` collects changes for at least this long.
 STATUS_INTERVAL_MAX_S = 2.0
+PROBE_S = 2.0  # `why` waits this long for a new probe of the pods' paths.
 STATUS_QUIET_S = 5.0  # It also checks this often, because time alone can make objects Unsettled.
 
 
@@ -343,7 +345,12 @@ async def explanation(
     context: Context, request: Request, kind: Kind, key: ObjectKey
 ) -> dict[str, Any]:
     """The document of `why`. Raises NotFound."""
+    ask = context.pod_paths if kind.name == "Node" else None
+    paths = await ask(PROBE_S if "/why/" in request.path else 0) if ask else {}
     answer = insight.why(context, kind, key)
+    for path in (it for n, it in paths.items() if key.name in (n, context.config.node_name)):
+        age = "" if (s := path["ageSeconds"]) is None else f" The last probe was {ago(s)} ago."
+        answer["lines"].append(path["message"][0] + age)
     answer["lines"] += await insight.host_path_warnings(context, request, key)
     if kind.cls in AUTOSCALERS:
         from edgek.server import autoscaling

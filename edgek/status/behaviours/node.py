@@ -22,6 +22,7 @@ from edgek.api.kinds.node import (
     OLD_CONTAINERS_STOPPED,
     PART_TIME,
     PATH,
+    PODS_REACH_PEERS,
     PROJECTS,
     STORES_EQUAL,
 )
@@ -111,7 +112,12 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             reason = f"degraded: {ready.message}"
             verdict = Settled(UNSETTLED, reason, since_s, remedy=_doctor(name))
         verdict = verdict or Settled(SETTLED, ready.message or "ready", since_s)
-        return evolve(verdict, warnings=tuple(_warnings(node, snapshot)))
+        verdict = evolve(verdict, warnings=tuple(_warnings(node, snapshot)))
+        if failed := get_condition(node.status.conditions, PODS_REACH_PEERS):
+            from edgek.status.explain import paths
+
+            return paths.with_faults(verdict, name, failed, snapshot)
+        return verdict
     if ready.reason == "AgentStarting" and since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     short = get_condition(node.status.conditions, "DiskPressure")

@@ -1,0 +1,49 @@
+"""Decides when the pods' path to another host is probed, and when a fault is told. Pure."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from edgek.util.classes import define
+
+OK, NOT_RUN, RETRYING = NO_FAULT = "ok", "not-run", "retrying"
+NO_PATH, NAT, LOSES_LARGE = "no-path", "nat", "loses-large-packets"
+ROUND_S = 540.0  # for each working path; with the retries, that is ten minutes
+CONFIRM_S, CONFIRM_PROBES = 30.0, 3  # A fault is told after this time, if so many probes agree.
+RETRY_S_MIN, RETRY_S_MAX = 2.0, 45.0  # Between these, the pause is a tenth of the fault's age.
+
+
+class Path(NamedTuple):
+    """The route to a peer's pods, and what is known of it. Its words are a fact of the Node."""
+
+    block: str
+    here: str  # this host's address
+    there: str
+    port: str  # of the tunnel or of WireGuard; "" for a direct route
+    state: str = NOT_RUN
+    pod: str = ""  # the address of a pod that did not answer either
+    mtu: str = ""  # for the hosts' devices, if large packets are lost
+
+
+@define(eq=False)
+class Record:
+    route: Path
+    told: Path
+    probed_at: float = 0.0
+    _failures: tuple[str, ...] = ()  # the latest states since the path last worked
+    _failing_since: float = 0.0
+
+    def note(self, found: Path, began: float, now: float, paths: int) -> float:
+        """Take a probe's result, and return the pause until the next. RETRYING proves nothing."""
+        self.probed_at = now
+        if found.state == OK:
+            self.told, self._failures = found, ()
+            return ROUND_S * paths
+        if not self._failures:
+            self.told, self._failing_since = found._replace(state=RETRYING), began
+        self._failures = (*self._failures, found.state)[-CONFIRM_PROBES:]
+        age_s = now - self._failing_since
+        agree = self._failures.count(found.state) == CONFIRM_PROBES
+        if agree and age_s >= CONFIRM_S and found.state != RETRYING:
+            self.told = found
+        return min(max(age_s / 10, RETRY_S_MIN), RETRY_S_MAX)
