@@ -142,7 +142,7 @@ def _ask_agent(socket: str) -> list[Finding]:
             if packages.lacks_rsync(listed := cluster.get(client, "membership")):
                 fix = packages.install_command([packages.RSYNC])
                 found.append(Finding("packages", WARNING, packages.RSYNC_REASON, (fix,)))
-            if any("podPath" in member for member in listed["members"]):
+            if any("podPath" in member for member in listed.get("members", ())):
                 timer.cancel()  # The agent answers, and a broken path takes longer to confirm.
                 for path in cluster.probe_paths(client).values():
                     if path["state"] not in ("ok", "not-run"):
