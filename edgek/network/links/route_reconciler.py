@@ -21,6 +21,7 @@ from edgek.cluster.security.wirekey import verified_offer
 from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
 from edgek.host.facts.address import DEVICES, is_held, is_wireless, node_address
+from edgek.network import route_plan
 from edgek.network.blocks import address_spans
 from edgek.network.external import (
     Claims,
@@ -40,16 +41,7 @@ from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, announceable
-from edgek.network.route_plan import (
-    How,
-    Interface,
-    Neighbour,
-    Offer,
-    Route,
-    inner,
-    neighbours,
-    plan,
-)
+from edgek.network.route_plan import How, Interface, Neighbour, Offer, Route
 
 
 class RouteReconciler:
@@ -154,7 +146,7 @@ class RouteReconciler:
             self._read_uplinks()
         key, why = self._encrypt(block)
         own, self.missing = self._own_address(view)
-        want = plan(
+        want = route_plan.plan(
             self._around,
             encryption=self._config.encryption,
             own_key=key,
@@ -202,7 +194,7 @@ class RouteReconciler:
         if self._wg_config is None or self._wg_link is None:
             return "", ""
         try:
-            self._wg_link.bring_up(inner(block))
+            self._wg_link.bring_up(route_plan.inner(block))
         except NetworkUnavailable as e:
             self._wg_config.offered.publish(None)
             required = self._config.encryption is Encryption.REQUIRE
@@ -218,7 +210,7 @@ class RouteReconciler:
         # Without encryption no offer is looked at: checking one loads `cryptography`.
         offered = _offered if self._wg_config is not None else lambda _: None
         pods = config.pod_cidr
-        return tuple(neighbours(config.node_name, members, nodes, view, pods, offered))
+        return tuple(route_plan.neighbours(config.node_name, members, nodes, view, pods, offered))
 
     def _keep_announcements(self, view: View | None, first: bool) -> tuple[Unannounced, ...]:
         """A host without LoadBalancers, which never had one, asks the kernel nothing."""
