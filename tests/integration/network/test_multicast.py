@@ -6,6 +6,7 @@ import contextlib
 import select
 import socket
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,9 +20,10 @@ from edgek.network.nftables import encoder
 from edgek.network.nftables.expressions import Duplicate
 from edgek.network.nftables.kernel import KernelTable
 from edgek.network.teardown import teardown
+from tests.support.network import firewalls
 from tests.support.network.nethost_child import ToldCache
-from tests.support.network.nethosts import introduce, lan, meet, member, routed
-from tests.support.network.netns import Namespace, skip_unless_possible
+from tests.support.network.nethosts import fits, introduce, lan, meet, member, routed
+from tests.support.network.netns import Echo, Namespace, skip_unless_possible
 from tests.support.polling import until
 from tests.unit.network.test_multicast import grouped, guard_of
 
@@ -51,13 +53,13 @@ def _possible():
 class Site:
     """The pods `talker`, `near` and `far` share a network, and `outside` is in another."""
 
-    def __init__(self, hosts, stack):
-        self.hosts, self.ears, self.addresses = hosts, {}, {}
+    def __init__(self, hosts, stack, reachable=("near", "far")):
+        self.hosts, self.ears, self.addresses, pods = hosts, {}, {}, {}
         self.set_level(levels.LEVEL)
         places = {"talker": "n1", "near": "n1", "far": "n2", "outside": "n2"}
         for number, (name, node) in enumerate(places.items(), 2):
             pod, address = hosts[node].pod(number)
-            self.addresses[name] = address
+            pods[name], self.addresses[name] = pod, address
             ear = self.ears[name] = stack.enter_context(pod.socket(socket.SOCK_DGRAM))
             ear.bind(("", PORT))
             membership = socket.inet_aton(GROUP) + bytes(4)
@@ -70,6 +72,10 @@ class Site:
             spec, status = {"nodeName": node, "containers": []}, {"podIP": address}
             doc = {"apiVersion": "v1", "kind": "Pod", "metadata": meta}
             self.put(doc | {"spec": spec, "status": status})
+        for name in reachable:  # A new link may lose its first packets.
+            echo = Echo(pods[name], self.addresses[name], 8080, name)
+            stack.callback(echo.close)
+            until(partial(fits, pods["talker"], self.addresses[name], 100), f"{name} answers")
 
     def put(self, *docs):
         for host in self.hosts.values():
@@ -155,7 +161,7 @@ def test_an_encrypted_site_copies_only_within_a_host(mode, tmp_path):
             (tmp_path / name).mkdir()
             host.start(network_encryption=mode, state_dir=str(tmp_path / name), fake_wire=True)
         meet(hosts)
-        site = Site(hosts, stack)
+        site = Site(hosts, stack, reachable=["near"])
         site.forge(stranger, "far")
         site.forge(stranger, "talker")
         site.expect("near")
@@ -183,3 +189,17 @@ def test_a_kernel_that_refuses_is_named_and_keeps_no_old_rules(monkeypatch):
         world.put(grouped(4, "n1", "lab"))
         assert "nft_dup_ipv4" in table.keep(world, frozenset())
         assert not host.sh("nft list tables")
+
+
+@pytest.mark.long
+def test_copies_pass_ufw_with_its_defaults(tmp_path):
+    tree = firewalls.unpack(tmp_path)
+    with lan("n1", "n2") as hosts, contextlib.ExitStack() as stack:
+        introduce(hosts)
+        site = Site(hosts, stack)
+        for name, host in hosts.items():
+            (tmp_path / name).mkdir()
+            run = stack.enter_context(firewalls.shell(host.space, tree, tmp_path / name))
+            run(firewalls.START["ufw"])
+        site.expect("near", "far")
+        site.expect("talker", "near", "far", to=BROADCAST)
