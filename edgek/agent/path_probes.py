@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import trio
@@ -28,6 +29,7 @@ class PathProber:
     async def run(self, dataplane: Dataplane) -> None:
         dataplane.listen(lambda: self._changed.set())
         self._cluster.membership.listen(lambda _: self._changed.set())
+        report = partial(self._cluster.health.report, PATHS, blocking=False)
         async with trio.open_nursery() as nursery:
             while True:
                 (around, routes), here = dataplane.routed, self._cluster.address.address
@@ -42,8 +44,8 @@ class PathProber:
                     self._records[each.name] = record
                 told = {name: record.told for name, record in self._records.items()}
                 facts = {n: " ".join(it) for n, it in told.items() if it.state not in NO_FAULT}
-                message = facts and f"the probe fails for the pods of {', '.join(facts)}"
-                self._cluster.health.report(PATHS, ok=not facts, message=message or "", facts=facts)
+                text = f"the pods of {', '.join(facts)} do not answer" if facts else ""
+                report(ok=not facts, reason=text and "ProbeFailed", message=text, facts=facts)
                 self._changed = trio.Event()
                 await self._changed.wait()
 
@@ -57,7 +59,7 @@ class PathProber:
         def is_known(name: str) -> bool:
             if (record := self._records.get(name)) is None:
                 return trio.current_time() > began + ROUTE_S
-            return record.probed_at > began and record.told.state != RETRYING
+            return record.probed_at >= began and record.told.state != RETRYING
 
         with trio.move_on_after(seconds):
             while not all(map(is_known, self._peers())):  # noqa: ASYNC110  Only while a client waits.
@@ -73,7 +75,7 @@ class PathProber:
     async def _probe(self, name: str, peer: Peer, record: Record) -> None:
         while self._records.get(name) is record:
             began, placed = trio.current_time(), self._cluster.cache.snapshot.on_node(name)
-            pods = [pod.status.pod_ip or "" for pod in placed if is_ready(pod)]
+            asked, pods = self._asked, [pod.status.pod_ip or "" for pod in placed if is_ready(pod)]
             found = await try_path(record.route, pods, peer, self._cluster.config.dns_port)
             peer = self._cluster.membership.view.peers.get(name, peer)
             if found.state != OK and (peer.state is not State.ALIVE or peer.restarting):
@@ -81,4 +83,4 @@ class PathProber:
             pause_s = record.note(found, began, trio.current_time(), len(self._records))
             self._changed.set()
             with trio.move_on_after(pause_s):
-                await self._asked.wait()
+                await asked.wait()

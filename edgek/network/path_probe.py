@@ -35,7 +35,7 @@ class Record:
 
     def note(self, found: Path, began: float, now: float, paths: int) -> float:
         """Take a probe's result, and return the pause until the next. RETRYING proves nothing."""
-        self.probed_at = now
+        self.probed_at = began
         if found.state == OK:
             self.told, self._failures = found, ()
             return ROUND_S * paths

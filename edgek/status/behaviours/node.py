@@ -116,7 +116,7 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
         if failed := get_condition(node.status.conditions, PODS_REACH_PEERS):
             from edgek.status.explain import paths
 
-            return paths.with_faults(verdict, name, failed, snapshot)
+            return paths.with_faults(verdict, name, failed, snapshot, now)
         return verdict
     if ready.reason == "AgentStarting" and since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)

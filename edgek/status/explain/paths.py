@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from typing import Any
 
@@ -10,7 +11,7 @@ from edgek.api.kinds.node import PODS_REACH_PEERS, Node
 from edgek.api.meta import Condition, get_condition
 from edgek.api.steps import Command, Expanded, Step, Steps, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told
+from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told, seconds_since
 from edgek.network.path_probe import LOSES_LARGE, NAT, NOT_RUN, OK, RETRYING, Path, Record
 from edgek.util.classes import evolve
 from edgek.util.humanize import first_few
@@ -18,6 +19,8 @@ from edgek.util.humanize import first_few
 _RESTART = "in agent.toml on both hosts, and restart their agents"
 _VPN = f"connect the hosts by a VPN, set node_ip to the host's address in the VPN {_RESTART}"
 _UNFILTER = "turn off the check of source addresses for both hosts in the switch or the cloud"
+_PERMANENT = ", and add both to the hosts' network settings, since a boot undoes them"
+_PRIVATE = re.compile(r"(10|172\.(1[6-9]|2\d|3[01])|192\.168)\.")  # RFC 1918
 _PLAIN = {
     OK: "Pods on {} reach pods on {}.",
     NOT_RUN: "The path from pods on {} to pods on {} has not been probed yet.",
@@ -25,7 +28,9 @@ _PLAIN = {
 }
 
 
-def with_faults(verdict: Settled, name: str, failed: Condition, snapshot: Snapshot) -> Settled:
+def with_faults(
+    verdict: Settled, name: str, failed: Condition, snapshot: Snapshot, now: float
+) -> Settled:
     """Add a Node's faults to its verdict. Of two hosts that report each other, one tells it."""
     for peer in sorted(failed.facts.keys() - snapshot.presence.away.keys()):
         own, theirs = _reported(name, peer, snapshot), _reported(peer, name, snapshot)
@@ -35,9 +40,9 @@ def with_faults(verdict: Settled, name: str, failed: Condition, snapshot: Snapsh
         reason = told.happened[0].lower() + told.happened[1:-1]
         if own.pod and verdict.state != UNSETTLED:
             topic = f"path {' '.join(sorted((name, peer)))}"
-            verdict = evolve(
-                verdict, state=UNSETTLED, reason=reason, remedy=steps, told=told, topic=topic
-            )
+            since_s = seconds_since(failed.last_transition_time, now)
+            found = Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
+            verdict = evolve(found, warnings=verdict.warnings)
         else:
             caution = Caution(reason, remedy_of(steps), steps=steps, told=told)
             verdict = evolve(verdict, warnings=(*verdict.warnings, caution))
@@ -66,12 +71,13 @@ def _reported(name: str, peer: str, snapshot: Snapshot) -> Path | None:
 def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, Steps]:
     what, theirs = "cannot reach", _reported(peer, name, snapshot)
     between = f"in the firewall between {path.here} and {path.there}"
+    is_inside = path.port and _PRIVATE.match(path.here) and not _PRIVATE.match(path.there)
     if path.state == LOSES_LARGE:
         what, now = "lose large packets to", "Small ones arrive, so connections open and then hang."
-        last = evolve(_lower_mtu(peer, path.here, path.mtu), after=", and make both permanent")
-        steps: Steps = (evolve(_lower_mtu(name, path.there, path.mtu), then=last),)
-    elif NAT in (path.state, theirs and theirs.state):
-        now = f"No connection gets in to {peer if path.state == NAT else name}, as behind NAT."
+        last = evolve(_lower_mtu(peer, path.here, path), after=_PERMANENT)
+        steps: Steps = (evolve(_lower_mtu(name, path.there, path), then=last),)
+    elif path.state == NAT or (theirs.state == NAT if theirs else is_inside):
+        now = f"Host {peer if path.state == NAT else name} seems to be behind NAT."
         steps = Step(_VPN), Step(f"open edgek's ports {between}", condition="if there is no NAT")
     elif path.port:
         now = f"Their tunnel's packets (UDP {path.port}) do not arrive."
@@ -86,11 +92,15 @@ def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, S
         and any(endpoint.node_name in (name, peer) for endpoint in it.endpoints)
     }
     if names := sorted(services):
-        now += f" This affects the Service{'s' * (len(names) > 1)} {first_few(names, 5)}."
+        now += (
+            f" This affects the Service{'s' * (len(names) > 1)} {first_few(names[:5], len(names))}."
+        )
     happened = f"Pods on {name} {what} pods on {peer}, although the hosts hear each other."
     return Told(happened, now), steps
 
 
-def _lower_mtu(host: str, towards: str, mtu: str) -> Step:
-    device = Expanded(f"$(ip -o route get {shlex.quote(towards)} | grep -o 'dev [^ ]*')")
-    return Step("run", Command(("sudo", "ip", "link", "set", device, "mtu", mtu)), host=host)
+def _lower_mtu(host: str, towards: str, path: Path) -> Step:
+    """A tunnel follows the MTU of one route, which spares the traffic with other hosts."""
+    verb, part = (("route", "replace"), "^.* dev") if path.port else (("link", "set"), "dev")
+    found = Expanded(f"$(ip -o route get {shlex.quote(towards)} | grep -o '{part} [^ ]*')")
+    return Step("run", Command(("sudo", "ip", *verb, found, "mtu", path.mtu)), host=host)
