@@ -32,6 +32,8 @@ async def try_path(path: Path, pods: Sequence[str], peer: Peer, dns_port: int) -
         return path._replace(state=OK)
     for size, mtu in _MTU_BY_SIZE.items():
         if await is_answered(dns + closed, size):
+            if await is_answered(dns + closed):  # The first ones were lost by chance.
+                return path._replace(state=OK)
             return path._replace(state=LOSES_LARGE, pod=pod, mtu=mtu)
     if await is_answered([(ipam.gateway(path.block), peer.peer_port)], tcp=True):
         return path._replace(state=OK)  # A firewall drops only the datagrams or their refusals.
