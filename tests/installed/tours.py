@@ -25,7 +25,7 @@ WORKERS = (
 )  # in e2e/workloads/test_queue_workers.py
 OVERLAYS = DOCS / "manifests.md", "Overlays"
 TWO_HOSTS = DOCS / "clusters.md", "Add a host"
-CLUSTER = DOCS / "clusters.md", "Three hosts on one machine"
+CLUSTER = DOCS / "dev/test-hosts.md", "Three hosts on one machine"
 TOURS = {QUICKSTART, THREE_WAYS, SECOND_HOST, BEYOND_KUBERNETES, OWNER}
 TOURS |= {INSTALL, WHEEL, PROJECT, ONE_HOST, WORKERS, OVERLAYS, TWO_HOSTS, CLUSTER}
 
