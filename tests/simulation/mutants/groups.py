@@ -10,7 +10,7 @@ _waits, _why_held = group_waits.waits, group_pods.why_held
 
 
 def _not_for(words):
-    return lambda *arguments: (wait for wait in _waits(*arguments) if words not in wait[0])
+    return lambda *arguments: (wait for wait in _waits(*arguments) if words not in wait.awaited)
 
 
 def _only_stops(pod, top, snapshot):
