@@ -2,6 +2,7 @@
 
 import pytest
 
+from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import PODS_REACH_PEERS
 from edgek.network.path_probe import NAT, NO_PATH, Path, Record
@@ -50,9 +51,12 @@ def test_two_hosts_that_report_each_other_are_one_cause_until_one_is_away():
     assert [each.key.name for each in causes(cluster)] == ["n2"]
 
 
-def test_a_host_at_home_suspects_nat_although_an_older_server_reports_nothing():
+def test_a_host_at_home_suspects_nat_only_if_the_server_is_too_old_to_report_it():
     path = PATH._replace(here="192.168.50.10", there="198.51.100.10")
-    assert told(three_nodes(), path)[1] == "Host n1 seems to be behind NAT."
+    cluster = three_nodes()
+    assert told(cluster, path)[1] == "Their tunnel's packets (UDP 4789) do not arrive."
+    cluster.edit(Member, "n2", lambda doc: doc["metadata"].update(annotations={}), "")
+    assert told(cluster, path)[1] == "Host n1 seems to be behind NAT."
 
 
 @pytest.mark.parametrize("fact", [(), ("something", "newer")])
