@@ -31,6 +31,7 @@ MINUTES = int(os.environ.get("EDGEK_WIFI_MINUTES", "10"))
 pytestmark = [pytest.mark.long, pytest.mark.timeout(60 * MINUTES + 900)]
 
 ALARM = re.compile("cannot reach pods|lose large packets|no-path|loses-large-packets")
+APART_S = 4  # Ages are rounded and arrive late, so two probes that are closer count as one.
 GROUP, PORT = "239.255.0.1", 7400
 ROBOTS = f"""
 apiVersion: v1
@@ -154,7 +155,8 @@ class Watch:
 
     def __init__(self) -> None:
         self.probes = Counter[tuple[str, str]]()
-        self._ages: dict[tuple[str, str], float] = {}
+        self._began = time.monotonic()
+        self._latest: dict[tuple[str, str], float] = {}
 
     def look(self, host: Host) -> None:
         status = json.dumps(host.status())
@@ -162,9 +164,10 @@ class Watch:
         for peer, path in pod_paths_of(host).items():
             way = name_of(host), peer
             assert path["state"] in ("ok", "not-run", "retrying"), (way, path)
-            if path["state"] == "ok":
-                self.probes[way] += path["ageSeconds"] < self._ages.get(way, 0)
-                self._ages[way] = path["ageSeconds"]
+            probed_at = time.monotonic() - (path["ageSeconds"] or 0)
+            if path["state"] == "ok" and probed_at > self._latest.get(way, self._began) + APART_S:
+                self.probes[way] += 1
+                self._latest[way] = probed_at
 
     def ask(self, host: Host, command: str) -> None:
         text = said(host, command)
@@ -177,9 +180,9 @@ def test_there_is_no_false_alarm_in_ten_minutes(site):
     questions = cycle(
         (
             (server, "edgek why node/cart"),
-            (cart, "edgek doctor; edgek members"),
-            (server, "edgek doctor; edgek members"),
-            (bench, "edgek doctor; edgek members"),
+            (cart, "edgek members; edgek doctor"),
+            (server, "edgek members; edgek doctor"),
+            (bench, "edgek members; edgek doctor"),
             (cart, "edgek why node/server"),
         )
     )
@@ -197,26 +200,28 @@ def test_there_is_no_false_alarm_in_ten_minutes(site):
             time.sleep(10)
         time.sleep(max(0, end - time.monotonic()))
 
+    def switch_on() -> None:
+        bench.boot()
+        until(lambda: bench.find("nodes"), "the bench's agent", PATIENCE_S)
+        running.append(bench)
+
     switch_off = cycle((bench.cut_power, bench.shut_down))
     with lossy_cable(cart, 20), ThreadPoolExecutor() as pool:
         for minute, blackout_s in enumerate(islice(cycle(BLACKOUTS_S), MINUTES)):
             work = [pool.submit(one_minute, blackout_s)]
-            if minute % 3 == 1 and minute + 1 < MINUTES:
+            if bench not in running:
+                assert "bench" not in pod_paths_of(server)
+                work.append(pool.submit(switch_on))
+            elif minute % 3 == 1 and minute + 1 < MINUTES:
                 running.remove(bench)
                 bench.sync()
                 work.append(pool.submit(next(switch_off)))
-            elif bench not in running:
-                assert "bench" not in pod_paths_of(server)
-                work.append(pool.submit(bench.boot))
             while not all(it.done() for it in work):
                 for host in running:
                     watch.look(host)
                 time.sleep(1)
             for it in work:
                 it.result()
-            if minute % 3 == 2 and bench not in running:
-                until(lambda: bench.find("nodes"), "the bench's agent", PATIENCE_S)
-                running.append(bench)
         assert "lossy link" in said(server, "edgek members")
     print(f"probes that succeeded: {dict(watch.probes)}")
     for way in permutations(map(name_of, site), 2):
