@@ -28,7 +28,6 @@ from edgek.cluster.store.preview import applied, without_omitted
 from edgek.controllers.admission import gate
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
-from edgek.controllers.settled import SETTLED
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
 from edgek.projects.wording import has_compose
 from edgek.server.context import Context, admission, caught_up, named, not_found, shown
@@ -351,9 +350,7 @@ async def explanation(
     answer = insight.why(context, kind, key)
     for path in (it for n, it in paths.items() if key.name in (n, context.config.node_name)):
         age = "" if (s := path["ageSeconds"]) is None else f" The last probe was {ago(s)} ago."
-        answer["lines"].append(path["message"][0] + age)
-        if answer["settled"]["state"] == SETTLED:  # The fault is in the other host's verdict.
-            answer["lines"] += path["message"][1:]
+        answer["lines"] += [path["message"][0] + age, *path["message"][1:]]
     answer["lines"] += await insight.host_path_warnings(context, request, key)
     if kind.cls in AUTOSCALERS:
         from edgek.server import autoscaling
