@@ -17,8 +17,12 @@ from edgek.cluster.membership import Peer
 from edgek.network import ipam
 from edgek.network.path_probe import LOSES_LARGE, NAT, NO_PATH, OK, Path
 
+Target = tuple[str, int]  # an address and a port
 ANSWER_S = 1.5
-_IP_RECVERR, _IP_MTU, _HEADER_BYTES, _CLOSED_PORT = 11, 14, 28, 1
+_IP_RECVERR, _IP_MTU = 11, 14  # socket options that Python has no names for
+_HEADER_BYTES = 28  # of IP and UDP
+_CLOSED_PORT = 1
+_OFFENDER = slice(20, 24)  # the address in the sockaddr_in that follows a sock_extended_err
 _DNS_STATUS = b"\0\0\x10"  # The name server answers this request with a bare header.
 _MTU_BY_SIZE = {1280: "1340", 64: "1280"}  # The first leaves room for a tunnel's headers.
 
@@ -42,16 +46,11 @@ async def try_path(path: Path, pods: Sequence[str], peer: Peer, dns_port: int) -
 
 
 async def _is_answered(
-    block: str,
-    wait_s: float,
-    targets: Sequence[tuple[str, int]],
-    size: int = 0,
-    *,
-    tcp: bool = False,
+    block: str, wait_s: float, targets: Sequence[Target], size: int = 0, *, tcp: bool = False
 ) -> bool:
     """Return whether a target takes a connection, or else answers or refuses a datagram."""
 
-    async def send(target: tuple[str, int]) -> None:
+    async def send(target: Target) -> None:
         kind = socket.SOCK_STREAM if tcp else socket.SOCK_DGRAM
         with suppress(OSError), trio.socket.socket(type=kind) as sock:
             await sock.connect(target)
@@ -63,7 +62,8 @@ async def _is_answered(
                     await sock.recv(1)
                 except OSError:  # An ICMP error counts only if it comes from that host.
                     _, errors, _, _ = await sock.recvmsg(0, 64, socket.MSG_ERRQUEUE)
-                    if not ipam.contains(block, socket.inet_ntoa(errors[0][2][20:24])):
+                    _level, _type, error = errors[0]
+                    if not ipam.contains(block, socket.inet_ntoa(error[_OFFENDER])):
                         return
             answered.cancel()
 

@@ -214,7 +214,8 @@ async def _check_way_back(ask: Ask, remote: str, me: Seed, pods_port: int) -> No
     translated = next((address for address in ask.addresses if address != remote), "")
     if not translated or (ask.witness and not ask.listener_key):
         return  # A witness in a container joins before it listens.
-    port, addresses = ask.peer_port or me.peer_port, dict.fromkeys((ask.addresses[0], remote))
+    port = ask.peer_port or me.peer_port
+    addresses = dict.fromkeys((ask.addresses[0], remote))
     answered = trio.Event()
 
     async def call(address: str) -> None:

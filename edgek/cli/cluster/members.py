@@ -67,7 +67,7 @@ def _show(response: dict[str, Any], form: str) -> None:
         return
     head = ("NAME", "STATE", "ADDRESS", "SINCE")
     more = ("INCARNATION", "RTT", "VERSION", "NODE ID", "ADMITTED BY", "LEVEL")
-    rows: list[tuple[str, ...]] = [(*head, *more * (form == "wide"), "POD PATH")]
+    rows: list[tuple[str, ...]] = [(*head, *(more if form == "wide" else ()), "POD PATH")]
     for row in response["members"]:
         shown = row | {"state": "off"} if row["name"] in response.get("off", ()) else row
         cells = _cells(shown, response["me"]) + (_more(row) if form == "wide" else ())

@@ -230,7 +230,7 @@ def _with_reports(status: NodeStatus, health: HealthRegistry, now: float) -> Nod
         MULTICAST_COPIED: parts.get(MULTICAST, PartHealth(ok=True)),
         DISKS_HAVE_ROOM: parts.get(ROOM),
         OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
-        PODS_REACH_PEERS: parts.get(PATHS, PartHealth(ok=True)),
+        PODS_REACH_PEERS: parts.get(PATHS),
         STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }
     for type_, report in problems.items():

@@ -63,8 +63,9 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             asked_s = max(0, min(request.query.integer("probe") or 0, PROBE_S_MAX))
             paths = await context.pod_paths(asked_s) if context.pod_paths else {}
             listed = cluster.members(trio.current_time())
-            for row in (row for row in listed["members"] if row["name"] in paths):
-                row["podPath"] = paths[row["name"]]
+            for row in listed["members"]:
+                if row["name"] in paths:
+                    row["podPath"] = paths[row["name"]]
             return Reply.json({**listed, "off": off})
         case _, "tokens", rest:
             return await _tokens(cluster, context.config, method, rest, request)

@@ -65,7 +65,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return await _status(context, request)
         case "why", (_, _, _):
             await caught_up(context)
-            return Reply.json(await explanation(context, request, *named(route)))
+            return Reply.json(await explanation(context, request, *named(route), PROBE_S))
         case "describe", (_, _, _):
             return await _describe(context, request, *named(route))
         case "conflicts", ():
@@ -342,15 +342,17 @@ async def _status(context: Context, request: Request) -> Answer:
 
 
 async def explanation(
-    context: Context, request: Request, kind: Kind, key: ObjectKey
+    context: Context, request: Request, kind: Kind, key: ObjectKey, probe_s: float = 0
 ) -> dict[str, Any]:
-    """The document of `why`. Raises NotFound."""
+    """The document of `why`. A Node's waits `probe_s` for new probes. Raises NotFound."""
     ask = context.pod_paths if kind.name == "Node" else None
-    paths = await ask(PROBE_S if "/why/" in request.path else 0) if ask else {}
+    paths = await ask(probe_s) if ask else {}
     answer = insight.why(context, kind, key)
-    for path in (it for n, it in paths.items() if key.name in (n, context.config.node_name)):
-        age = "" if (s := path["ageSeconds"]) is None else f" The last probe was {ago(s)} ago."
-        answer["lines"] += [path["message"][0] + age, *path["message"][1:]]
+    for peer, path in paths.items():
+        if key.name in (peer, context.config.node_name):
+            age_s = path["ageSeconds"]
+            age = "" if age_s is None else f" The last probe was {ago(age_s)} ago."
+            answer["lines"] += [path["message"][0] + age, *path["message"][1:]]
     answer["lines"] += await insight.host_path_warnings(context, request, key)
     if kind.cls in AUTOSCALERS:
         from edgek.server import autoscaling

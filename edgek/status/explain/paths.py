@@ -14,7 +14,7 @@ from edgek.api.meta import Condition, get_condition
 from edgek.api.steps import Command, Expanded, Step, Steps, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told, seconds_since
-from edgek.network.path_probe import LOSES_LARGE, NAT, NOT_RUN, OK, RETRYING, Path, Record
+from edgek.network.path_probe import FAULTS, LOSES_LARGE, NAT, NOT_RUN, OK, RETRYING, Path, Record
 from edgek.util.classes import evolve
 from edgek.util.humanize import first_few
 
@@ -35,10 +35,12 @@ def with_faults(
     verdict: Settled, name: str, failed: Condition, snapshot: Snapshot, now: float
 ) -> Settled:
     """Add a Node's faults to its verdict. Of two hosts that report each other, one tells it."""
-    for peer in sorted(failed.facts.keys() - snapshot.presence.away.keys()):
-        own, theirs = _reported(name, peer, snapshot), _reported(peer, name, snapshot)
-        if own is None or (theirs and (not theirs.pod, peer) < (not own.pod, name)):
+    for peer, own in sorted(faults_of(name, snapshot).items()):
+        if peer in snapshot.presence.away:
             continue
+        theirs = faults_of(peer, snapshot).get(name)
+        if theirs and (peer < name if bool(own.pod) == bool(theirs.pod) else theirs.pod):
+            continue  # The one that also tried a pod tells it, or else the first by name.
         told, steps = _tell(name, peer, own, snapshot)
         reason = told.happened[0].lower() + told.happened[1:-1]
         if own.pod and verdict.state != UNSETTLED:
@@ -56,23 +58,32 @@ def document(
     me: str, peer: str, it: Record | None, snapshot: Snapshot, now: float
 ) -> dict[str, Any]:
     """Return the key `podPath` of a member."""
-    if it is None or it.told.state == NOT_RUN:
-        return {"state": NOT_RUN, "ageSeconds": None, "message": [_PLAIN[NOT_RUN].format(me, peer)]}
+    state = it.told.state if it else NOT_RUN
+    age_s = int(now - it.probed_at) if it and it.probed_at else None
+    if it is None or state in _PLAIN:
+        return {"state": state, "ageSeconds": age_s, "message": [_PLAIN[state].format(me, peer)]}
     told, steps = _tell(me, peer, it.told, snapshot)
-    plain = _PLAIN.get(it.told.state, "").format(me, peer)
-    lines = [plain] if plain else [told.happened, told.now, f"Next: {steps[0].text()}."]
-    return {"state": it.told.state, "ageSeconds": int(now - it.probed_at), "message": lines}
+    lines = [told.happened, told.now, f"Next: {steps[0].text()}."]
+    return {"state": state, "ageSeconds": age_s, "message": lines}
 
 
-def _reported(name: str, peer: str, snapshot: Snapshot) -> Path | None:
+def faults_of(name: str, snapshot: Snapshot) -> dict[str, Path]:
+    """Return the faults that a Node reports, by peer, as far as this release knows them."""
+    failed, faults = _condition(name, PODS_REACH_PEERS, snapshot), {}
+    for peer, fact in failed.facts.items() if failed else ():
+        fields = dict(re.findall(r"(\w+)=(\S*)", fact))
+        if fields.get("state") in FAULTS:
+            faults[peer] = Path(*(fields.get(field, "") for field in Path._fields))
+    return faults
+
+
+def _condition(name: str, type_: str, snapshot: Snapshot) -> Condition | None:
     node = snapshot.get(Node, "", name)
-    failed = get_condition(node.status.conditions, PODS_REACH_PEERS) if node else None
-    words = failed.facts.get(peer, "").split(" ") if failed else []
-    return Path(*words) if len(words) == len(Path._fields) else None
+    return get_condition(node.status.conditions, type_) if node else None
 
 
 def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, Steps]:
-    what, theirs = "cannot reach", _reported(peer, name, snapshot)
+    what, theirs = "cannot reach", faults_of(peer, snapshot).get(name)
     between = f"in the firewall between {path.here} and {path.there}"
     is_inside = path.port and _PRIVATE.match(path.here) and not _PRIVATE.match(path.there)
     may_be_nat = is_inside and peer in levels.lacking(_LEVEL, snapshot.list(Member))
@@ -89,22 +100,24 @@ def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, S
     else:
         now = "Packets with the pods' addresses do not arrive, as when a switch filters them."
         steps = Step(f'set network_encryption = "wireguard" {_RESTART}'), Step(_UNFILTER)
-    services = {
-        f"{it.key.namespace}/{owner.name}".removeprefix("default/")
-        for it in snapshot.list(EndpointSlice)
-        if (owner := it.metadata.controller_ref())
-        and any(endpoint.node_name in (name, peer) for endpoint in it.endpoints)
-    }
-    if names := sorted(services):
-        now += (
-            f" This affects the Service{'s' * (len(names) > 1)} {first_few(names[:5], len(names))}."
-        )
+        networks = [_condition(host, "NetworkUnavailable", snapshot) for host in (name, peer)]
+        if all(network and network.reason == "NotEncrypted" for network in networks):
+            steps = (Step(_UNFILTER),)  # Both ask for WireGuard already, and it does not work.
+    services = set()
+    for each in snapshot.list(EndpointSlice):
+        owner = each.metadata.controller_ref()
+        if owner and any(endpoint.node_name in (name, peer) for endpoint in each.endpoints):
+            services.add(f"{each.key.namespace}/{owner.name}".removeprefix("default/"))
+    if services:
+        noun = "Service" if len(services) == 1 else "Services"
+        now += f" This affects the {noun} {first_few(sorted(services)[:5], len(services))}."
     happened = f"Pods on {name} {what} pods on {peer}, although the hosts hear each other."
     return Told(happened, now), steps
 
 
 def _lower_mtu(host: str, towards: str, path: Path) -> Step:
     """A tunnel follows the MTU of one route, which spares the traffic with other hosts."""
-    verb, part = (("route", "replace"), "^.* dev") if path.port else (("link", "set"), "dev")
-    found = Expanded(f"$(ip -o route get {shlex.quote(towards)} | grep -o '{part} [^ ]*')")
+    verb = ("route", "replace") if path.port else ("link", "set")
+    part = "^.* dev [^ ]*" if path.port else "dev [^ ]*"
+    found = Expanded(f"$(ip -o route get {shlex.quote(towards)} | grep -o '{part}')")
     return Step("run", Command(("sudo", "ip", *verb, found, "mtu", path.mtu)), host=host)

@@ -9,13 +9,26 @@ import trio
 from trio.testing import MockClock
 
 from edgek.agent.path_probes import PathProber
-from edgek.cluster.cache.cache import Cache
+from edgek.api.kinds.node import PODS_REACH_PEERS, Node, NodeStatus
+from edgek.api.meta import Condition, ObjectMeta
 from edgek.cluster.membership import Peer, State, View
 from edgek.host.facts.health import PATHS, HealthRegistry
 from edgek.network import path_trial
 from edgek.network.path_probe import LOSES_LARGE, NAT, NO_PATH
 from edgek.network.route_plan import How, Neighbour, Route
+from edgek.status.explain.paths import faults_of
 from tests.simulation.seeds import seeds
+
+
+def snapshot_with(facts):
+    """A cluster whose only object is the Node n0, which reports these facts."""
+    failed = Condition(type=PODS_REACH_PEERS, status="False", facts=facts)
+    node = Node(metadata=ObjectMeta(name="n0"), status=NodeStatus(conditions=(failed,)))
+    return SimpleNamespace(
+        get=lambda _cls, _namespace, name: node if name == "n0" else None,
+        on_node=lambda _name: (),
+        list=lambda _cls: (),
+    )
 
 
 class Site:
@@ -53,7 +66,7 @@ class Site:
 
     def told(self):
         facts = self.health.parts[PATHS].facts
-        return {name: fact.split(" ")[4] for name, fact in facts.items()}
+        return {name: path.state for name, path in faults_of("n0", snapshot_with(facts)).items()}
 
     async def until_told(self, faults, seconds):
         with trio.fail_after(seconds):
@@ -62,12 +75,15 @@ class Site:
 
     @asynccontextmanager
     async def probing(self):
+        """Start the agent. Its Node has what the agent before it reported."""
+        earlier = self.health.parts.get(PATHS)
+        snapshot = snapshot_with(earlier.facts if earlier else {})
         cluster = SimpleNamespace(
             config=SimpleNamespace(node_name="n0", dns_port=5533),
             address=SimpleNamespace(address="10.0.0.5"),
             membership=self,
             health=self.health,
-            cache=Cache(),
+            cache=SimpleNamespace(snapshot=snapshot),
         )
         async with trio.open_nursery() as nursery:
             prober = PathProber(cluster)
@@ -143,6 +159,35 @@ def test_a_fault_is_forgotten_when_its_host_leaves_and_asking_probes_at_once(sim
             assert (await prober.ask(45))["n1"]["state"] == NO_PATH
             site.change("n1", state=State.LEFT)
             await site.until_told({}, 2)
+
+    simulate(story, 0)
+
+
+@pytest.mark.parametrize("seed", seeds(10))
+def test_a_fault_outlasts_a_restart_until_a_probe_succeeds(simulate, seed):
+    async def story(site):
+        site.faults["n1"] = site.rng.choice((NO_PATH, NAT, LOSES_LARGE))
+        async with site.probing():
+            await site.until_told(site.faults, 60)
+        site.health.listen(lambda: site.told() == site.faults or pytest.fail("it is forgotten"))
+        routed, site.routed = site.routed, ((), ())
+        async with site.probing():
+            await trio.sleep(site.rng.uniform(0, 5))
+            site.routed = routed
+            await trio.sleep(100)
+        site.faults.clear()
+        async with site.probing():
+            assert not site.told()
+
+    simulate(story, seed)
+
+
+def test_a_short_question_does_not_get_the_last_success_of_a_broken_path(simulate):
+    async def story(site):
+        async with site.probing() as prober:
+            assert (await prober.ask(2))["n1"]["state"] == "ok"
+            site.faults["n1"] = NO_PATH
+            assert (await prober.ask(2))["n1"]["state"] == "retrying"
 
     simulate(story, 0)
 

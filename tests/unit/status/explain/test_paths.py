@@ -14,7 +14,7 @@ PATH = Path("10.42.2.0/24", "10.1.0.5", "10.2.0.7", "4789", NO_PATH)
 
 
 def reports(cluster, node, peer, fact):
-    failed = {"type": PODS_REACH_PEERS, "status": "False", "facts": {peer: " ".join(fact)}}
+    failed = {"type": PODS_REACH_PEERS, "status": "False", "facts": {peer: fact}}
     have = cluster.doc(Node, node, "")["status"]["conditions"]
     report(cluster, node, conditions=[*have, failed])
 
@@ -42,8 +42,8 @@ def test_it_names_the_services_with_pods_on_the_two_hosts():
 
 def test_two_hosts_that_report_each_other_are_one_cause_until_one_is_away():
     cluster = three_nodes()
-    reports(cluster, "n2", "n3", PATH._replace(state=NAT))
-    reports(cluster, "n3", "n2", PATH._replace(pod="10.42.2.2"))
+    reports(cluster, "n2", "n3", PATH._replace(state=NAT).fact())
+    reports(cluster, "n3", "n2", PATH._replace(pod="10.42.2.2").fact())
     (cause,) = causes(cluster)
     assert (cause.key.name, cause.state) == ("n3", "Unsettled")
     assert cause.told.now == "Host n3 seems to be behind NAT."
@@ -59,11 +59,28 @@ def test_a_host_at_home_suspects_nat_only_if_the_server_is_too_old_to_report_it(
     assert told(cluster, path)[1] == "Host n1 seems to be behind NAT."
 
 
-@pytest.mark.parametrize("fact", [(), ("something", "newer")])
+@pytest.mark.parametrize("fact", ["", "something newer", PATH._replace(state="newer").fact()])
 def test_a_fact_of_another_form_is_ignored(fact):
     cluster = three_nodes()
     reports(cluster, "n2", "n3", fact)
     assert not causes(cluster)
+
+
+def test_a_fact_with_a_newer_field_is_read():
+    cluster = three_nodes()
+    reports(cluster, "n2", "n3", "newer=1 " + PATH._replace(pod="10.42.2.2").fact())
+    assert [cause.key.name for cause in causes(cluster)] == ["n2"]
+
+
+def test_wireguard_is_not_advised_again_where_it_does_not_work():
+    cluster, path = three_nodes(), PATH._replace(port="", pod="10.42.2.2")
+    plain = {"type": "NetworkUnavailable", "status": "False", "reason": "NotEncrypted"}
+    reports(cluster, "n2", "n3", path.fact())
+    for node in ("n2", "n3"):
+        assert "network_encryption" in causes(cluster)[0].remedy
+        have = cluster.doc(Node, node, "")["status"]["conditions"]
+        report(cluster, node, conditions=[plain, *(c for c in have if c["type"] != plain["type"])])
+    assert causes(cluster)[0].remedy.startswith("turn off the check of source addresses")
 
 
 def test_a_path_that_was_not_probed_has_a_line_and_no_age():

@@ -9,7 +9,7 @@ PATH = Path("10.42.2.0/24", "10.1.0.5", "10.2.0.7", "4789", NO_PATH, "10.42.2.2"
 
 
 def finds(**fields):
-    return health(PATHS, ok=False, facts={"n2": " ".join(PATH._replace(**fields))})
+    return health(PATHS, ok=False, facts={"n2": PATH._replace(**fields).fact()})
 
 
 NODE = {"kind": "Node", "name": "n1", "field": "networks", "healthy": applied()}
