@@ -381,8 +381,8 @@ def _peers(facts: Facts) -> Iterator[Finding]:
     for (name, address), ports in closed.items():
         message = (
             f"Member {name} at {address} cannot be reached on TCP port {' or '.join(ports)}. "
-            "It is off, its agent is stopped, or a firewall is in the way. If it is gone for "
-            f"good, run `edgek node remove {name}` instead."
+            "It is off, its agent is stopped, or a firewall or NAT is in the way. If it is gone "
+            f"for good, run `edgek node remove {name}` instead."
         )
         fix = f"ssh -t {shlex.quote(address)} 'sudo systemctl start edgek; sudo edgek doctor'"
         yield Finding("peers", WARNING, message, (fix,))
