@@ -99,7 +99,7 @@ class ChangeTracker:
         self._routes = routes
         self._dns_ip = config.dns_ip or nth(config.service_cidr, DNS_INDEX)
         dns_ips = filter(None, (self._dns_ip, ipv6_of(ipv6_prefix, self._dns_ip)))
-        self.guard = Guard(config.node_name, config.pod_cidr, dns_ips, config.dns_port)
+        self._guard = Guard(config.node_name, config.pod_cidr, dns_ips, config.dns_port)
         self.view: View | None = None  # who is there; None: everybody
         self.links_dirty = True  # something that links or routes depend on may have changed
         self.open_dirty = True  # `open` has changed
@@ -152,8 +152,8 @@ class ChangeTracker:
             self._read_policies()
         else:
             for key in (k for k in keys if k.kind == Pod.KIND):
-                self.guard.put(key, self._cache.snapshot.get(Pod, key.namespace, key.name))
-            self.guard.write(self._desired)
+                self._guard.put(key, self._cache.snapshot.get(Pod, key.namespace, key.name))
+            self._guard.write(self._desired)
 
     def note_ipv4_only(self, pod: ObjectKey, ports: frozenset[int]) -> None:
         """Say on which of its published ports a pod listens only by IPv4."""
@@ -210,7 +210,7 @@ class ChangeTracker:
             if (pod_ip := pods[key].status.pod_ip)
             for port in _reached_by_ipv6(granted[key])
             if port.container_port in ipv4_only
-            and self.guard.admits_all_ipv6(key, port.container_port)
+            and self._guard.admits_all_ipv6(key, port.container_port)
         }
         address = gateway(self.block())
         relays = self.relay(ipv6_of(self._config.ipv6_prefix, address), set(targets.values()))
@@ -311,7 +311,7 @@ class ChangeTracker:
         api = api_ports(self._dns_ip, API_SERVICE_PORT, address, config.api_port)
         needed = api_needed(self._cache.snapshot, config.node_name)
         self._desired.put(DNS_OWNER, (*dns, *api) if needed else dns)
-        self.guard.serve_dns(address)
+        self._guard.serve_dns(address)
         # a pod in this host's network has the host's address: none of ours to route or to guard
         every = self._cache.snapshot.on_node(config.node_name)
         pods = [pod for pod in every if not pod.spec.host_network]
@@ -322,7 +322,7 @@ class ChangeTracker:
     def _read_hosts(self) -> None:
         snapshot = self._cache.snapshot
         members = (member.metadata for member in snapshot.list(Member))
-        self.guard.set_hosts(
+        self._guard.set_hosts(
             {n.metadata.name: n.spec.pod_cidr for n in snapshot.list(Node) if n.spec.pod_cidr},
             {m.name for m in members if levels.advertised(m.annotations) >= RELAY_LEVEL},
         )
@@ -330,10 +330,10 @@ class ChangeTracker:
     def _read_policies(self) -> None:
         """All of them and all pods: policies seldom change, and may each concern every pod."""
         snapshot = self._cache.snapshot
-        self.guard.reload(
+        self._guard.reload(
             snapshot.list(NetworkPolicy), snapshot.list(Namespace), snapshot.list(Pod)
         )
-        self.guard.write(self._desired)
+        self._guard.write(self._desired)
         self._relays_dirty |= self.relay is not None
 
 

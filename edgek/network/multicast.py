@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv4Network
 from edgek.api.core import Namespace
 from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.kinds.service import NETWORK_LABEL
+from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.nftables import expressions as nft
@@ -46,6 +47,13 @@ def groups(pods: Iterable[Pod], snapshot: Snapshot) -> dict[str, list[Pod]]:
     return found
 
 
+def policies(snapshot: Snapshot) -> Guard:
+    """Return the snapshot's policies, to be asked about the pods of any host."""
+    guard = Guard("", "0.0.0.0/0", (), 0)
+    guard.reload(snapshot.list(NetworkPolicy), snapshot.list(Namespace), ())
+    return guard
+
+
 def program(
     every: Iterable[Sequence[Pod]], guard: Guard, me: str, gateways: Mapping[str, str]
 ) -> nft.Program | None:
@@ -53,13 +61,13 @@ def program(
     targets: dict[tuple[str, bool], set[str]] = {}  # by the sender, and whether it is local
     for group in (group for group in every if len(group) <= PODS_MAX):
         for sender, listener in guard.udp_pairs(group):
-            source, origin = sender.status.pod_ip, sender.spec.node_name
-            node = listener.spec.node_name
-            target = listener.status.pod_ip if node == me else gateways.get(node or "")
-            if source and target and (origin == me or (node == me and origin in gateways)):
+            source, host = sender.status.pod_ip or "", listener.spec.node_name or ""
+            target = listener.status.pod_ip if host == me else gateways.get(host)
+            if target and sender.spec.node_name == me:
                 # With the sender among its own targets, a group's local pods share one chain.
-                own = {source} if origin == me else set()
-                targets.setdefault((source, origin == me), own).add(target)
+                targets.setdefault((source, True), {source}).add(target)
+            elif target and host == me and sender.spec.node_name in gateways:
+                targets.setdefault((source, False), set()).add(target)
     chains: dict[frozenset[str], Chain] = {}
     senders: list[Rule] = []
     for (source, is_local), to in sorted(targets.items()):

@@ -174,7 +174,7 @@ class _Reconciler:
         stack.callback(self._routes.close)
         self.tracker = ChangeTracker(config, cache, self.dataplane.desired, self._routes, prefix)
         stack.callback(lambda: self.tracker.keeper.close() if self.tracker.keeper else None)
-        self._multicast = MulticastTable(config, table, self.tracker.guard)
+        self._multicast = MulticastTable(config, table)
         self.dataplane.foresee = self.tracker.foresee
         if membership is not None:
             self.tracker.view = membership.view
@@ -184,7 +184,6 @@ class _Reconciler:
         self._host_ports = HostPorts()
         self._swept = False
         self._groups_dirty = True
-        self._multicast_problem = ""  # as last reported
         self._audited = False
         self._foreign_dirty = True
         self._uses: _FeaturesInUse | None = None  # None: to be read again
@@ -356,9 +355,8 @@ class _Reconciler:
         if not self._groups_dirty and self._multicast.planned_for is not None:
             return
         self._groups_dirty = False
-        problem = self._multicast.keep(self._cache.snapshot, self._routes.routes)
-        if self._health is not None and problem != self._multicast_problem:
-            self._multicast_problem = problem
+        problem = self._multicast.keep(self._cache.snapshot, self.dataplane.routed[1])
+        if self._health is not None:
             self._health.report(MULTICAST, ok=not problem, reason="Limited", message=problem)
 
     async def _keep_flows(self) -> None:
@@ -432,6 +430,7 @@ class _Reconciler:
             self._stale |= plane.apply()
         else:
             self._stale |= await trio.to_thread.run_sync(plane.apply, limiter=self._worker)
+        self._keep_multicast()  # A new pod must not start while its address is in an old group.
         plane.pods = pods
         self._host_ports.table_changed()
         if self.tracker.wakeup is not None:

@@ -14,7 +14,12 @@ from collections.abc import Iterator
 from ipaddress import IPv6Address
 from pathlib import Path
 
-_SIOCGIFFLAGS, _SIOCGIFADDR, _IFF_POINTOPOINT = 0x8913, 0x8915, 0x10  # netdevice(7)
+_SIOCGIFFLAGS, _SIOCGIFADDR, _SIOCGIFMTU, _IFF_POINTOPOINT = (
+    0x8913,
+    0x8915,
+    0x8921,
+    0x10,
+)  # netdevice(7)
 _ANYWHERE = "192.0.2.1"  # TEST-NET-1 (RFC 5737): routed as any other, owned by nobody
 _ANYWHERE_IPV6 = "2001:db8:ffff:ffff::1"  # RFC 3849, likewise
 DEVICES = Path("/sys/class/net")
@@ -57,6 +62,10 @@ def vpn_towards(address: str) -> str:
     name = next((name for name, own in _devices().items() if own == source), "")
     flags = struct.unpack_from("H", _ask(name, _SIOCGIFFLAGS) or bytes(2))[0]
     return name if flags & _IFF_POINTOPOINT else ""
+
+
+def mtu(device: str) -> int:
+    return int(struct.unpack_from("i", _ask(device, _SIOCGIFMTU) or bytes(4))[0])  # 0 if it is gone
 
 
 def is_wireless(device: Path) -> bool:

@@ -6,6 +6,7 @@ and the dataplane. `task` decides when it runs. Starting or stopping a pod cause
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from ipaddress import IPv4Network, ip_interface
 
@@ -41,7 +42,10 @@ from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, announceable
-from edgek.network.route_plan import How, Interface, Neighbour, Offer, Route
+from edgek.network.route_plan import How, Interface, Neighbour, Offer
+
+# Their networks lead to no other machine, but may have the addresses of another host's LAN.
+_PRIVATE_BRIDGE = re.compile(r"docker0|br-[0-9a-f]{12}|(virbr|podman)\d+")
 
 
 class RouteReconciler:
@@ -74,7 +78,6 @@ class RouteReconciler:
         self._carried: frozenset[str] = frozenset()
         self._able: frozenset[str] = frozenset()  # who could announce, when last looked
         self.lans: tuple[IPv4Network, ...] = ()  # the host's networks inside the ranges
-        self.routes: frozenset[Route] = frozenset()  # to the peers' pods
         self._rivals: Claims = {}  # the other nodes' claims, when last looked
         self.claims: dict[str, int] = {}  # the addresses that stand here, with their epochs
         self.behind = False  # The store may be stale, so no address is taken or given up.
@@ -134,7 +137,8 @@ class RouteReconciler:
 
     def _read_uplinks(self) -> None:
         self._uplinks = self._peers.interfaces() + self._peers.ipv6_networks()
-        ordered = sorted(self._uplinks, key=lambda u: -u.index)  # The first device announces.
+        shared = (u for u in self._uplinks if not _PRIVATE_BRIDGE.fullmatch(u.device))
+        ordered = sorted(shared, key=lambda u: -u.index)  # The first device announces.
         found = {str(ip_interface(u.network).network): u.device for u in ordered}
         wireless = {device for device in found.values() if is_wireless(DEVICES / device)}
         self.networks = {**dict(sorted(found.items())), WIRELESS: " ".join(sorted(wireless))}
@@ -157,7 +161,6 @@ class RouteReconciler:
             ipv6=bool(self._prefix),
             lans=self.lans,
         )
-        self.routes = want.routes
         ends = (packed(a) for a in want.ends)
         self._plane.desired.set_tunnel_ends(e for e in ends if e is not None)
         health = self._plane.health

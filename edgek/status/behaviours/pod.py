@@ -11,7 +11,7 @@ from edgek.api import levels, released_texts
 from edgek.api.advice import command, namespace_flag
 from edgek.api.cluster import Member
 from edgek.api.container import Container
-from edgek.api.core import Namespace, Node
+from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
@@ -79,7 +79,6 @@ from edgek.controllers.start_errors import (
 from edgek.controllers.workloads.replicaset import REPLACES, SLOT
 from edgek.host.runtime.pull_advice import CORRECT_NAME
 from edgek.network import multicast
-from edgek.network.policy.compiler import Guard
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.registry import settled
@@ -710,8 +709,7 @@ def _multicast(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
             peers |= {p.key: p for p in group if p.key != pod.key}
             limits = f"only UDP over IPv4, and {multicast.RATE_MAX} packets a second from each pod"
             yield f"shares multicast and broadcast with the {name}: {limits}"
-    guard = Guard("", "0.0.0.0/0", (), 0)
-    guard.reload(snapshot.list(NetworkPolicy), snapshot.list(Namespace), ())
+    guard = multicast.policies(snapshot)
     if cut := [key.name for key, p in peers.items() if len([*guard.udp_pairs((pod, p))]) < 2]:
         cause = "NetworkPolicies do not allow every UDP port"
         yield f"multicast does not pass both ways with {named('pod', cut)}: {cause}"

@@ -15,13 +15,13 @@ from edgek.api.apps import Endpoint, EndpointConditions, EndpointPort, EndpointS
 from edgek.api.codec import structure
 from edgek.api.core import Node, NodeSpec, Service, ServicePort, ServiceSpec
 from edgek.api.decoding.decode import admit
-from edgek.api.kinds.node import ON_NETWORKS
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec, PodStatus
 from edgek.api.registry import KINDS
 from edgek.cluster.membership import Peer, View
 from edgek.config import Config
+from edgek.host.facts.health import NETWORK
 from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.pods import PodNetwork
@@ -98,7 +98,7 @@ class Board:
 
     def report(self, part, *, ok, reason="", message="", blocking=True, facts=None):
         self.lines[part] = (ok, reason, message)
-        if part != ON_NETWORKS:
+        if part == NETWORK:
             self.history.append(reason)
 
     def report_announced(self, announced):

@@ -15,6 +15,7 @@ from attrs import evolve
 from edgek.api import levels
 from edgek.config import Config
 from edgek.network import multicast
+from edgek.network.links.host import host_end
 from edgek.network.multicast_table import MulticastTable
 from edgek.network.nftables import encoder
 from edgek.network.nftables.expressions import Duplicate
@@ -25,7 +26,8 @@ from tests.support.network.nethost_child import ToldCache
 from tests.support.network.nethosts import fits, introduce, lan, meet, member, routed
 from tests.support.network.netns import Echo, Namespace, skip_unless_possible
 from tests.support.polling import until
-from tests.unit.network.test_multicast import grouped, guard_of
+from tests.unit.network.policy.test_compiler import policy
+from tests.unit.network.test_multicast import grouped
 
 pytestmark = pytest.mark.netns
 GROUP, BROADCAST, PORT = "239.255.0.1", "255.255.255.255", 7400
@@ -69,6 +71,7 @@ class Site:
             network = "other" if name == "outside" else "lab"
             labels = {"app": name, f"network.edgek.dev/{network}": "true"}
             meta = {"name": f"{node}-{number}", "namespace": "d", "labels": labels}
+            meta["uid"] = meta["name"]
             spec, status = {"nodeName": node, "containers": []}, {"podIP": address}
             doc = {"apiVersion": "v1", "kind": "Pod", "metadata": meta}
             self.put(doc | {"spec": spec, "status": status})
@@ -173,7 +176,7 @@ def test_a_kernel_that_refuses_is_named_and_keeps_no_old_rules(monkeypatch):
     for number in (2, 3):
         world.put(grouped(number, "n1", "lab"))
     with Namespace("refuses") as host, host.entered(), contextlib.closing(KernelTable()) as kernel:
-        table = MulticastTable(Config(node_name="n1", state_dir=Path("/none")), kernel, guard_of())
+        table = MulticastTable(Config(node_name="n1", state_dir=Path("/none")), kernel)
         assert table.keep(world, frozenset()) == ""
         written = kernel.generation()
         pod = grouped(2, "n1", "lab")
@@ -203,3 +206,50 @@ def test_copies_pass_ufw_with_its_defaults(tmp_path):
             run(firewalls.START["ufw"])
         site.expect("near", "far")
         site.expect("talker", "near", "far", to=BROADCAST)
+
+
+def test_a_pod_that_is_older_than_the_tunnel_is_named_because_it_loses_large_packets():
+    with routed("n1", "n2") as hosts, contextlib.ExitStack() as stack:
+        introduce(hosts)
+        site, first = Site(hosts, stack), hosts["n1"]
+        site.expect("near", "far", size=60000)
+        assert not first.tell()["multicast"]
+        first.space.sh(f"ip link set {host_end('n1-2')} mtu 1500")
+        first.pods[0].sh("ip link set eth0 mtu 1500")
+        site.expect("near", "far", size=1450 - 28)
+        site.expect(size=1450 - 27)
+        assert first.tell(put=member(first))["multicast"] == (
+            "packets of more than 1450 bytes may be lost until these pods are made anew: n1-2"
+        )
+
+
+def test_the_rules_follow_the_policies_of_the_snapshot_that_they_are_planned_for():
+    """A policy can arrive while the main table is being written for the previous ones."""
+    world = ToldCache()
+    for number in (2, 3):
+        world.put(grouped(number, "n1", "lab"))
+    with Namespace("shields") as host, host.entered(), contextlib.closing(KernelTable()) as kernel:
+        table = MulticastTable(Config(node_name="n1", state_dir=Path("/none")), kernel)
+        table.keep(world, frozenset())
+        assert "dup to" in host.sh("nft list ruleset")
+        world.put(policy(app="p2", policyTypes=["Ingress", "Egress"]))
+        table.keep(world, frozenset())
+        assert "dup to" not in host.sh("nft list ruleset")
+
+
+def test_an_address_has_left_its_group_when_its_next_pod_may_start():
+    with lan("n1", "n2") as hosts, contextlib.ExitStack() as stack:
+        introduce(hosts)
+        site = Site(hosts, stack)
+        address = site.addresses["near"]
+        heir = {
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "metadata": {"name": "heir", "namespace": "other"},
+            "spec": {"nodeName": "n1", "containers": []},
+            "status": {"podIP": address},
+        }
+        answer = hosts["n1"].tell(remove=["Pod", "d", "n1-3"], put=[heir], rules_at_notice=True)
+        assert "dup to" in answer["rules"][0]
+        assert f"dup to {address}" not in answer["rules"][0]
+        site.expect("far")

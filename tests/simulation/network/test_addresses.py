@@ -255,6 +255,22 @@ def test_addresses_stay_with_the_hosts_on_their_network(lan):
     assert len(lan.services()) == len(lan.carriers()) == 8
 
 
+@pytest.mark.parametrize("seed", seeds(1))
+def test_a_bridge_of_docker_with_the_lans_addresses_draws_none_and_changes_no_node(lan):
+    far = lan.world.rng.choice(sorted(lan.devices))
+    lan.devices[far].uplinks = (ELSEWHERE,)
+    lan.run(5)
+    task = lan.tasks[lan.world.machines[far].agent]
+    before = task.reported
+    lan.devices[far].uplinks += (Interface(9, LAN.network, "br-0123456789ab"),)
+    for n in range(8):
+        balancer(lan.world.agents[0], f"s{n}", 80)
+    lan.run(10)
+    assert len(lan.services()) == 8
+    assert not lan.devices[far].addresses
+    assert task.reported == before
+
+
 @pytest.mark.parametrize("seed", seeds(3))
 def test_the_last_upgrade_finds_a_host_for_dead_addresses_and_moves_no_other(lan):
     world = lan.world

@@ -4,7 +4,9 @@ A line in is a JSON command, a line out is its answer: {"put": [documents]}, {"r
 namespace, name]}, {"live": {name: address}, "alone": bool} (membership), {"attach": [uid, pid,
 address]}, {"settle": true}, {"health": true}. `state_dir` and `fake_wire` (a kernel with WireGuard,
 in memory) may be given with the configuration. So may `behind`, which lasts until
-{"caught_up": true}. "level" beside "live" is the members' feature level.
+{"caught_up": true}. "level" beside "live" is the members' feature level. With
+{"rules_at_notice": true}, the answer has the kernel's "rules" at each moment when pods were told
+that they may start.
 """
 
 from __future__ import annotations
@@ -29,12 +31,13 @@ from edgek.cluster.membership import Peer, State, View
 from edgek.cluster.security import nodekey, wirekey
 from edgek.config import Config, Encryption
 from edgek.host.facts.advertised_key import AdvertisedKey
+from edgek.host.facts.health import MULTICAST
 from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.links.pods import PodNetwork
 from edgek.network.links.wireguard import WireGuardConfig
 from edgek.network.links.wireguard_netlink import WireGuardKernel, WireGuardNetlink
 from edgek.network.task import run_dataplane
-from tests.support.network.netns import enter
+from tests.support.network.netns import enter, sh
 from tests.support.network.wirefake import FakeWire
 
 
@@ -123,12 +126,15 @@ class Board:
     def __init__(self) -> None:
         self.said: dict[str, object] = {}
         self.announced: dict[str, str] = {}
+        self.multicast = ""
 
     def report_announced(self, announced: dict[str, int]) -> None:
         self.announced = {address: str(epoch) for address, epoch in announced.items()}
 
     def report(self, part, **said) -> None:
-        if part != ON_NETWORKS:
+        if part == MULTICAST:
+            self.multicast = said["message"]
+        elif part != ON_NETWORKS:
             self.said = said
 
 
@@ -152,6 +158,7 @@ async def main(commands: TextIO, answers: TextIO, name: str, changes: dict) -> N
     offered = AdvertisedKey()
     wires = make_wires(config, offered, FakeWire() if fake else WireGuardNetlink())
     world, told, board = ToldCache(), Told(name), Board()
+    rules: list[str] = []
     async with open_zygote() as zygote, trio.open_nursery() as nursery:
         plane = await nursery.start(
             run_dataplane, config, world, board, told, wires, None, None, catch_up
@@ -160,6 +167,8 @@ async def main(commands: TextIO, answers: TextIO, name: str, changes: dict) -> N
         answer(state_of(plane, board, config, offered))
         async for line in trio.wrap_file(commands):
             command = json.loads(line)
+            if "rules_at_notice" in command:
+                plane.listen(lambda: rules.append(sh("nft list table ip edgek-multicast")))
             for doc in command.get("put", ()):
                 world.put(structure_lenient(doc))
             if "remove" in command:
@@ -176,7 +185,7 @@ async def main(commands: TextIO, answers: TextIO, name: str, changes: dict) -> N
             if "attach" in command:
                 await network.attach(*command["attach"])
             await settled(world, plane)
-            answer(state_of(plane, board, config, offered))
+            answer(state_of(plane, board, config, offered) | {"rules": rules})
         network.close()
         nursery.cancel_scope.cancel()
 
@@ -202,6 +211,7 @@ def state_of(plane, board: Board, config: Config, offered: AdvertisedKey) -> dic
         "health": attrs.asdict(plane.health),
         "said": board.said,
         "announced": board.announced,
+        "multicast": board.multicast,
         "member": member,
     }
 
