@@ -68,7 +68,6 @@ PROBLEMS_MAX = 5  # of peers, named in the Node's condition; status has all
 SHADOWED_MAX = 5  # overlaps named in the Node's condition; status has all
 PART = "network"  # this component's name in the health registry
 SCALING_KINDS = [kind.cls for kind in REGISTRY.kinds if kind.scale or kind.cls is Autoscaler]
-_OF_SERVICES = ("Service", "EndpointSlice")  # kinds that no multicast group depends on
 _SCALING = frozenset(cls.KIND for cls in SCALING_KINDS)
 
 Wake = Callable[[ObjectKey, ObjectKey], Awaitable[None]]  # takes a workload and the called Service
@@ -318,7 +317,7 @@ class _Reconciler:
             self._wake = trio.Event()
             keys, self._dirty = self._dirty, set()
             self.tracker.read(keys)
-            self._groups_dirty |= any(key.kind not in _OF_SERVICES for key in keys)
+            self._groups_dirty |= any(key.kind not in ("Service", "EndpointSlice") for key in keys)
             await self.keep()
             self.dataplane.health.pending = bool(self._retry_s) or self._wake.is_set()
 
@@ -355,9 +354,10 @@ class _Reconciler:
         if not self._groups_dirty and self._multicast.planned_for is not None:
             return
         self._groups_dirty = False
-        problem = self._multicast.keep(self._cache.snapshot, self.dataplane.routed[1])
-        if self._health is not None:
-            self._health.report(MULTICAST, ok=not problem, reason="Limited", message=problem)
+        _, routes = self.dataplane.routed
+        limit = self._multicast.keep(self._cache.snapshot, routes)
+        if self._health is not None:  # Most groups never use multicast, so a limit fails no check.
+            self._health.report(MULTICAST, ok=True, message=limit)
 
     async def _keep_flows(self) -> None:
         await self._keep_table()

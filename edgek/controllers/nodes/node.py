@@ -219,6 +219,7 @@ def _with_reports(status: NodeStatus, health: HealthRegistry, now: float) -> Nod
         status = attrs.evolve(status, storage=health.storage, volumes=health.volumes)
         status = attrs.evolve(status, share_problems=dict(health.share_problems))
     parts, conditions = health.parts, status.conditions
+    multicast = parts.get(MULTICAST, PartHealth(ok=True))
     problems = {
         MANIFESTS_APPLIED: health.manifests,
         API_PORT_OPEN: health.api_port,
@@ -227,7 +228,7 @@ def _with_reports(status: NodeStatus, health: HealthRegistry, now: float) -> Nod
         NAMES_RESOLVE: parts.get(DNS, PartHealth(ok=True)),
         ROUTES_SERVED: parts.get(INGRESS),
         BACKENDS_REACHED: parts.get(BACKENDS, PartHealth(ok=True)),
-        MULTICAST_COPIED: parts.get(MULTICAST, PartHealth(ok=True)),
+        MULTICAST_COPIED: attrs.evolve(multicast, ok=not multicast.message, reason="Limited"),
         DISKS_HAVE_ROOM: parts.get(ROOM),
         OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
         PODS_REACH_PEERS: parts.get(PATHS),

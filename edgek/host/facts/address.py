@@ -14,12 +14,8 @@ from collections.abc import Iterator
 from ipaddress import IPv6Address
 from pathlib import Path
 
-_SIOCGIFFLAGS, _SIOCGIFADDR, _SIOCGIFMTU, _IFF_POINTOPOINT = (
-    0x8913,
-    0x8915,
-    0x8921,
-    0x10,
-)  # netdevice(7)
+_SIOCGIFFLAGS, _SIOCGIFADDR, _IFF_POINTOPOINT = 0x8913, 0x8915, 0x10  # netdevice(7)
+_SIOCGIFMTU = 0x8921
 _ANYWHERE = "192.0.2.1"  # TEST-NET-1 (RFC 5737): routed as any other, owned by nobody
 _ANYWHERE_IPV6 = "2001:db8:ffff:ffff::1"  # RFC 3849, likewise
 DEVICES = Path("/sys/class/net")
@@ -65,7 +61,8 @@ def vpn_towards(address: str) -> str:
 
 
 def mtu(device: str) -> int:
-    return int(struct.unpack_from("i", _ask(device, _SIOCGIFMTU) or bytes(4))[0])  # 0 if it is gone
+    """Return 0 if the device is gone."""
+    return int(struct.unpack_from("i", _ask(device, _SIOCGIFMTU) or bytes(4))[0])
 
 
 def is_wireless(device: Path) -> bool:

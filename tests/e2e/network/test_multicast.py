@@ -119,6 +119,7 @@ def test_a_group_finds_itself_and_nobody_else_hears_or_speaks():
                 cluster("restart", node.name, name=NAME)
             told = "limited on node node1: none passes to or from node2"
             until(lambda: told in first.edgek("why", "-n", "lab", "pod/talker"), "why tells it")
+            assert "multicast" not in first.edgek("status")
             for sender in ("far", "talker"):
                 forge(sender, "forged")
             say("encrypted", "near")
