@@ -75,6 +75,10 @@ def visiting(issuer: Host, guest: Host) -> Iterator[None]:
     finally:
         if name_of(guest) in issuer.members():
             issuer.run(f"edgek node remove {name_of(guest)} --yes --force")
+            # A DaemonSet is Unsettled once it has lost three pods on a host, so make a new one.
+            issuer.run("edgek delete daemonset web")
+            until(lambda: not issuer.get("pods")["items"], "its pods are gone", PATIENCE_S)
+            issuer.run("edgek apply -f -", pod_paths.WEB)
 
 
 def join(host: Host, issuer: Host, exit_code: int = 0) -> str:
