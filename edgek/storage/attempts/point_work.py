@@ -68,7 +68,17 @@ class PointWork:
             await self._rewind()
             return
         await self._require_room()
-        if group.discards or not self._present:
+        present = {} if group.discards else self._present
+        unsaved = [volume for claim, volume in self._volumes.items() if claim not in present]
+        # Other claims are rewound once these count as saved, so their pods must have ended too.
+        async with self._local.points.holding(unsaved) as stop:
+            self._check_due()
+            await stop()
+            await self._save(present)
+
+    async def _save(self, present: Mapping[str, PersistentVolume]) -> None:
+        """Snapshot the `present` claims, and record that all claims here are saved."""
+        if not present:
             await self._local.snapshots.commit(lambda: self._record_saved({}))
             return
         if self._local.renew_replicas and self._precedes_new_images():

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -261,6 +261,13 @@ class Points:
         with advising_grant(volume, volume.path()):
             return await self._copies.query(f"restore {volume.data_path()}", do, **job)
 
+    def holding(
+        self, volumes: Sequence[PersistentVolume]
+    ) -> AbstractAsyncContextManager[Callable[[], Awaitable[None]]]:
+        """As `Snapshots.holding`, for a rewind. The pods of an unfinished one wait already."""
+        in_use = [volume for volume in volumes if rewinds.of(volume) is None]
+        return self._snapshots.holding(in_use, holds.Cause.REPLACEMENT)
+
     async def restore(
         self,
         volumes: Sequence[PersistentVolume],
@@ -276,12 +283,11 @@ class Points:
         discarded if it is "". The sub-folders that either snapshot omits stay as they are, and so
         do those in `left_out`. `finish` returns the commit that switches to the successors. The
         mover then calls `write`. Ask `bytes_to_restore` first whether the rewind is possible. It
-        replaces an unfinished one, whose pods are waiting already.
+        replaces an unfinished one.
         """
         snapshots = self._snapshots
         keys = [copy_name(uid, used) for uid in saved for used in (name, saved[uid])]
         plans = dict[str, Rewind]()
-        in_use = [volume for volume in volumes if rewinds.of(volume) is None]
 
         def begin() -> Sequence[Write]:
             """Return the commit that obliges this node to rewind the volumes."""
@@ -291,7 +297,7 @@ class Points:
             return finish([rewinds.successor(v, plans[v.key.name], snapshot, now) for v in latest])
 
         with snapshots.using(*keys):
-            async with snapshots.holding(in_use, holds.Cause.REPLACEMENT) as stop:
+            async with self.holding(volumes) as stop:
                 for volume in volumes:
                     present = saved[volume.claim_uid()]
                     unsaved = left_out.get(volume.claim_uid(), ())

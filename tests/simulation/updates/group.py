@@ -51,6 +51,7 @@ DB, WORKER = "db", "worker"
 # With TAGS, no policy has a rule and the tags move. With FILES, the templates change under a rule,
 # and the application's claim is a folder that the worker writes to as well.
 TAGS, FILES = "tags", "files"
+SLOW_STOP_S = (20.0, 30.0)
 
 
 def version_of(pod: Pod) -> int:
@@ -64,7 +65,9 @@ class Members(Programs):
     def follow(self) -> None:
         for uid, box in self.held.items():
             if uid not in self._busy and self.agent.volumes.obstacle(box.pod).stop:
-                self._later(uid, STOP_S, lambda pod: self._drop(pod.metadata.uid))
+                is_slow = box.pod.metadata.labels["app"] == self.agent.world.slow_to_stop
+                span = SLOW_STOP_S if is_slow else STOP_S
+                self._later(uid, span, lambda pod: self._drop(pod.metadata.uid))
         super().follow()
         for pod in self.agent.snapshot.on_node(self.agent.name):
             if pod.metadata.uid not in self._busy and next_images.unanswered(pod) is not None:
@@ -153,6 +156,7 @@ class ProjectData(Data):
 class GroupWorld(UpdateWorld):
     PODS, DATA = Members, ProjectData
     needs_database = False
+    slow_to_stop = ""  # the member that takes most of its grace period
 
     def shape_of(self, shape: str) -> Shape:
         self.moves_tags = shape == TAGS

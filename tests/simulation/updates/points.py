@@ -60,6 +60,10 @@ class PointData(ProjectData):
         self._held: dict[str, set[int]] = {}  # what was last read there
         self._states = {frozenset[int]()}  # all that the claims have ever held together
         self.is_mixed = False  # A person has restored a point that lacks a claim.
+        self.is_discarded = False  # A person has asked for a restore that keeps no later write.
+
+    def _outside(self, around: str, tree: str) -> set[int]:
+        return set(range(len(self.writes))) if self.is_discarded else super()._outside(around, tree)
 
     def present(self) -> frozenset[int]:
         """Return the writes that the claims hold now. A move changes none of them."""
@@ -163,7 +167,7 @@ class PointWorld(GroupWorld):
         attempts = (project_attempts.last(PROJECT, agent.snapshot) for agent in self.agents)
         return any(attempt and attempt.group.gaps for attempt in attempts)
 
-    def ask(self, target: str = "") -> str:
+    def ask(self, target: str = "", *, discards: bool = False) -> str:
         """Ask on any host for a restore of `target`, or else a snapshot. Return its id."""
         self.await_(lambda: len(self.agents) == len(self.staying), "a host stays off")
         agent = self.rng.choice(self.agents)
@@ -172,7 +176,8 @@ class PointWorld(GroupWorld):
         id = str(next(self._ids))
         self.note(f"a person on {agent.name} asks for {target or 'a snapshot'}")
         if target:
-            agent.commit(*point_requests.ask_restore(own, id, agent.wall(), target), who="person")
+            writes = point_requests.ask_restore(own, id, agent.wall(), target, discards=discards)
+            agent.commit(*writes, who="person")
         else:
             agent.commit(*point_requests.ask_snapshot(own, id, agent.wall()), who="person")
         agent.pump()
@@ -290,6 +295,23 @@ def removed_folder(world: PointWorld, accident: Callable | None = None, at: int 
     expect(in_folder <= drive.read(folder), "the undo has rewound the folder")
     world.calm()
     return len(steps)
+
+
+def slow_stop(world: PointWorld, unsaved: str) -> None:
+    """The application is slow to stop for a restore that does not save its folder, because that
+    is "removed" or "discarded". The database must not be rewound meanwhile."""
+    point = world.insist()
+    world.net.run(60.0)
+    machine = world.machines[world.hosts[APP]]
+    world.data.is_discarded = unsaved == "discarded"
+    if unsaved == "removed":
+        world.data.removed_by_hand(machine.drive.real(f"{drive.FOLDERS}/{APP}"))
+    before = world.data.present()
+    world.slow_to_stop = APP
+    request = world.outcome(world.ask(point, discards=world.data.is_discarded))
+    expect(request.outcome == DONE, f"it ends as {request}")
+    world.await_running(FIRST)
+    expect(not before <= world.data.present(), "nothing was rewound")
 
 
 def snapshot_by_hand(world: PointWorld, accident: Callable | None = None, at: int = 0) -> int:

@@ -58,6 +58,13 @@ def test_a_project_ends_well(shape, trial):
         assert points.run(seed, shape, trial) == "", seed
 
 
+@pytest.mark.parametrize("unsaved", ["removed", "discarded"])
+@pytest.mark.parametrize("shape", [COMPOSE, ONE_HOST])
+def test_a_restore_waits_for_the_pods_on_data_that_it_does_not_save(shape, unsaved):
+    for seed in seeds(1):
+        assert points.run(seed, shape, points.slow_stop, unsaved) == "", seed
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("returns_after_s", [10.0, 60.0, 120.0])
 def test_an_edit_skips_the_host_that_would_lead_it(returns_after_s):
