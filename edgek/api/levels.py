@@ -43,6 +43,7 @@ POD_FIELDS: Mapping[str, int] = {
     "serviceAccountName": 2,
     "automountServiceAccountToken": 2,
     "hostPID": 3,
+    "results": 7,
     "containers.*.ports.*.hostIP=loopback": 4,
     "initContainers.*.ports.*.hostIP=loopback": 4,
     **{f'securityContext.sysctls.*.name="{name}"': 3 for name in sysctls.UNSAFE},

@@ -10,11 +10,11 @@ from edgek.api.container import Container, ResourceRequirements
 from edgek.api.kind import Kind
 from edgek.api.machinery import fields
 from edgek.api.machinery.indexes import all_labels
-from edgek.api.machinery.rules import Findings
+from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Condition, Object, StrMap, always, merged, wire
 from edgek.api.podspec import defaults, options
 from edgek.api.podspec.spec import PodSpec, map_containers
-from edgek.api.podspec.validation import pod_spec
+from edgek.api.podspec.validation import ONLY_IN_JOBS, pod_spec
 from edgek.api.volume import Volume
 from edgek.util.classes import evolve, field, frozen
 
@@ -188,6 +188,10 @@ def _requests_from_limits(c: Container) -> Container:
 
 def _validate(found: Findings, pod: Pod) -> None:
     pod_spec(found, "spec", pod.spec)
+    if pod.spec.results is not None:
+        parts = (pod.spec.results.folder or "").split("/")
+        if len(parts) != 2 or any(map(subdomain_problem, parts)):
+            found.forbidden("spec.results", ONLY_IN_JOBS, "run the pod as a Job")
     options.validate(found, "metadata.annotations", pod.metadata.annotations, pod.spec)
 
 

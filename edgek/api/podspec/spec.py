@@ -52,6 +52,15 @@ class PodDNSConfig:
 
 
 @frozen(kw_only=True)
+class Results:
+    """Only in a Job: each pod ends by copying a volume's files and its log into a claim."""
+
+    volume: str  # the name of an emptyDir on disk
+    claim_name: str  # If the claim is missing, it is created on a full-time host.
+    folder: str | None = None  # The Job sets it in each pod: where in the claim the files go.
+
+
+@frozen(kw_only=True)
 class PodSpec:
     containers: tuple[Container, ...] = merged("name")
     init_containers: tuple[Container, ...] = merged("name")
@@ -86,6 +95,7 @@ class PodSpec:
     subdomain: str | None = None
     set_hostname_as_fqdn: bool | None = wire("setHostnameAsFQDN")
     security_context: PodSecurityContext | None = None
+    results: Results | None = None  # Kubernetes does not have this field.
 
     UNSUPPORTED = {
         "evictionResponders": "pods are evicted through their eviction subresource (edgek drain)",

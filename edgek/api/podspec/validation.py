@@ -48,6 +48,7 @@ from edgek.api.quantity import Quantity
 CONTAINERS_MAX = 64  # of one pod; each is a conmon and a cgroup on a small machine
 GRPC_SERVICE_BYTES_MAX = 127  # a name such as shop.v1.Basket
 AMOUNT_MAX = 2**63 - 1  # as Kubernetes; what the kernel's limits can say
+ONLY_IN_JOBS = "is allowed only in a Job or a CronJob"
 PREEMPTION = ("PreemptLowerPriority", "Never")
 EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
 PROTOCOLS_REFUSED = {"SCTP": "only TCP and UDP are forwarded"}
@@ -119,6 +120,12 @@ def pod_spec(found: Findings, path: str, spec: PodSpec) -> None:
         found.bad(f"{path}.shareProcessNamespace", "cannot be set in a pod with hostPID")
     _policies(found, path, spec)
     _scheduling(found, path, spec)
+    if spec.results is not None:
+        found.required(f"{path}.results.claimName", spec.results.claim_name, subdomain_problem)
+        on_disk = [v.name for v in spec.volumes if v.empty_dir and not v.empty_dir.medium]
+        if spec.results.volume not in on_disk:
+            problem = "expected the name of one of the pod's emptyDir volumes without a medium"
+            found.check(f"{path}.results.volume", problem, spec.results.volume)
 
 
 def pod_template(
@@ -138,6 +145,10 @@ def pod_template(
             f"{path}.spec.activeDeadlineSeconds",
             "is not allowed here, because the workload would replace each pod that ends",
         )
+    if template.spec.results is not None and tuple(restart) == ("Always",):
+        found.forbidden(f"{path}.spec.results", ONLY_IN_JOBS, "mount the claim instead")
+    elif template.spec.results is not None and template.spec.results.folder is not None:
+        found.forbidden(f"{path}.spec.results.folder", "is chosen by the Job", "remove it")
     pod_spec(found, f"{path}.spec", template.spec)
 
 

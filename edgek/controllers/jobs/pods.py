@@ -16,6 +16,7 @@ from edgek.api.kinds.job import COMPLETION_INDEX, UID_LABELS, Job, PodFailurePol
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateTerminated, Pod, PodStatus
 from edgek.api.podspec.pinning import pinned
+from edgek.api.results import job_folder
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.partition import lease_slots
@@ -52,8 +53,12 @@ def new_pod(job: Job, slot: int, failures: int, number: int, me: str, snapshot: 
             init_containers=tuple(_with_index(c, slot) for c in spec.init_containers),
         )
         stem = stem[: NAME_CHARS_MAX - _SUFFIX_CHARS - len(f"-{slot}")] + f"-{slot}"
+    name = child_name(stem, uid, number, me)
+    if spec.results is not None:
+        folder = f"{job_folder(job)}/{slot if job.spec.is_indexed else name}"
+        spec = evolve(spec, results=evolve(spec.results, folder=folder))
     meta = ObjectMeta(
-        name=child_name(stem, uid, number, me),
+        name=name,
         namespace=job.metadata.namespace,
         labels=labels,
         annotations=annotations,
