@@ -166,7 +166,7 @@ def _mounts(project: Project, claim: str, path: str) -> Iterator[Document]:
                 source = sources.get(mount.name)
                 if source and source.claim_name == claim and mount.sub_path:
                     mounted.add(mount.sub_path)
-        restart = advice.command("rollout restart", workload.key)
+        restart = str(advice.command("rollout restart", workload.key))
         for sub_path in sorted(mounted):
             if PurePosixPath(sub_path).is_relative_to(path):
                 yield {"path": sub_path, "service": workload.key.name, "restart": restart}

@@ -24,6 +24,15 @@ def test_one_file_is_put_back_and_what_it_replaces_is_kept(site):
     assert shop.containers() == boxes
 
 
+def test_a_service_that_mounts_the_file_itself_is_to_be_restarted(site):
+    site.up(COMPOSE_FILE.replace("- db:/db", "- db:/db\n      - ./files/writes:/writes:ro"))
+    site.shop.write()
+
+    said = site.run(f"{command(site, './files/writes')} --yes")
+
+    assert "To make the service use it, run: edgek rollout restart" in said
+
+
 def test_a_copy_goes_to_a_new_file_and_overwrites_none(site):
     out = f"{drive.FOLDERS}/out"
     saved = site.shop.data("db") & site.shop.kept_in(site.point)
