@@ -15,6 +15,7 @@ from edgek.client import durations, kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.fan_in import merged
 from edgek.client.http import Answer, Client
+from edgek.client.targets import Target
 
 FOLLOWED_MAX = 20  # streams at once; each is a connection of the agent's
 
@@ -76,6 +77,8 @@ def logs(
     if bool(args) == bool(selector or everything):
         raise Failure("specify which pods", "give a pod name, KIND/NAME, -l LABELS or --all")
     all_containers |= everything and not container
+    if follow and args:
+        _await_pods(client, namespace, pod_arguments.target(client, namespace, *args))
     sources = _sources(client, args, namespace, selector, container, all_containers)
     query = {
         "follow": "true" if follow else "",
@@ -93,6 +96,21 @@ def logs(
         _write(_texts(client, namespace, sources[0], query, named=prefix))
     else:
         _of_several(namespace, sources, query, follow)
+
+
+def _await_pods(client: Client, namespace: str, target: Target) -> None:
+    """Wait until a pod of a queued Job has started, or the Job has ended."""
+    from edgek.client.following import poll
+
+    def has_begun() -> bool:
+        job = client.get(target.kind.path(namespace, target.name))
+        ends = {c["type"] for c in job.get("status", {}).get("conditions", ())} - {"Suspended"}
+        phases = {pod["status"]["phase"] for pod in pods.of(client, namespace, target)}
+        return bool(ends or phases - {"Pending"})
+
+    if target.kind.name == "Job" and not has_begun():
+        sys.stderr.write(f"Waiting for the Job to start. See: edgek why {target.at(namespace)}\n")
+        any(poll(has_begun, every_s=1))
 
 
 def _sources(

@@ -13,12 +13,14 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.targets import Target
+from edgek.client.targets import Target, namespace_flag
 from edgek.client.watching import Deadline, condition_is, timed_out, until
 from edgek.procedures.manifests.reader import Reader
 from edgek.procedures.manifests.selection import Chosen, chosen
 
 Test = Callable[[dict[str, Any] | None], bool]
+# A Job that has one of these conditions never gets the other.
+_OTHER_END = {"complete": "Failed", "failed": "Complete"}
 
 
 @click.command(
@@ -62,6 +64,8 @@ def wait(
     timeout_s: float,
 ) -> None:
     """Wait until objects reach a state. The exit code is 1 after the timeout.
+
+    A wait for a Job to complete also ends with 1, at once, when the Job has failed.
 
     With --settled, a terminal shows what is waited for. Warnings are printed, but do not fail it.
     """
@@ -141,12 +145,22 @@ def parse(what: str) -> Test:
     kind, _, rest = what.partition("=")
     if kind == "condition" and rest:
         name, _, value = rest.partition("=")
-        return lambda doc: condition_is(doc, name, value or "True")
+        return lambda doc: _has_condition(doc, name, value or "True")
     if kind == "jsonpath" and rest:
         return _path_test(rest)
     raise Failure(
         f"cannot wait for {what!r}", "condition=NAME, jsonpath={PATH}=VALUE, create or delete"
     )
+
+
+def _has_condition(doc: dict[str, Any] | None, name: str, value: str) -> bool:
+    """Raises Failure for a Job that has ended in the other way."""
+    other = _OTHER_END.get(name.lower()) if value.lower() == "true" else None
+    if doc and other and doc.get("kind") == "Job" and condition_is(doc, other):
+        at = f"job/{doc['metadata']['name']}{namespace_flag(doc['metadata']['namespace'])}"
+        ended = "has failed" if other == "Failed" else "has succeeded"
+        raise Failure(f"{at} {ended}, so the condition will not be met", f"see: edgek why {at}")
+    return condition_is(doc, name, value)
 
 
 def _path_test(text: str) -> Test:

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from edgek.api.document import Doc
+from edgek.api.indexset import INDEXES_MAX
 from edgek.cli import options, reading
 from edgek.cli.output import formats as output
 from edgek.client import kinds
@@ -277,27 +278,62 @@ def deployment(
 @create.command(
     epilog=options.examples("""
 edgek create job hello --image busybox:1 -- echo hello
-edgek create job dump-now --from cronjob/dump
+edgek create job fit --image lab/fit:3 --completions 40 --results /out=results --follow -- fit
+edgek create job dump-now --from cronjob/dump --follow
 """)
 )
 @click.argument("name")
 @click.argument("argv", metavar="[-- PROGRAM [ARGUMENT...]]", nargs=-1, type=click.UNPROCESSED)
 @click.option("--image", metavar="IMAGE")
 @click.option("--from", "source", metavar="cronjob/NAME", help="Run this CronJob's Job now.")
+@click.option(
+    "--completions",
+    type=click.IntRange(1, INDEXES_MAX),
+    metavar="N",
+    help="Run N pods, as many at once as fit. Each gets its own $JOB_COMPLETION_INDEX, from 0.",
+)
+@click.option(
+    "--requests",
+    metavar="NAME=AMOUNT,...",
+    multiple=True,
+    help="What is reserved for each pod.  [default for several completions: cpu=1]",
+)
+@click.option("--results", metavar="/PATH=CLAIM", help="Copy this folder and the log to a volume.")
+@click.option(
+    "--follow", is_flag=True, help="Show the log or the progress. Exit with 1 on failure."
+)
 @creation_options
 def job(
     name: str, argv: tuple[str, ...], image: str | None, source: str | None, **how: Any
 ) -> None:
     """Create a Job from an image or a CronJob."""
+    from edgek.cli.objects import job_options
+
+    follow = how.pop("follow") and not how["dry_run"]
+    more = {key: how.pop(key) for key in ("completions", "requests", "results")}
     if image and not source:
-        make([new_object("Job", name, spec=_job_spec(name, image, argv, "Never"))], **how)
-        return
-    if not source or image or argv:
+        doc = new_object("Job", name, spec=_job_spec(name, image, argv, "Never"))
+        job_options.add(doc["spec"], **more)
+    elif not source or image or argv:
         raise Failure("give either --image, with an optional program, or --from cronjob/NAME")
+    elif typed := next(filter(options.is_typed, more), None):
+        raise Failure(
+            f"--{typed} cannot be used with --from", "set it in the CronJob's jobTemplate"
+        )
+    else:
+        doc = _job_from(source, name, how["namespace"])
+    (made,) = make([doc], **how)
+    if follow:
+        from edgek.cli.objects import job_follow
+
+        job_follow.follow(made)
+
+
+def _job_from(source: str, name: str, namespace: str) -> Doc:
     word, _, cron_name = source.partition("/")
     if not cron_name or (kind := kinds.find(word)).name != "CronJob":
         raise Failure(f"cannot create a Job from {source}", "use --from cronjob/NAME")
-    cron = Client().get(kind.path(how["namespace"], cron_name))
+    cron = Client().get(kind.path(namespace, cron_name))
     template = cron["spec"]["jobTemplate"]
     meta = template.get("metadata", {})
     owner = {"apiVersion": kind.api_version, "kind": kind.name, "name": cron_name}
@@ -310,7 +346,7 @@ def job(
         },
         "ownerReferences": [{**owner, "uid": cron["metadata"]["uid"], "controller": True}],
     }
-    make([made], **how)
+    return made
 
 
 @create.command(
@@ -387,7 +423,7 @@ def new_object(kind: str, name: str, **rest: Any) -> Doc:
 
 def make(
     docs: list[Doc], *, namespace: str, dry_run: bool, form: str, done: str = "created"
-) -> None:
+) -> list[Doc]:
     """Create the objects in order and print each. Raises Failure at the first rejection."""
     printer = output.printer(form) if form else None
     client, made = Client(), []
@@ -405,3 +441,4 @@ def make(
             output.write(f"{kind.resource}/{doc['metadata']['name']} {done}{note}\n")
     if printer is not None:
         output.write(printer(made, len(made) == 1))
+    return made
