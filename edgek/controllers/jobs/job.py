@@ -6,7 +6,8 @@ therefore changes nothing. A finalizer keeps each pod until the transaction that
 (`records.py`). The status is only a view of that record and of the pods.
 
 A lost pod gives up its slot but is kept, because it may yet succeed. If both it and its replacement
-run after its node returns, one of them is deleted. None of that counts as a failure.
+run after its node returns, one of them is deleted. None of that counts as a failure, nor does the
+end of a pod that was only interrupted (`interruptions.py`).
 
 Any node that owns the Job records results. Only an open gate (`partition/home.py`) creates pods,
 removes surplus ones and enforces the deadline.
@@ -22,6 +23,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from itertools import islice
 
 from attrs import evolve
@@ -39,6 +41,7 @@ from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.cluster.ownership import root
 from edgek.cluster.store.api import Write
 from edgek.controllers.admission import chain
+from edgek.controllers.jobs import interruptions
 from edgek.controllers.jobs import pods as jobpods
 from edgek.controllers.jobs.pods import slot_of
 from edgek.controllers.jobs.records import (
@@ -198,6 +201,10 @@ class _Pass:
                 self._count_failure(pod)
 
     def _count_failure(self, pod: Pod) -> None:
+        if interruptions.was_cut_off(pod, self.snapshot):
+            self.record = self.record.with_interruption(slot_of(pod))
+        if self._is_excused(pod):
+            return
         action, message = jobpods.failure_action(self.job, pod)
         at = min(podstate.ended_at(pod), self.now) if podstate.is_terminal(pod) else self.now
         version, failures, _ = self.record.backoff
@@ -211,6 +218,15 @@ class _Pass:
         if action == "FailJob" and self.record.verdict is None:
             verdict = Verdict(self.now, False, "PodFailurePolicy", message)
             self.record = evolve(self.record, verdict=verdict)
+
+    def _is_excused(self, pod: Pod) -> bool:
+        return interruptions.are_excused(self.job) and (
+            pod.key in self._replaced or interruptions.was_cut_off(pod, self.snapshot)
+        )
+
+    @cached_property
+    def _replaced(self) -> set[ObjectKey]:
+        return interruptions.replaced(self.pods, self._holders())
 
     def _add_failure(self, pod: Pod) -> None:
         failures, slot = self.record.failures, slot_of(pod)
@@ -256,7 +272,17 @@ class _Pass:
     def _restarts(self) -> int:
         if self.spec.template.spec.restart_policy != "OnFailure":
             return 0
-        return sum(c.restart_count for p in self.active for c in podstate.container_statuses(p))
+        return sum(map(self._counted_restarts, self.active))
+
+    def _counted_restarts(self, pod: Pod) -> int:
+        """Return the restarts that count, and note on the pod those that do not."""
+        count = sum(c.restart_count for c in podstate.container_statuses(pod))
+        if not count or not interruptions.are_excused(self.job):
+            return count
+        uncounted = interruptions.uncounted_restarts(pod, self.snapshot)
+        noted = with_annotations(pod, {interruptions.RESTARTS: " ".join(uncounted) or None})
+        self.writes += edit(pod, noted)
+        return 0 if self._is_excused(pod) else max(0, count - len(uncounted))
 
     def _is_past_deadline(self) -> bool:
         deadline_s, start = self.spec.active_deadline_seconds, self.record.start
@@ -362,7 +388,8 @@ class _Pass:
         if self.spec.backoff_limit_per_index is None:
             left_s = retry_in_s(self.record, self.now)
         elif failures := self.record.failures.get(slot, 0):
-            ends = (podstate.ended_at(pod) for pod in self.pods if slot_of(pod) == slot)
+            own = (pod for pod in self.pods if slot_of(pod) == slot and not self._is_excused(pod))
+            ends = map(podstate.ended_at, own)
             left_s = _backoff_left_s(failures, max(ends, default=self.record.backoff.at), self.now)
         else:
             return True
@@ -371,6 +398,8 @@ class _Pass:
         return not left_s
 
     def _create(self, slot: int) -> None:
+        if interruptions.will_restart(slot, self.active, self.snapshot):
+            self.record = self.record.with_interruption(slot)
         failures = self.record.failures.get(slot, 0)
         while True:  # until the name is unused; the hash is short
             number = self.record.created

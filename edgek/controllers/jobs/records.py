@@ -6,7 +6,7 @@ record nor one from the other side of a partition can undo or double anything.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 import orjson
@@ -65,6 +65,7 @@ class JobRecord:
     start: Start = field(factory=Start)
     verdict: Verdict | None = None
     finished_at: float | None = None
+    interruptions: Mapping[int, int] = field(factory=dict)  # by slot; older members write none
 
     @classmethod
     def of(cls, job: Job) -> JobRecord:
@@ -74,18 +75,18 @@ class JobRecord:
         return merged
 
     def _merged(self, doc: Mapping[str, Any]) -> JobRecord:
-        failures = {s: max(n, self.failures.get(s, 0)) for s, n in doc["failures"]}
         verdicts = (self.verdict, Verdict(*doc["verdict"]) if doc["verdict"] else None)
         ends = (self.finished_at, doc["finished"])
         return JobRecord(
             max(self.created, doc["created"]),
             self.succeeded | indexset.parse(doc["succeeded"]),
             self.abandoned | indexset.parse(doc["abandoned"]),
-            {**self.failures, **failures},
+            _highest(self.failures, doc["failures"]),
             max(self.backoff, Backoff(*doc["backoff"])),
             max(self.start, Start(*doc["start"])),
             min((verdict for verdict in verdicts if verdict is not None), default=None),
             min((end for end in ends if end is not None), default=None),
+            _highest(self.interruptions, doc.get("interruptions", ())),
         )
 
     def write(self, job: Job, me: str) -> tuple[Write, ...]:
@@ -98,8 +99,13 @@ class JobRecord:
             "start": self.start,
             "verdict": self.verdict,
             "finished": self.finished_at,
+            "interruptions": sorted(self.interruptions.items()),
         }
         return _write(job, me, doc)
+
+    def with_interruption(self, slot: int) -> JobRecord:
+        count = self.interruptions.get(slot, 0) + 1
+        return evolve(self, interruptions={**self.interruptions, slot: count})
 
     @property
     def failed(self) -> int:
@@ -172,6 +178,10 @@ class CronRecord:
         )
         last = outcome if is_newer(self.last.at if self.last else None) else self.last
         return evolve(self, succeeded=succeeded, last=last)
+
+
+def _highest(counts: Mapping[int, int], others: Iterable[tuple[int, int]]) -> dict[int, int]:
+    return {**counts, **{slot: max(n, counts.get(slot, 0)) for slot, n in others}}
 
 
 def _later(marks: set[float], than: float) -> tuple[float, ...]:
