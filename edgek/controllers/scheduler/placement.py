@@ -32,6 +32,7 @@ from edgek.controllers.runtime.writes import revision
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduler.needs import needs, refusal
 from edgek.controllers.scheduler.priority import QUEUED, may_preempt, priorities
+from edgek.controllers.scheduling import full_time
 from edgek.controllers.scheduling.demand import NodeUsage, room
 from edgek.controllers.scheduling.filters import despite_pressure, pressure, refusals, summary
 from edgek.controllers.scheduling.images import wrong_architecture
@@ -108,9 +109,11 @@ def decide(
     fit = [r for r in rooms if r.name not in refused]
     ranked = scores(pod, fit, topology, volumes.scores([r.name for r in fit]))
     binding = (r.node for r in fit if any(c.volume.node() for c in volumes.choices.get(r.name, ())))
-    if avoided := part_time.among(binding):
-        # A volume ties the pod to its host, so a full-time host is preferred. The pod's own
-        # preferences and its related volumes count for more.
+    marked = part_time.among(r.node for r in fit)
+    is_first = marked and full_time.is_needed(pod, rooms)
+    if avoided := marked if is_first else part_time.among(binding):
+        # A full-time host is preferred for a service's first pod, and where a volume ties the pod
+        # to its host. The pod's own preferences and its related volumes count for more.
         ranked = tuple(sorted(ranked, key=lambda s: (-(s.preference or 0), s.node in avoided)))
     if short:
         ranked = tuple(sorted(ranked, key=lambda score: score.node in short))

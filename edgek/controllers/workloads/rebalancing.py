@@ -1,15 +1,16 @@
 """Plans the moves (`moves.py`) that spread pods out again. The functions are pure.
 
-A pod's place is judged by its stated preferences, then by the number of its workload's pods on the
-node, then in the zone, and last by the number of all pods on the node. A move improves one of these
-and worsens none before it. Nor does it trade one preference for another, so moves come to an end.
+A pod's place is judged by its stated preferences, then by whether its workload has a pod on a
+full-time host, then by the number of its workload's pods on the node, then in the zone, and last by
+the number of all pods on the node. A move improves one of these and worsens none before it. Nor
+does it trade one preference for another, so moves come to an end.
 
 One node decides for the whole cluster, or several workloads would all move to the same empty node.
 
 A pod stays if its template is on probation, or if another pod has a required affinity for it. The
 replacement of a failed or evicted pod stays until the members change. No pod moves to a node with
 more PreferNoSchedule taints, or to one that comes and goes. Moves to a part-time host need no
-policy.
+policy, nor does the move that gives a workload its first pod on a full-time host.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
 from edgek.api.selectors import matches
 from edgek.api.stored.update_record import update_of
-from edgek.api.workload import MOVED_FROM, OnNodeLost, Workload, on_node_lost, scalable
+from edgek.api.workload import MOVED_FROM, Workload, scalable
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.claims import older_members
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
@@ -39,6 +40,7 @@ from edgek.controllers.scheduler.needs import needs
 from edgek.controllers.scheduler.placement import namespaces_of, place, room_of
 from edgek.controllers.scheduling import affinity, filters, scores
 from edgek.controllers.scheduling.demand import NodeUsage
+from edgek.controllers.scheduling.full_time import is_service
 from edgek.controllers.scheduling.topology import Topology, required
 from edgek.controllers.workloads import moves, placement_rules, replicaset, surplus
 from edgek.controllers.workloads.moves import Move
@@ -46,11 +48,17 @@ from edgek.controllers.workloads.moves import Move
 Rooms = dict[str, NodeUsage]
 
 STUCK_S = 300.0  # A move that takes longer holds up only its own workload.
-_GAINS = "that it prefers", "with fewer replicas", "in an emptier zone", "with fewer pods"
+_GAINS = (
+    "that it prefers",
+    "that is not part-time",
+    "with fewer replicas",
+    "in an emptier zone",
+    "with fewer pods",
+)
 
 
 def reconcile(snapshot: Snapshot, now: float, node_name: str) -> Result:
-    """Begin the next move that a policy asks for, or that leads to a part-time host."""
+    """Begin the next move that a policy asks for, or that part-time hosts call for."""
     if wait_s := waiting(snapshot, now)[1]:
         return Result(requeue_after_s=wait_s if math.isfinite(wait_s) else None)
     failed = (p for p in unfinished(snapshot) if podstate.is_terminal(p))
@@ -70,10 +78,11 @@ def wish(workload: Workload, snapshot: Snapshot) -> bool | None:
     return policy.spec.rebalance if policy else None
 
 
-def is_automatic(workload: Workload, node: str, snapshot: Snapshot) -> bool:
-    """Return whether its pods move to the node without a command."""
-    wished = wish(workload, snapshot)
-    return node in part_time.hosts(snapshot) if wished is None else wished
+def is_automatic(workload: Workload, node: str, others: Sequence[Pod], snapshot: Snapshot) -> bool:
+    """Return whether a pod moves to the node without a command, beside these of its workload."""
+    wished, marked = wish(workload, snapshot), part_time.hosts(snapshot)
+    is_first = all(pod.spec.node_name in marked for pod in others)
+    return node in marked or is_first if wished is None else wished
 
 
 def workloads(snapshot: Snapshot, namespace: str | None = None) -> list[Workload]:
@@ -93,7 +102,9 @@ def under_way(snapshot: Snapshot) -> Iterator[tuple[Pod, Workload, str]]:
     for pod in unfinished(snapshot):
         if surplus.REBALANCED in pod.metadata.annotations and (rs := workload_of(pod, snapshot)):
             top = workload_of(rs, snapshot) or rs
-            would_repeat = is_automatic(top, pod.spec.node_name or "", snapshot)
+            owned = snapshot.owned(Pod, rs.metadata.uid or "")
+            others = [p for p in owned if p.key != pod.key and podstate.is_active(p)]
+            would_repeat = is_automatic(top, pod.spec.node_name or "", others, snapshot)
             name, first = pod.key.name, "set rebalance: false and " * would_repeat
             text = f"pod {name} on {pod.spec.node_name} replaces another once it is available"
             cancel = f"{first}run: edgek delete pod {name}{namespace_flag(pod.key)}"
@@ -180,7 +191,7 @@ class Plan:
         return replicaset.moved_pod(owner, move, marks, self._snapshot, self._now, node_name)
 
     def _best(self) -> tuple[str, Move, str] | None:
-        load = {name: sum(map(_is_lasting, room.pods)) for name, room in self._rooms.items()}
+        load = {name: sum(map(is_service, room.pods)) for name, room in self._rooms.items()}
         options = []
         for key, (_, _, pods) in self._sets.items():
             self.staying.pop(key, None)
@@ -188,10 +199,11 @@ class Plan:
         options.sort(key=lambda option: option[0], reverse=True)
         mover = cache(self._mover)  # It runs the scheduler, whose answer holds for all targets.
         for gains, source, node, key in options:
-            if self._only_automatic and not is_automatic(self._sets[key][0], node, self._snapshot):
+            workload, _, pods = self._sets[key]
+            if self._only_automatic and not is_automatic(workload, node, pods, self._snapshot):
                 continue
             pod, rooms, refused = mover(key, source)
-            if pod and self._suits(pod, rooms[source], rooms[node], by_count=not any(gains[:3])):
+            if pod and self._suits(pod, rooms[source], rooms[node], by_count=not any(gains[:-1])):
                 if not (reason := refused.get(node) or self._breaks_spread(pod, rooms, node)):
                     return key, Move(pod, node), next(compress(_GAINS, gains))
                 self.staying.setdefault(key, reason)
@@ -204,6 +216,8 @@ class Plan:
         zone = {n: r.node.metadata.labels.get(scores.ZONE) for n, r in self._rooms.items()}
         on_node = Counter(pod.spec.node_name or "" for pod in pods)
         in_zone = Counter(zone.get(node) for node in on_node.elements())
+        is_full_time = {n: not r.node.is_part_time() for n, r in self._rooms.items()}
+        lasting = sum(is_full_time.get(node, False) for node in on_node.elements())
         samples = {node: pod for pod in pods if (node := pod.spec.node_name or "") in zone}
         for source, pod in samples.items():
             parts = []
@@ -215,9 +229,10 @@ class Plan:
                 liked = [part[there] - part[here] for part in parts]
                 replicas, crowd = on_node[source] - 1 - on_node[node], load[source] - 1 - load[node]
                 zones = in_zone[zone[source]] - 1 - in_zone[zone[node]]
-                gains = sum(liked), replicas, zones * (zone[source] != zone[node]), crowd
+                stays_up = bool(lasting - is_full_time[source] + is_full_time[node]) - bool(lasting)
+                gains = sum(liked), stays_up, replicas, zones * (zone[source] != zone[node]), crowd
                 is_there = node not in self._snapshot.presence.away
-                if is_there and gains > (0, 0, 0, 0) and min(liked, default=0) >= 0:
+                if is_there and gains > (0,) * len(gains) and min(liked, default=0) >= 0:
                     yield gains, source, node
 
     def _mover(self, key: str, source: str) -> tuple[Pod | None, Rooms, dict[str, str]]:
@@ -266,9 +281,3 @@ class Plan:
     def _without(self, pod: Pod) -> Rooms:
         node = pod.spec.node_name or ""
         return {**self._rooms, node: self._rooms[node].without({pod.metadata.uid})}
-
-
-def _is_lasting(pod: Pod) -> bool:
-    """The pods of Jobs come and go, and every node has those of DaemonSets."""
-    lasts = podstate.is_active(pod) and pod.spec.restart_policy in (None, "Always")
-    return lasts and on_node_lost(pod) is not OnNodeLost.PER_NODE

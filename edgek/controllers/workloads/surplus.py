@@ -7,7 +7,8 @@ after each pod that it gives up, so the remaining pods are spread evenly.
 Two kinds of pod are meant to take over from another: one whose node has returned, from its
 replacement, and one that a move has created (`moves.py`), from the pod that moves. Such a pod is
 *awaited* while it starts, and is then not counted. Once it is available, the other pod goes first.
-A pod with a LAN address is the exception: a replacement that has the address keeps it.
+A pod with a LAN address is the exception: a replacement that has the address keeps it. So is the
+last pod on a full-time host (`scheduling/full_time.py`), which only a deletion cost outweighs.
 
 Source: Kubernetes' controller_utils.go (ActivePodsWithRanks).
 """
@@ -18,6 +19,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from edgek.api.apps import Deployment
+from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.hostports import host_ports
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
@@ -30,6 +32,7 @@ from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition.lease_slots import is_fenced
 from edgek.controllers.policies import lan_policy
+from edgek.controllers.scheduling import affinity
 
 DELETION_COST = "controller.kubernetes.io/pod-deletion-cost"
 REBALANCED = "edgek.dev/rebalanced"  # `rebalancing.py` began this move, and decides on a retry.
@@ -118,12 +121,13 @@ def ranked_for_deletion(rs: Workload, pods: Sequence[Pod], snapshot: Snapshot) -
     def is_ready(pod: Pod) -> bool:
         return podstate.is_ready(pod) and away_since(pod, snapshot.presence) is None
 
-    def worth(pod: Pod) -> tuple[int, ...]:
+    def worth(pod: Pod, *, is_last: bool = False) -> tuple[int, ...]:
         meta = pod.metadata
-        taken_over = meta.uid in moved or meta.annotations.get(REPLACES, "") in uids
+        gives_way = meta.annotations.get(REPLACES, "") in uids and not is_last
+        taken_over = meta.uid in moved or gives_way
         phase = {podstate.PENDING: 0, podstate.RUNNING: 2}.get(pod.status.phase or "Pending", 1)
         placed = bool(pod.spec.node_name), meta.uid in keepers
-        return *placed, phase, is_ready(pod), not taken_over, _deletion_cost(pod)
+        return *placed, phase, is_ready(pod), not taken_over, _deletion_cost(pod), is_last
 
     def seniority(pod: Pod) -> tuple[float, int, float, str]:
         condition = podstate.ready_condition(pod)
@@ -132,10 +136,24 @@ def ranked_for_deletion(rs: Workload, pods: Sequence[Pod], snapshot: Snapshot) -
         return -ready_at, -podstate.restarts(pod), -podstate.created_at(pod), pod.metadata.name
 
     crowd, ranks = _pods_per_node(rs, pods, snapshot), {}
-    for pod in sorted(pods, key=lambda pod: (worth(pod), seniority(pod))):
-        ranks[pod.metadata.name] = (worth(pod), -crowd[pod.spec.node_name or ""], seniority(pod))
+    in_order = sorted(pods, key=lambda pod: (worth(pod), seniority(pod)))
+    last = _last_on_full_time_host(in_order, snapshot)
+    for pod in in_order:
+        value = worth(pod, is_last=pod is last)
+        ranks[pod.metadata.name] = (value, -crowd[pod.spec.node_name or ""], seniority(pod))
         crowd[pod.spec.node_name or ""] -= 1
     return sorted(pods, key=lambda pod: ranks[pod.metadata.name])
+
+
+def _last_on_full_time_host(pods: Sequence[Pod], snapshot: Snapshot) -> Pod | None:
+    """Return the last such pod, if others are on part-time hosts that they do not prefer."""
+    nodes = {node.key.name: node for node in snapshot.list(Node)}
+    placed = [(pod, node) for pod in pods if (node := nodes.get(pod.spec.node_name or ""))]
+    others = [affinity.preferred(pod, node) for pod, node in placed if node.is_part_time()]
+    for pod, node in reversed(placed if others else ()):
+        if not node.is_part_time() and affinity.preferred(pod, node) >= max(others):
+            return pod
+    return None
 
 
 def _has_lan_address(pod: Pod) -> bool:
