@@ -180,6 +180,7 @@ class Loop:
         self._reconciles += 1
         try:
             result = self.controller.reconcile(self.snapshot, key, wall)
+            self.queue.discard(result.also_done)
             if any(isinstance(write, Create) for write in result.writes):
                 admitted = chain.controller_writes(result.writes, self.snapshot)
                 result = evolve(result, writes=tuple(admitted))

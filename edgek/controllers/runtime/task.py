@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import logging
 import math
+import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 
 import trio
@@ -34,6 +35,7 @@ from edgek.controllers.runtime.sharding import Ownership, eligible_owners, unabl
 from edgek.controllers.runtime.types import Controller, Result
 from edgek.errors import EdgekError
 from edgek.util.classes import frozen
+from edgek.util.timeslice import PAUSE_FACTOR
 
 log = logging.getLogger(__name__)
 
@@ -41,6 +43,8 @@ log = logging.getLogger(__name__)
 # With less, two nodes more often create a pod each and one is stopped again. With more, a failed
 # node's keys wait longer for a new owner.
 SETTLE_S = 1.0
+COSTLY_S = 0.01  # A round of keys that took less processor time is followed by no pause.
+PAUSE_MAX_S = 1.0
 
 Later = Callable[[], Awaitable[Iterable[Controller]]]  # returns controllers once they are needed
 
@@ -206,15 +210,24 @@ async def _work(
 ) -> None:
     loop = runner.loop
     WRITER.set(CONTROLLER + loop.controller.name)
+    left, spent_s = 0, 0.0  # of this round, which has the keys that were ready when it began
     while True:
         key = await runner.next_key(cache)
         try:
+            began_s = time.thread_time()
             result = loop.reconcile(key, clock(), trio.current_time())
+            spent_s += time.thread_time() - began_s
+            ready = loop.queue.statistics().ready if loop.controller.in_rounds else 0
+            left = min(left - 1, ready) if left else ready
             if result is not None and await _commit(loop, key, result, cache, store):
                 await _record(loop, result, recorder, store, clock)
         finally:
             loop.finish(key, trio.current_time())
             runner.wake()  # a key that became dirty meanwhile is ready for another worker
+        if not left:
+            if loop.controller.in_rounds and spent_s > COSTLY_S:
+                await trio.sleep(min(PAUSE_FACTOR * spent_s, PAUSE_MAX_S))
+            spent_s = 0.0
         await trio.lowlevel.checkpoint()
 
 

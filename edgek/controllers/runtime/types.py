@@ -33,6 +33,7 @@ class Result:
     writes: tuple[Write, ...] = ()
     notices: tuple[Notice, ...] = ()
     requeue_after_s: float | None = None
+    also_done: frozenset[ObjectKey] = frozenset()  # other keys that need nothing in this snapshot
 
 
 DONE = Result()
@@ -60,6 +61,7 @@ class Controller:
     workers: int = 1
     wakes: Callable[[Wake], None] | None = None
     local: bool = False
+    in_rounds: bool = False  # A reconcile looks at all that wait, so changes are collected.
     reports_host: bool = False  # It runs on while a member catches up. All others wait.
     ignores: Callable[[Object, Object | None], bool] | None = None  # changes that cannot matter
 

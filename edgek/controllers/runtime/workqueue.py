@@ -101,6 +101,12 @@ class WorkQueue(Generic[K]):
             self._dirty.discard(key)
             self.add(key, now)
 
+    def discard(self, keys: frozenset[K]) -> None:
+        """Drop those of the keys that are ready."""
+        if not self._queued.isdisjoint(keys):
+            self._queued -= keys
+            self._ready = deque(key for key in self._ready if key in self._queued)
+
     def hold(self, key: K, until: float) -> None:
         """Do not give `key` out before `until`."""
         self._held.pop(key, None)

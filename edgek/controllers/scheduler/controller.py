@@ -56,7 +56,6 @@ from edgek.controllers.scheduler.priority import (
     SCHEDULED,
     can_be_bound,
     is_of_job,
-    is_queued,
     rank,
     refusal_of,
 )
@@ -73,6 +72,7 @@ def make(node_name: str) -> Controller:
     """Build the scheduler. `node_name` is this host, which binds the pods that it creates."""
     return Controller(
         name="scheduler",
+        in_rounds=True,
         reconcile=partial(reconcile_pod, node_name=node_name),
         watches={
             Pod: keys_of_pod,
@@ -89,8 +89,8 @@ def reconcile_pod(snapshot: Snapshot, key: ObjectKey, now: float, node_name: str
     if pod is None or pod.spec.node_name or not podstate.is_active(pod):
         return DONE
     turn = _queue(snapshot).turns.get(key) if is_of_job(pod) else None
-    if turn is not None and turn.is_behind and is_queued(pod):
-        return DONE
+    if turn is not None and key in _queue(snapshot).resting:
+        return Result(also_done=_queue(snapshot).resting)
     gate = _gate(pod, snapshot, node_name, now)
     if not gate.open:
         return gate.result
@@ -175,7 +175,8 @@ def _by_turn(
         return
     if sum(map(placer.reserve, queue.successors)):
         yield Result(requeue_after_s=EXPECTED_S)
-    kept: set[str] = set()  # the hosts that earlier pods wait for
+    kept: set[str] = set()  # the hosts that earlier pods have reserved
+    has_bound = False  # A binding outdates the reservations, and brings another pass.
     full: set[int] = set()  # the shapes that have found no room
     for turn in queue.turns.values():
         each, closed = turn.pod, kept if turn.takes_room else set()
@@ -195,11 +196,12 @@ def _by_turn(
                 placement = placer.place(each, closed)
                 yield result_of(each, placement, snapshot, now)
                 if placement.node:
+                    has_bound = True
                     continue
                 full.add(turn.shape)
         elif not is_behind and turn.shape not in full and not placer.reserve(each):
             full.add(turn.shape)
-        kept |= turn.hosts
+        kept |= turn.hosts if has_bound else turn.reserves
 
 
 def _delay_s(pod: Pod, snapshot: Snapshot, node_name: str, now: float) -> float:

@@ -1,8 +1,9 @@
 """The queue: the waiting pods in their order, and the hosts that each one waits for.
 
-A Job's pod does not start on a host where an earlier pod would fit once that host's Jobs have
-ended. So a large pod is not starved, and one that can never fit holds nothing up. Two home nodes do
-not give away the same room either, because the later pod waits until it sees the earlier one bound.
+A waiting pod reserves one of the hosts where it would fit once their Jobs have ended: of those that
+no earlier pod has reserved, the one on which it lacks least. No later Job's pod starts there, so
+that lack only shrinks and a large pod is not starved. A pod that fits already keeps all its hosts
+until it is seen bound, so that two home nodes do not give away the same room.
 A pod without requests takes no room, and is not held back.
 
 Nothing is stored. The scheduler and the verdicts of every host derive the queue from the objects.
@@ -34,11 +35,12 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.admission import chain
 from edgek.controllers.partition import home
-from edgek.controllers.scheduler.placement import place
+from edgek.controllers.scheduler.placement import place, room_of
 from edgek.controllers.scheduler.priority import (
     Rank,
     can_be_bound,
     is_of_job,
+    is_queued,
     priorities,
     rank,
     rank_of_job,
@@ -64,6 +66,7 @@ class Turn:
     rank: Rank
     shape: int  # Pods that ask the same of a host have the same number.
     hosts: frozenset[str]  # where it fits once the Jobs there have ended
+    reserves: frozenset[str]  # those of them that it closes to later pods
     takes_room: bool
     is_behind: bool  # Trying it is pointless until an earlier pod has left the queue.
 
@@ -89,13 +92,29 @@ class Queue:
             has_requests = like.takes_room if like else takes_room(pod)
             follows = hosts <= kept if has_requests else bool(like and refusal_of(like.pod))
             is_behind = bool(hosts) and follows
-            turn = Turn(
-                pod, its_rank, like.shape if like else number, hosts, has_requests, is_behind
-            )
+            reserves, its_shape = self._reserves(pod, hosts - kept), like.shape if like else number
+            turn = Turn(pod, its_rank, its_shape, hosts, reserves, has_requests, is_behind)
             if like is None:
                 known.appendleft((shape, turn))
-            kept |= hosts
+            kept |= reserves
             yield turn
+
+    def _reserves(self, pod: Pod, hosts: frozenset[str]) -> frozenset[str]:
+        if not hosts or any(s.node in hosts for s in place(pod, self._snapshot, self._now).scores):
+            return hosts
+        away = self._snapshot.presence.away
+        lacks = ((r.name in away, _lack(pod, r), r.name) for r in self._now if r.name in hosts)
+        return frozenset({min(lacks)[-1]})
+
+    @cached_property
+    def _now(self) -> list[NodeUsage]:
+        return [room_of(node, self._snapshot) for node in self._snapshot.list(Node)]
+
+    @cached_property
+    def resting(self) -> frozenset[ObjectKey]:
+        """The pods of Jobs that are behind, and already say so."""
+        behind = (turn.pod for turn in self.turns.values() if turn.is_behind)
+        return frozenset(pod.key for pod in behind if is_of_job(pod) and is_queued(pod))
 
     def _hosts(self, pod: Pod) -> frozenset[str]:
         return frozenset(s.node for s in place(pod, self._snapshot, self._without_jobs).scores)
@@ -144,6 +163,11 @@ class Queue:
 
 def takes_room(pod: Pod) -> bool:
     return any(demand(pod).values())
+
+
+def _lack(pod: Pod, here: NodeUsage) -> float:
+    """Return the largest share of one of the pod's requests that is not free on the host."""
+    return max([0.0, *(1 - here.left(name) / n for name, n in demand(pod).items() if n)])
 
 
 def _shape(pod: Pod) -> object:

@@ -101,6 +101,7 @@ def _retry(record: JobRecord, now: float) -> str:
 
 def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
     from edgek.controllers.scheduler.queue import Queue
+    from edgek.status.explain.queued import reservations
 
     record, spec, pods = JobRecord.of(job), job.spec, controller.pods_of(job, snapshot)
     active = counted(job.status.active or 0, "pod")
@@ -121,6 +122,7 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
             home.waiting(job, snapshot),
             refusal.message if refusal else "",
             _retry(record, now),
+            *reservations(job.metadata.uid or "", snapshot),
         )
         yield from filter(None, causes)
     failed = [pod for pod in pods if pod.status.phase == podstate.FAILED]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
@@ -96,6 +98,20 @@ def _without_home(pod: Pod, snapshot: Snapshot) -> Settled | None:
     """The scheduler's last message is out of date while no node may bind the pod."""
     reason = home.waiting(pod, snapshot)
     return Settled(SETTLING, reason, topic=QUEUE) if reason else None
+
+
+def reservations(uid: str, snapshot: Snapshot) -> Iterator[str]:
+    """Say who has reserved the hosts on which the next pod of the Job of this uid could run."""
+    turns = snapshot.derived(Queue).turns
+    waiting = (turns[pod.key] for pod in snapshot.owned(Pod, uid) if pod.key in turns)
+    own = min(waiting, key=lambda turn: turn.rank, default=None)
+    if own is None or not own.takes_room:
+        return
+    for turn in (turn for turn in turns.values() if turn.rank <= own.rank):
+        if hosts := sorted(turn.reserves & own.hosts):
+            holder = (workload_of(turn.pod, snapshot) if is_of_job(turn.pod) else None) or turn.pod
+            who = "it" if turn is own else holder.key.title_in(own.pod.key.namespace)
+            yield f"{who} has reserved {named('node', hosts)}, where no later Job starts"
 
 
 def state_of(uid: str, snapshot: Snapshot) -> str:

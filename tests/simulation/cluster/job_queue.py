@@ -3,7 +3,8 @@
 In a storm, `ledger.py` checks that none is decided twice, and `rest.py` that all finish after it.
 A round in fair weather checks more, except for what a release without the queue decides:
 
-    order        no Job starts while one that was applied before it has not
+    order        a Job passes only earlier ones that are larger
+    reserved     and not on the host where the first of them lacks least
     starved      all finish in time, and no Job starts while a Deployment's pod waits
     room         no host is given more than it has
     twice        no pod is bound twice
@@ -18,7 +19,8 @@ from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.cluster.store.api import Bind
-from edgek.controllers.scheduling.demand import room
+from edgek.controllers.scheduler.priority import is_of_job
+from edgek.controllers.scheduling.demand import demand, room
 from edgek.controllers.settled import UNSETTLED
 from edgek.errors import EdgekError
 from edgek.status.behaviours import registry as behaviours
@@ -39,12 +41,25 @@ def _requesting(doc, cpu):
     return doc
 
 
+def _emptiest(snapshot, pod):
+    """Return the host with the most free processors before this pod, of those that fit LARGE."""
+
+    def left(node, counts):
+        return room(node, filter(counts, snapshot.on_node(node.key.name))).left("cpu")
+
+    large = int(LARGE.removesuffix("m"))
+    nodes = (n for n in snapshot.list(Node) if left(n, lambda p: not is_of_job(p)) >= large)
+    return max(nodes, key=lambda node: left(node, lambda p: p.key != pod.key)).key.name
+
+
 class JobQueue:
     def __init__(self, world, seed):
         """With an odd seed, at least one host runs a release's scheduler."""
         self._world, self._rng = world, Random(f"queue {seed}")
         self._is_fair = False
         self._unstarted = []  # the names of a round's Jobs, in the order in which they were applied
+        self._sizes = {}  # their requests
+        self.passes = 0  # how often a Job started before an earlier one
         self._bound = {}  # the pods of a round with their nodes, by uid
         self.longest = 0  # the most pods that were seen waiting
         if (commit := released.of_seed(seed)) and not any(m.release for m in world.staying):
@@ -74,6 +89,7 @@ class JobQueue:
             doc["metadata"]["name"] = f"{APP}{self._rng.getrandbits(32):x}"
             self._world.operators.apply(agent, _requesting(doc, cpu))
             self._unstarted.append(doc["metadata"]["name"])
+            self._sizes[doc["metadata"]["name"]] = int(cpu.removesuffix("m"))
 
     def round(self):
         """Call this at rest."""
@@ -127,8 +143,11 @@ class JobQueue:
             self._unstarted.remove(name)
         if agent.machine.release == released.WITHOUT_LAB:
             return
-        if earlier:
+        if any(self._sizes[other] <= demand(pod)["cpu"] for other in earlier):
             raise Broken(f"order: {agent.name} starts {name} before {earlier}")
+        if earlier and node == _emptiest(agent.snapshot, pod):
+            raise Broken(f"reserved: {agent.name} puts {name} on {node} before {earlier}")
+        self.passes += bool(earlier)
         for waiting in filter(podstate.is_active, agent.snapshot.on_node("")):
             if waiting.key.name.startswith(SERVICE):
                 raise Broken(f"starved: {agent.name} starts {name} while {waiting.key} waits")

@@ -4,7 +4,7 @@ import pytest
 
 from edgek.api.kinds.job import Job
 from edgek.controllers.partition.home import home_of
-from edgek.controllers.scheduler import controller
+from edgek.controllers.scheduler import controller, queue
 from edgek.status.behaviours.registry import summary
 from tests.simulation.cluster import job_queue, released
 from tests.simulation.cluster.world import ClusterWorld, small_limits
@@ -20,35 +20,46 @@ def one_round(seed):
         world.calm()
         world.queue.round()
         world.calm()
-        return world.queue.longest
+        return world.queue
 
 
 @pytest.mark.parametrize("seed", seeds(20))
 def test_jobs_start_in_order_and_all_finish(seed):
-    assert one_round(seed) > 3
+    assert one_round(seed).longest > 3
+
+
+def test_small_jobs_use_the_hosts_that_a_large_one_has_not_reserved():
+    assert any(one_round(seed).passes for seed in (0, 2, 4))
+
+
+def test_a_reservation_of_the_wrong_host_is_found(monkeypatch):
+    lack = queue._lack
+    monkeypatch.setattr(queue, "_lack", lambda pod, here: -lack(pod, here))
+    with pytest.raises(Broken, match="reserved"):
+        any(not one_round(seed) for seed in (0, 2, 4))
 
 
 @pytest.mark.skipif(not release.is_available(), reason="it needs git's history")
 def test_a_member_of_the_last_release_keeps_the_order_too():
     assert released.of_seed(1) == release.LAST
-    assert one_round(1) > 3
+    assert one_round(1).longest > 3
 
 
 @pytest.mark.long
 def test_a_scheduler_without_a_queue_is_found(monkeypatch):
     monkeypatch.setattr(controller, "_by_turn", controller._by_priority)
-    with pytest.raises(Broken, match=r"order|starved"):
+    with pytest.raises(Broken, match=r"order|reserved|starved"):
         one_round(0)
 
 
 def test_the_jobs_of_a_lost_home_take_one_line_and_hold_no_others_up():
     with small_limits():
         world = ClusterWorld(0, 3, stateful=True)
-        queue = job_queue.JobQueue(world, 0)
+        jobs = job_queue.JobQueue(world, 0)
         world.calm()
         agent, _, lost = world.agents
         for each in (lost, lost, lost, agent):
-            queue._submit(each)
+            jobs._submit(each)
             world.net.run(1.0)
         world.stop(lost.machine, power=True)
         for seconds in (400.0, 300.0):

@@ -9,6 +9,7 @@ from edgek.api.kinds.job import NAME_LABELS, ORDER, Job
 from edgek.api.meta import ObjectKey
 from edgek.api.quantity import Quantity
 from edgek.api.stored.home import HOME
+from edgek.cluster.cache.node_liveness import Away
 from edgek.cluster.store.api import Apply
 from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request, Tally
@@ -21,6 +22,7 @@ from tests.support.benches.controllerkit import Bench, deployment_yaml, facts
 from tests.support.objects.memberkit import node
 
 GPU = "nvidia.com/gpu"
+TWO_CORES = {"resources": {"requests": {"cpu": "2"}}}
 
 
 @pytest.fixture
@@ -179,11 +181,13 @@ def test_the_end_of_a_job_does_not_try_or_rewrite_the_whole_queue(bench, monkeyp
     tried, decide = [], placement.decide
     monkeypatch.setattr(placement, "decide", lambda *args: tried.append(1) or decide(*args))
     bench.log.clear()
+    before = bench.loops["scheduler"].statistics().reconciles
     finish(bench, "j0")
     causes(bench)
     assert set(running(bench)) == {"j1"}
     assert len(tried) < 15
     assert len(bench.log) < 15
+    assert bench.loops["scheduler"].statistics().reconciles - before < 15
 
 
 def test_the_time_in_which_its_host_was_off_does_not_count(bench):
@@ -200,6 +204,79 @@ def test_why_gives_the_place_in_the_queue(bench):
     for name, words in (("a", "1 pod active"), ("c", "1 pod waiting at place 2 in the queue")):
         found = bench.snapshot.get(Job, "default", name)
         assert words in "\n".join(registry.explain(found, bench.snapshot, bench.now))
+
+
+def why(bench, name):
+    found = bench.snapshot.get(Job, "default", name)
+    return "\n".join(registry.explain(found, bench.snapshot, bench.now))
+
+
+def fill_benches(bench, **used):
+    """Give each host two cores and a running Job of that size, and queue a large Job."""
+    bench.commit(node("n2", cpu="2"), node("n3", cpu="2"))
+    for host, cpu in used.items():
+        submit(bench, job(f"on{host}", cpu, nodeSelector={"kubernetes.io/hostname": host}))
+    submit(bench, job("large", "1800m"))
+
+
+def hosts_of(bench, prefix):
+    return {p.spec.node_name for name, p in running(bench).items() if name.startswith(prefix)}
+
+
+@pytest.mark.parametrize(
+    ("used", "reserved"),
+    [(("400m", "400m", "400m"), "n1"), (("900m", "600m", "300m"), "n3")],
+)
+def test_a_large_job_reserves_only_the_host_on_which_it_lacks_least(bench, used, reserved):
+    fill_benches(bench, **dict(zip(("n1", "n2", "n3"), used, strict=True)))
+    submit(bench, *(job(f"s{n}", "1") for n in range(3)))
+    assert hosts_of(bench, "s") == {"n1", "n2", "n3"} - {reserved}
+    assert f"Job default/large has reserved node {reserved}," in why(bench, "s2")
+    assert f"it has reserved node {reserved}," in why(bench, "large")
+    assert "reserved" not in why(bench, "s0")
+    assert [cause.state for cause in causes(bench)] == ["Settling"]
+    finish(bench, f"on{reserved}")
+    assert hosts_of(bench, "large") == {reserved}
+
+
+def test_a_stream_of_small_jobs_does_not_starve_a_large_one(bench):
+    fill_benches(bench, n1="1", n2="1", n3="1")
+    submit(bench, *(job(f"s{n}", "500m") for n in range(20)))
+    for _ in range(8):
+        finish(bench, min((n for n in running(bench) if n[0] == "s"), key=lambda n: int(n[1:])))
+        assert hosts_of(bench, "s") == {"n2", "n3"}
+    finish(bench, "onn1")
+    assert hosts_of(bench, "large") == {"n1"}
+
+
+def test_a_large_job_takes_any_host_that_is_free_first_and_gives_up_its_own(bench):
+    fill_benches(bench, n1="600m", n2="300m", n3="2")
+    submit(bench, job("held", "1", nodeSelector={"kubernetes.io/hostname": "n2"}))
+    assert states(bench)["held"] == "Queued:2"
+    finish(bench, "onn3")
+    assert (hosts_of(bench, "large"), hosts_of(bench, "held")) == ({"n3"}, {"n2"})
+
+
+def test_a_second_large_job_reserves_a_second_host(bench):
+    fill_benches(bench, n1="400m", n2="400m", n3="400m")
+    submit(bench, job("larger", "1900m"), job("s0", "1"), job("s1", "1"))
+    assert hosts_of(bench, "s") == {"n3"}
+    assert "Job default/larger has reserved node n2," in why(bench, "s1")
+
+
+def test_a_host_that_is_unreachable_is_not_reserved(bench):
+    fill_benches(bench, n1="900m", n2="300m", n3="600m")
+    bench.snapshot.presence = evolve(bench.snapshot.presence, away={"n2": Away(bench.now)})
+    (turn,) = Queue(bench.snapshot).turns.values()
+    assert turn.reserves == {"n3"}
+
+
+def test_why_does_not_name_what_is_in_another_namespace(bench):
+    submit(bench, job("a", "1"))
+    bench.apply(json.dumps(pod("secret", namespace="kube-system", container=TWO_CORES)))
+    submit(bench, job("b", "1"))
+    assert "another namespace's Pod has reserved node n1," in why(bench, "b")
+    assert "secret" not in why(bench, "b")
 
 
 def pod(name, *, on=(), labels=None, namespace="default", container=None, **spec):
