@@ -143,17 +143,17 @@ class Driver:
         self._report(self._pod(label), code=int(code))
 
     def stop(self, label: str) -> None:
-        self._stop(self._pod(label, _is_deleted))
+        self._stop(self._pod(label, _must_stop))
 
     def run(self) -> None:
         for _ in range(ROUNDS_MAX):
             bound = [pod for pod in self._active() if pod["spec"].get("nodeName")]
-            waiting = [pod for pod in bound if _is_deleted(pod) or _phase(pod) == "Pending"]
+            waiting = [pod for pod in bound if _must_stop(pod) or _phase(pod) == "Pending"]
             if not waiting:
                 return
-            pod = min(waiting, key=lambda pod: (not _is_deleted(pod), self._label(pod)))
-            self.lines.append(f"  {'stop' if _is_deleted(pod) else 'ready'} {self._label(pod)}")
-            if _is_deleted(pod):
+            pod = min(waiting, key=lambda pod: (not _must_stop(pod), self._label(pod)))
+            self.lines.append(f"  {'stop' if _must_stop(pod) else 'ready'} {self._label(pod)}")
+            if _must_stop(pod):
                 self._stop(pod)
             else:
                 self._report(pod, ready=True)
@@ -164,7 +164,8 @@ class Driver:
         """A kubelet reports the end of the containers first. Jobs depend on that."""
         if any(ref["kind"] == "Job" for ref in pod["metadata"].get("ownerReferences", ())):
             self._report(pod, code=143)
-        self.side.delete(pod, grace_s=0)
+        if _is_deleted(pod):
+            self.side.delete(pod, grace_s=0)
 
     def _report(self, pod: dict, *, ready: bool = False, code: int | None = None) -> None:
         now = datetime.fromtimestamp(self.side.now(), UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -200,6 +201,8 @@ class Driver:
                 lines.append(("created", doc))
             elif not _is_deleted(old) and (type_ == "DELETED" or _is_deleted(doc)):
                 lines.append(("deleted", doc))
+            elif _must_stop(doc) and not _must_stop(old):
+                lines.append(("ended and kept", doc))
         self.lines += sorted(f"    {verb} pod {self._label(pod)}" for verb, pod in lines)
         return bool(changes)
 
@@ -306,6 +309,10 @@ def _phase(pod: dict) -> str:
 
 def _is_deleted(doc: dict) -> bool:
     return "deletionTimestamp" in doc["metadata"]
+
+
+def _must_stop(pod: dict) -> bool:
+    return _is_deleted(pod) or pod["spec"].get("activeDeadlineSeconds") == 1
 
 
 def _is_ready(pod: dict) -> bool:

@@ -18,7 +18,9 @@ DIFFERENCES = {
     "deletion-namespace": "edgek goes on when the last pod has ended. Kubernetes polls for that.",
     "deployment-raised-min-ready": "The reason of Progressing moves on once a new pod exists.",
     "deployment-young-pods": "A pod that is not ready goes before one that serves.",
+    "job-backoff-limit-parallel": "A Job that fails keeps the pods that it ends, for their logs.",
     "job-backoff-limit-per-index": "During a backoff, Kubernetes' counts are too low.",
+    "job-deadline": "A Job that fails keeps the pods that it ends, for their logs.",
     "job-deadline-while-suspended": (
         "Resuming a Job restarts its deadline. Kubernetes documents that too, but fails a Job that "
         "was suspended for longer than its deadline."

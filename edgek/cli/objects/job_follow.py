@@ -44,6 +44,13 @@ def _has_ended(job: Doc) -> bool:
     return condition_is(job, "Complete") or condition_is(job, "Failed")
 
 
+def _is_at_work(pod: Pod) -> bool:
+    """The index of a pod on an unreachable host counts as queued."""
+    ready = podstate.ready_condition(pod)
+    is_away = ready is not None and ready.status == "Unknown"
+    return podstate.is_active(pod) and bool(pod.spec.node_name) and not is_away
+
+
 class _Follower:
     def __init__(self, made: Doc) -> None:
         self.doc, self.client, self.console = made, Client(), Terminal()
@@ -117,15 +124,15 @@ class _Follower:
                 self.whole.add(run)
 
     def _progress(self, job: Job, its_pods: list[Pod], why: Doc) -> list[str]:
-        bound = [pod for pod in its_pods if podstate.is_active(pod) and pod.spec.node_name]
-        copying = sum(map(results.is_copying, bound))
-        running = [p for p in bound if p.status.phase == "Running" and not results.is_copying(p)]
+        reached = list(filter(_is_at_work, its_pods))
+        copying = sum(map(results.is_copying, reached))
+        running = [p for p in reached if p.status.phase == "Running" and not results.is_copying(p)]
         hosts = sorted({pod.spec.node_name or "" for pod in running})
         succeeded = job.status.succeeded or 0
-        left = (job.spec.completions or job.desired()) - succeeded - len(bound)
+        left = (job.spec.completions or job.desired()) - succeeded - len(reached)
         counts = {
             f"running on {first_few(hosts[:HOSTS_SHOWN], len(hosts))}": len(running),
-            "starting": len(bound) - len(running) - copying,
+            "starting": len(reached) - len(running) - copying,
             "copying results": copying,
             "queued": 0 if condition_is(self.doc, "FailureTarget") else left,
             "succeeded": succeeded,

@@ -14,7 +14,8 @@ removes surplus ones and enforces the deadline.
 
 These differ from Kubernetes 1.34. The generated selector is `batch.kubernetes.io/job-name`. During
 a back-off, the status counts all running and failed pods. A pod without an owner is adopted only if
-a Job created it. Resuming a Job restarts its deadline, even if that has passed.
+a Job created it. Resuming a Job restarts its deadline, even if that has passed. A Job that fails
+keeps the pods that it ends (`ending.py`).
 
 Source: Kubernetes' pkg/controller/job and pkg/controller/ttlafterfinished.
 """
@@ -41,7 +42,7 @@ from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.cluster.ownership import root
 from edgek.cluster.store.api import Write
 from edgek.controllers.admission import chain
-from edgek.controllers.jobs import interruptions
+from edgek.controllers.jobs import ending, interruptions
 from edgek.controllers.jobs import pods as jobpods
 from edgek.controllers.jobs.pods import slot_of
 from edgek.controllers.jobs.records import (
@@ -309,11 +310,17 @@ class _Pass:
         return left_s <= 0
 
     def _finish(self, verdict: Verdict) -> None:
-        """Stop the remaining pods. The Job has finished when all that can be reached are gone."""
+        """Stop the remaining pods. The Job has finished when all that can be reached have."""
+        self.stopping += filter(ending.still_runs, self.pods)
         for pod in list(self.active):
             if not verdict.succeeded and self.record.finished_at is None:
                 self._add_failure(pod)
-            self._delete(pod)
+            if verdict.succeeded or not ending.has_log(pod):
+                self._delete(pod)
+            else:
+                self.writes += ending.end(pod)
+                self.active.remove(pod)
+                self.stopping.append(pod)
         if self.record.finished_at is None and all(map(self._is_given_up, self.stopping)):
             self.record = evolve(self.record, finished_at=self.now)
             if verdict.succeeded:

@@ -89,8 +89,7 @@ class Eviction:
             return due
         message = "Pod was active on the node longer than the specified deadline"
         self._context.event("Normal", "DeadlineExceeded", message)
-        self._status = evolve(
-            state.pod.status, phase="Failed", reason="DeadlineExceeded", message=message
-        )
+        self._status = PodStatus(phase="Failed", reason="DeadlineExceeded", message=message)
+        self._is_stopped_first = True
         self._context.wake()
         return inf

@@ -27,11 +27,14 @@ from typing import Any
 import orjson
 import trio
 
-from edgek.api.advice import command
+from edgek.api import results
+from edgek.api.advice import command, namespace_words
 from edgek.api.core import Namespace
 from edgek.api.pod import Pod
+from edgek.api.steps import edgek
+from edgek.cluster.cache import part_time
 from edgek.controllers.admission.podsecurity import ENFORCE
-from edgek.errors import BadRequest, EdgekError
+from edgek.errors import BadRequest, EdgekError, PeerUnavailable
 from edgek.host.runtime.exec.overrides import Overrides, rules_of
 from edgek.server.context import Context, fetch_pod
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
@@ -101,6 +104,8 @@ def _log(context: Context, route: Route, request: Request) -> Stream:
     pod, container = pod_and_container(context, route, query)
     since = _since(query, context.now())
     if node := forward.elsewhere(context, request, pod):
+        if node in part_time.absent(context.cache.snapshot):
+            raise _switched_off(pod, node)
         return forward.stream(context, request, node)
     chunks = context.pod_io.logs(
         pod,
@@ -119,6 +124,15 @@ def _log(context: Context, route: Route, request: Request) -> Stream:
                 await send(chunk)
 
     return Stream(produce, TEXT, paged=True)
+
+
+def _switched_off(pod: Pod, node: str) -> PeerUnavailable:
+    hint = "try again when it is on"
+    if pod.spec.results and (folder := results.copied_to(pod)):
+        copy = edgek("volume", "cp", f"{pod.spec.results.claim_name}:/{folder}", ".")
+        hint = f"the log is also among its results: {copy.plus(*namespace_words(pod.key))}"
+    message = f"the log of pod {pod.key.name} is on the part-time host {node}, which is off"
+    return PeerUnavailable(message, hint=hint)
 
 
 async def exec_(context: Context, route: Route, request: Request) -> Answer:

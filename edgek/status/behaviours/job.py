@@ -14,6 +14,7 @@ from edgek.api.steps import Step
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
+from edgek.controllers.jobs import ending
 from edgek.controllers.jobs import job as controller
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
@@ -81,13 +82,15 @@ def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
 
 def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
     """Return the step that finds out why a Job has failed, and then takes the step `again`."""
-    failed = [p for p in controller.pods_of(job, snapshot) if p.status.phase == podstate.FAILED]
-    if failed:
-        logs = command("logs", max(failed, key=podstate.ended_at).key)
-        return Step("read why with", logs, ", and correct that", then=again)
-    if job.template().spec.restart_policy == "OnFailure":
-        return Step("its log is gone, so set restartPolicy: Never, which keeps one", then=again)
+    if failed := _last_failed(controller.pods_of(job, snapshot)):
+        return Step("read why with", command("logs", failed.key), ", and correct that", then=again)
     return Step("correct what has made it fail", then=again)
+
+
+def _last_failed(pods: list[Pod]) -> Pod | None:
+    """A pod that has failed by itself says more than one that its Job has ended."""
+    failed = (pod for pod in pods if pod.status.phase == podstate.FAILED)
+    return max(failed, key=lambda p: (not ending.was_ended(p), podstate.ended_at(p)), default=None)
 
 
 def _progress(job: Job) -> str:
@@ -125,9 +128,8 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
             *reservations(job.metadata.uid or "", snapshot),
         )
         yield from filter(None, causes)
-    failed = [pod for pod in pods if pod.status.phase == podstate.FAILED]
-    if failed:
-        yield from _last_failure(max(failed, key=podstate.ended_at))
+    if failed := _last_failed(pods):
+        yield from _last_failure(failed)
     if record.finished_at is not None and spec.ttl_seconds_after_finished is not None:
         left_s = record.finished_at + spec.ttl_seconds_after_finished - now
         yield f"it is deleted with its pods in {human(max(0.0, left_s))}"
@@ -137,7 +139,8 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
 def _last_failure(pod: Pod) -> Iterator[str]:
     ended = (c for c in podstate.container_statuses(pod) if c.state.terminated is not None)
     exits = ", ".join(f"container {c.name}: {last_exit(c)}" for c in ended)
-    yield f"Pod {pod.key.name} failed: {pod.status.message or exits or pod.status.reason}"
+    message = "its Job has ended it" if ending.was_ended(pod) else pod.status.message
+    yield f"Pod {pod.key.name} failed: {message or exits or pod.status.reason}"
     yield f"to see its log: {command('logs', pod.key)}"
 
 

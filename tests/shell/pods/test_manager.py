@@ -185,6 +185,17 @@ async def test_a_pod_is_ended_when_its_active_deadline_has_passed(tmp_path, auto
         assert rig.runtime.find("main").labels["io.edgek.attempt"] == "0", "and not restarted"
 
 
+async def test_a_pod_past_its_deadline_has_failed_only_once_it_has_stopped(
+    tmp_path, autojump_clock
+):
+    async with running_rig(tmp_path) as rig:
+        stubborn = {"command": ["/bin/ignore-term"]}
+        rig.create(pod_document("web", container=stubborn, activeDeadlineSeconds=60))
+        await rig.until_phase("web", "Failed")
+        assert rig.runtime.find("main").phase is Phase.EXITED
+        assert rig.status("web").reason == "DeadlineExceeded"
+
+
 async def test_forced_deletion_kills_at_once(tmp_path, autojump_clock):
     async with running_rig(tmp_path) as rig:
         rig.create(pod_document("web", container={"command": ["/bin/ignore-term"]}))

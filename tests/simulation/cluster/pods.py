@@ -31,6 +31,7 @@ from edgek.api.pod import (
 )
 from edgek.api.workload import FETCHED, NEXT_IMAGES
 from edgek.cluster.store.api import Allocate, Delete, PutStatus
+from edgek.controllers.jobs import ending
 from edgek.controllers.partition import lease_slots
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import next_images
@@ -94,6 +95,8 @@ class Pods:
             elif not podstate.is_active(pod):
                 if podstate.is_evicted(pod):
                     self._drop(uid)
+            elif ending.was_ended(pod) and not self._is_kept(uid):
+                self._later(uid, STOP_S, self._expire)
             elif box is None:
                 if podstate.is_ready(pod) or _seems_to_write(pod):  # as before it was stopped
                     self._publish(pod, ready=False)
@@ -271,6 +274,11 @@ class Pods:
             self.agent.commit(Delete(pod.key, uid=pod.metadata.uid), who="pods")
         except EdgekError:
             self.agent.wake()
+
+    def _expire(self, pod: Pod) -> None:
+        """Its failed Job has lowered its deadline."""
+        self._drop(pod.metadata.uid or "")
+        self.agent.machine.exited.setdefault(pod.metadata.uid or "", "Failed")
 
     def _drop(self, uid: str) -> None:
         box = self.held.pop(uid, None)

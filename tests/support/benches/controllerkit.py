@@ -280,6 +280,12 @@ class Bench:
     def fail_pod(self, pod: Pod, reason: str = "UnexpectedAdmissionError") -> None:
         self._status(pod, phase="Failed", reason=reason, ready=False)
 
+    def expire(self, pod: Pod) -> None:
+        """Its node has stopped it at its deadline."""
+        self._status(
+            pod, phase="Failed", reason="DeadlineExceeded", ready=False, container_statuses=()
+        )
+
     def _status(self, pod: Pod, *, ready: bool, **changes: object) -> None:
         pod = self.snapshot.get(Pod, pod.metadata.namespace, pod.metadata.name)
         condition = Condition(type="Ready", status=str(ready))
@@ -296,7 +302,11 @@ class Bench:
             self.settle()
             todo = [p for p in self.live() if p.spec.node_name and p.status.phase == "Pending"]
             ended = [p for p in self.pods() if p.metadata.deletion_timestamp is not None]
-            if not todo and not ended:
+            expired = [p for p in self.live() if p.spec.active_deadline_seconds == 1]
+            expired = [p for p in expired if p.status.phase == "Running"]
+            for pod in expired:
+                self.expire(pod)
+            if not todo and not ended and not expired:
                 return
             for pod in todo:
                 self.run_pod(pod)

@@ -10,6 +10,7 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.server.http import websocket
 from edgek.server.streams import forward
 from tests.shell.server.streams.scripted import Exec
+from tests.support.objects.memberkit import node
 from tests.support.server.serverkit import FakeSession, websocket_headers
 from tests.support.server.two_nodes import POD, two
 
@@ -22,6 +23,19 @@ async def test_a_log_is_read_where_the_pod_runs():
         assert way.asked == ["n2"]
         assert (far.pod_io.asked[0]["tail"], far.pod_io.asked[0]["timestamps"]) == (5, True)
         assert near.pod_io.asked == []
+
+
+async def test_of_a_part_time_host_that_is_off_a_log_says_just_that():
+    async with two() as (near, _far, way):
+        bench = node("n2")
+        bench.doc["metadata"]["labels"] = {"edgek.dev/part-time": "true"}
+        await near.store.commit([bench])
+        await trio.testing.wait_all_tasks_blocked()
+        near.cache.present(NodeLiveness(away={"n2": Away(1_800_000_000.0)}))
+        answer = await (await near.client()).ask("GET", f"{POD}/log")
+        assert answer.status == 503
+        assert "is on the part-time host n2, which is off" in answer.json()["message"]
+        assert not way.asked
 
 
 async def test_a_large_log_comes_through_whole():

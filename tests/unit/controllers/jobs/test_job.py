@@ -86,7 +86,37 @@ def test_restarts_count_under_on_failure_and_the_job_fails_once_its_pod_has_stop
     assert job_of(bench).status.terminating == 1
     bench.run_all()
     assert conditions(job_of(bench)) == failed("BackoffLimitExceeded")
-    assert (job_of(bench).status.failed, bench.pods()) == (1, ())
+    assert (job_of(bench).status.failed, phases(bench)) == (1, ["Failed"])
+
+
+def phases(bench):
+    return sorted(pod.status.phase for pod in bench.pods())
+
+
+def test_a_failed_job_keeps_the_pods_that_have_a_log_and_names_the_one_that_crashed():
+    bench = running(completions=3, parallelism=2, backoffLimit=0)
+    crashed, other = active(bench)
+    bench.edit(Job, "work", lambda doc: doc["spec"].update(parallelism=3))
+    bench.settle()
+    assert phases(bench) == ["Pending", "Running", "Running"]
+    end(bench, crashed, 1, settle=False)
+    bench.advance(5)
+    end(bench, other, 143)
+    job = job_of(bench)
+    assert (conditions(job), job.status.failed) == (failed("BackoffLimitExceeded"), 3)
+    assert phases(bench) == ["Failed", "Failed"]
+    assert crashed.key.name in behaviours.settled(job, bench.snapshot, bench.now).remedy
+
+
+def test_a_job_has_not_failed_while_an_older_node_still_stops_its_pod():
+    bench = running(activeDeadlineSeconds=10)
+    bench.advance(10)
+    bench.fail_pod(bench.pods()[0], "DeadlineExceeded")  # Its container still runs.
+    bench.settle()
+    assert conditions(job_of(bench)) == {"FailureTarget": "DeadlineExceeded"}
+    bench.expire(bench.pods()[0])
+    bench.settle()
+    assert conditions(job_of(bench)) == failed("DeadlineExceeded")
 
 
 def test_a_result_outlives_its_pod_and_a_lost_status():
@@ -114,11 +144,12 @@ def test_the_deadline_stops_the_pods_and_starts_again_after_a_suspension():
     assert (conditions(job_of(bench)), bench.pods()) == ({"Suspended": "JobSuspended"}, ())
     assert (job_of(bench).status.failed, state(bench)) == (None, "Settled")
     bench.edit(Job, "work", lambda doc: doc["spec"].update(suspend=False))
+    bench.run_all()
     bench.advance(99)
     assert (len(active(bench)), conditions(job_of(bench))) == (1, {})
     bench.advance(1)
     bench.run_all()
-    assert (conditions(job_of(bench)), bench.pods()) == (failed("DeadlineExceeded"), ())
+    assert (conditions(job_of(bench)), phases(bench)) == (failed("DeadlineExceeded"), ["Failed"])
 
 
 def test_the_ttl_removes_a_finished_job_but_not_because_the_clock_is_in_1970():

@@ -96,6 +96,17 @@ def test_a_finished_pod_on_an_unreachable_node_is_still_shown_as_finished():
     assert settled(cluster.pods()[0], cluster.snapshot, cluster.now).state == "Settled"
 
 
+def test_a_job_fails_without_its_lost_pod_which_ends_when_its_node_returns():
+    cluster, old = lost_on_n2(activeDeadlineSeconds=200)
+    cluster.advance(200)
+    cluster.expire(cluster.on("n1", "n3")[0])
+    cluster.settle()
+    assert conditions(job_of(cluster)) == failed("DeadlineExceeded")
+    kept = cluster.snapshot.find(old.key)
+    assert (kept.spec.active_deadline_seconds, kept.metadata.deletion_timestamp) == (1, None)
+    assert not job_of(cluster).status.active
+
+
 def test_a_job_finishes_without_its_lost_pod():
     cluster, _ = lost_on_n2()
     end(cluster, cluster.on("n1", "n3")[0], settle=False)
