@@ -265,7 +265,12 @@ class Storage:
     def _build_replicas(self) -> Replicas:
         from edgek.storage.replicas.task import Replicas
 
-        return Replicas(self._context, self.volumes.get(), at_start=not self._started)
+        built = Replicas(self._context, self.volumes.get(), at_start=not self._started)
+        boot = built.boot
+        self.volumes.get().is_withheld = lambda claim: (
+            claim in boot.waiting or claim in boot.stopped
+        )
+        return built
 
 
 def _built_in(context: Context) -> tuple[NodeStorage, ...]:

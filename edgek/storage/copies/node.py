@@ -60,6 +60,7 @@ class NodeCopies:
         self._sending = set[tuple[str, str]]()  # by node and name
         self._receiving: dict[str, trio.CancelScope] = {}  # by name
         self._staged = StagedCopies(volumes)
+        self.serve_results: Callable[[wire.Message, str, relay.Connection], Awaitable[None]]
 
     async def send(
         self,
@@ -124,7 +125,7 @@ class NodeCopies:
             target = (
                 self._local_receiver(offer, volume, source, basis)
                 if local
-                else self._connect(offer, node)
+                else self.connect(offer, node)
             )
             check = partial(self._check_source, volume)
             async with target as receiver, await self._start("send", **job) as sender:
@@ -146,7 +147,7 @@ class NodeCopies:
         if node == self._me:
             await self._prepare_folder(request)
             return
-        async with self._connect(request, node) as target:
+        async with self.connect(request, node) as target:
             await relay.await_done(target, f"prepare node {node}")
 
     async def _prepare_folder(self, request: Mapping[str, Any]) -> None:
@@ -170,7 +171,7 @@ class NodeCopies:
         of them or none."""
         skipped = {copy.name: {copy.same_as: copy.taken_at} for copy in unchanged}
         request = {"switch": names, "point": point, "unchanged": skipped}
-        async with self._connect(request, node) as receiver:
+        async with self.connect(request, node) as receiver:
             await relay.await_done(receiver, f"complete the copies on node {node}")
 
     async def _check_source(self, volume: PersistentVolume) -> None:
@@ -266,7 +267,7 @@ class NodeCopies:
 
     async def ask_for_check(self, node: str, name: str, step: str, **job: Any) -> Any:
         """Have another node do one step of a check on its replica `name`, and return the answer."""
-        async with self._connect({"check": step, "name": name, "job": job}, node) as holder:
+        async with self.connect({"check": step, "name": name, "job": job}, node) as holder:
             return (await relay.await_done(holder, f"check the copy on node {node}"))["answer"]
 
     async def _check(self, step: str, name: str, job: Mapping[str, Any]) -> Any:
@@ -395,6 +396,9 @@ class NodeCopies:
                 return
             with trio.move_on_after(STARTING_S):
                 await self._context.pods.adopted.wait()  # Podman's namespaces exist by then.
+            if "results" in offer:
+                await self.serve_results(offer, node, sender)
+                return
             if "successor" in offer:
                 await self._prepare_folder(offer)
                 await relay.confirm(sender)
@@ -409,7 +413,7 @@ class NodeCopies:
                 return
             self._refuse_superseded(offer, node)
             directory = await self._directory(offer, "")
-            with self._while_reachable(node):
+            with self.while_reachable(node):
                 async with self._receiver(offer, directory, node, "") as worker:
                     await relay.receive(worker, sender, pacer)
         except EdgekError as error:
@@ -529,10 +533,10 @@ class NodeCopies:
             yield worker
 
     @asynccontextmanager
-    async def _connect(self, offer: Mapping[str, Any], node: str) -> AsyncIterator[relay.End]:
+    async def connect(self, offer: Mapping[str, Any], node: str) -> AsyncIterator[relay.End]:
         """Yield the receiving end for a copy on another node: a connection that got the offer."""
         assert self._context.connect is not None, "only a member has another node"
-        with self._while_reachable(node):
+        with self.while_reachable(node):
             stream = await self._context.connect(node)
             try:
                 receiver = relay.Connection(stream)
@@ -543,7 +547,7 @@ class NodeCopies:
                 await trio.aclose_forcefully(stream)
 
     @contextmanager
-    def _while_reachable(self, node: str) -> Iterator[None]:
+    def while_reachable(self, node: str) -> Iterator[None]:
         """Cancel the block and raise PeerUnavailable if the node becomes unreachable.
 
         TCP alone may wait for a dead host for a quarter of an hour.
@@ -566,11 +570,15 @@ class NodeCopies:
 
     async def _start(self, do: str, **job: Any) -> Session:
         """Start a worker for the job `do` in Podman's namespaces."""
+        return await self.start(worker_command(do, **job))
+
+    async def start(self, argv: Sequence[str]) -> Session:
+        """Start a program in Podman's namespaces."""
         helper = self._context.helper
         pid = pause_pid(self._context.config)
         if helper is None or pid is None:
             raise Unavailable("cannot copy volumes: Podman has not created its user namespace yet")
-        return await helper.start(pid, worker_command(do, **job), stdin=True, in_mntns=True)
+        return await helper.start(pid, argv, stdin=True, in_mntns=True)
 
     async def run(self, what: str, do: str, **job: Any) -> None:
         """Have a worker do a job that needs no stream."""

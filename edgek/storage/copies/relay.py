@@ -8,6 +8,7 @@ from contextlib import nullcontext, suppress
 
 import trio
 
+from edgek.api.results import NoRoom
 from edgek.errors import Conflict, EdgekError, PathDenied, Unavailable, first_of
 from edgek.host.runtime.exec.nsexec import STDERR, STDOUT, Session
 from edgek.network.pacing import Pacer
@@ -44,7 +45,7 @@ class Worker:
         if not code:
             return None
         try:
-            return _error(what, json.loads(errors))
+            return error_of(what, json.loads(errors))
         except ValueError:
             last = errors.decode(errors="replace").strip().rpartition("\n")[2]
             return Unavailable(f"{what}: the helper process ended with code {code}. {last}".strip())
@@ -106,7 +107,7 @@ class Frames:
             data = await self._source.receive()
             if data is None:
                 failure = await self._source.failure(self._what)
-                raise failure or _ended(self._what)
+                raise failure or ended(self._what)
             self._buffer += data
 
 
@@ -134,7 +135,7 @@ async def send(
         while True:
             message, frame = await frames.next()
             if message.get("do") == "error":
-                raise _error(what, message)
+                raise error_of(what, message)
             if message.get("do") == "progress":
                 done = message["done"]
                 total = message["total"]
@@ -149,7 +150,7 @@ async def send(
         with suppress(trio.BrokenResourceError):  # The receiver's last message tells why.
             await _pump(sender, receiver, pacer)
             failure = await sender.failure(f"{what}: at the source")
-            raise failure or _ended(what)
+            raise failure or ended(what)
 
     try:
         async with trio.open_nursery() as nursery:
@@ -199,6 +200,8 @@ async def _pump(source: End, target: End, pacer: Pacer) -> None:
 async def refuse(sender: Connection, error: EdgekError) -> None:
     """Send an error to the sending node, if that still listens."""
     fields = {"message": error.message, "hint": error.hint, "conflict": isinstance(error, Conflict)}
+    if isinstance(error, NoRoom):
+        fields["full"] = True
     with suppress(trio.BrokenResourceError), trio.move_on_after(LINGER_S):
         await sender.send(wire.message("error", **fields))
 
@@ -214,18 +217,20 @@ async def await_done(target: End, what: str) -> Message:
     """Return the answer of `confirm`, or raise that of `refuse`."""
     message = await Frames(target, what).message()
     if message.get("do") != "done":
-        raise _error(what, message)
+        raise error_of(what, message)
     return message
 
 
-def _ended(what: str) -> EdgekError:
+def ended(what: str) -> EdgekError:
     """Return the error for a worker that ended early without a reason."""
     return Unavailable(f"{what}: the helper process ended early")
 
 
-def _error(what: str, failure: Message) -> EdgekError:
+def error_of(what: str, failure: Message) -> EdgekError:
     """Convert the failure that a worker or another node has reported to an exception."""
     kind = Conflict if failure.get("conflict") else Unavailable
     if failure.get("denied"):
         kind = PathDenied
+    if failure.get("full"):
+        kind = NoRoom
     return kind(f"{what}: {failure['message']}", hint=failure["hint"])

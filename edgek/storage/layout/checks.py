@@ -46,6 +46,7 @@ class Inspection:
     records: Mapping[str, Any] = field(factory=dict)
     trash: Mapping[str, Any] = field(factory=dict)  # the record of each entry
     removing: bool = False
+    incoming: Mapping[str, Sequence[str]] = field(factory=dict)  # pods' uids, by a volume's path
 
     @property
     def mount(self) -> HostMount:

@@ -22,6 +22,7 @@ TRASH, REMOVING = f"{MARKER}/trash", f"{MARKER}/removing"
 COPIES, COPY_RECORD = f"{MARKER}/copies", "record.json"  # see `storage/worker/transfer/stored.py`
 STAGED_RECORD = "staged.json"  # takes the place of the record; see `storage/copies/staged.py`
 TO_TRASH = "trash.json"  # in a generation of a copy that is to be kept: its record in the trash
+INCOMING = ".edgek-incoming"  # in a volume: the unfinished results of pods, by their uids
 SPARE_BYTES = 16 << 20  # are left free by a copy, because the agent's database may be on its disk
 FREE_SPACE = (
     "free some space there: `edgek volume purge ENTRY` removes an entry that `edgek volume trash` "
@@ -62,6 +63,10 @@ def inspect(path: str, holds_volumes: bool, records: bool = False) -> dict[str, 
                 "trash": {name: trashed.get(name) for name in _directories(f"{path}/{TRASH}")},
                 "removing": os.path.lexists(f"{path}/{REMOVING}"),
             }
+    for volume in [f"{path}/{name}" for name in facts.get("names", ())] or [path]:
+        with contextlib.suppress(OSError):
+            if stat.S_ISDIR(os.lstat(f"{volume}/{INCOMING}").st_mode):
+                facts.setdefault("incoming", {})[volume] = _directories(f"{volume}/{INCOMING}")
     return facts
 
 

@@ -18,6 +18,7 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS, PersistentVolumeClaim
 from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
+from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache import claims
 from edgek.controllers.claims.folders import why_unfinished
@@ -35,7 +36,7 @@ from edgek.storage.local.state import VolumeState
 from edgek.storage.local.trash import Trash
 
 STOPPED_POLL_S = 0.05
-_BUSY = {pv.HOLD, pv.DISCARD, pv.STOPPED, pv.INTO_FOLDER, pv.REWINDING}
+BUSY = {pv.HOLD, pv.DISCARD, pv.STOPPED, pv.INTO_FOLDER, pv.REWINDING}
 
 
 class Directories:
@@ -61,6 +62,8 @@ class Directories:
         self.recheck: Callable[[], None] = lambda: None  # wakes the monitor
         # Tries a fresh pass of a project's replicas. It is set once there are any.
         self.renew_replicas: Callable[[str], Awaitable[None]] | None = None
+        # Whether a replicated claim must not be used here for now; see `replicas/boot.py`.
+        self.is_withheld: Callable[[ObjectKey], bool] = lambda _: False
         self._writers: dict[trio.CancelScope, str] = {}  # the volume's name for each `writing`
 
     def path_of(self, volume: PersistentVolume) -> Path:
@@ -109,7 +112,7 @@ class Directories:
         scope = trio.CancelScope()
         latest = self._context.snapshot.get(PersistentVolume, "", name)
         refusal = Conflict(f"volume {name} is being moved or replaced", hint="try again afterwards")
-        if latest is None or latest.metadata.annotations.keys() & _BUSY:
+        if latest is None or latest.metadata.annotations.keys() & BUSY:
             raise refusal
         self._writers[scope] = name
         try:

@@ -418,6 +418,12 @@ class Monitor:
             if writes := superseded.account_deleted(volume, at, context.snapshot):
                 await context.store.commit(writes)
 
+    async def _discard_results(self, place: str) -> None:
+        """Remove the unfinished results at VOLUME/UID, if their pod has ended or is gone."""
+        name, uid = place.split("/")
+        if volume := self._context.snapshot.get(PersistentVolume, "", name):
+            await self._volumes.results.discard(volume, uid)
+
     def _report(
         self,
         volume: PersistentVolume,
@@ -445,6 +451,8 @@ class Monitor:
                     at=inf, took_s=0, taken=_used_disk_bytes(inspection), left=0
                 )
                 self._start(self._measure, name)
+            for uid in inspection.incoming.get(path, ()):
+                self._start(self._discard_results, f"{name}/{uid}")
         features = {}
         if inspection is not None:
             features = volumes.features.of(path, inspection, shared=volume.is_shared())

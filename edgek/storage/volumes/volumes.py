@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from edgek.storage.copies.folder_restore import FolderRestore
     from edgek.storage.copies.node import NodeCopies
     from edgek.storage.copies.point_snapshots import Points
+    from edgek.storage.copies.results import Results
     from edgek.storage.copies.snapshots import Snapshots
     from edgek.storage.volumes.point_room import PointRoom
 
@@ -34,7 +35,15 @@ class NodeVolumes(Directories):
     def copies(self) -> NodeCopies:
         from edgek.storage.copies.node import NodeCopies
 
-        return NodeCopies(self._context, self, lambda *a: self.folder_restore.prepare_move(*a))
+        copies = NodeCopies(self._context, self, lambda *a: self.folder_restore.prepare_move(*a))
+        copies.serve_results = lambda *a: self.results.serve(*a)
+        return copies
+
+    @cached_property
+    def results(self) -> Results:
+        from edgek.storage.copies.results import Results
+
+        return Results(self._context, self, self.copies)
 
     @property
     def damage(self) -> DamageGate:

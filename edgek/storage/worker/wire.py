@@ -43,10 +43,10 @@ class Failed(Exception):
 
 def message(do: str, **fields: Any) -> bytes:
     """Encode a message of the type `do` as a frame."""
-    return _frame(True, json.dumps({"do": do, **fields}).encode())
+    return frame(True, json.dumps({"do": do, **fields}).encode())
 
 
-def _frame(is_message: bool, data: bytes) -> bytes:
+def frame(is_message: bool, data: bytes) -> bytes:
     """Return the data with a frame's header before it."""
     return HEAD.pack(is_message, len(data)) + data
 
@@ -69,11 +69,11 @@ class Wire:
     def write(self, data: bytes) -> None:
         """Send bytes as one frame of the current run."""
         if data:
-            self._write(_frame(False, data))
+            self._write(frame(False, data))
 
     def end(self) -> None:
         """End a run of bytes."""
-        self._write(_frame(False, b""))
+        self._write(frame(False, b""))
 
     def write_run(self, data: bytes) -> None:
         """Send bytes as a whole run, including its end."""
@@ -83,7 +83,7 @@ class Wire:
 
     def queue(self, data: bytes) -> None:
         """Like `write`, or `end` without data, but small frames wait for others until `flush`."""
-        self._queued += _frame(False, data)
+        self._queued += frame(False, data)
         if len(self._queued) >= CHUNK_BYTES:
             self.flush()
 
@@ -118,11 +118,11 @@ class Wire:
             os.close(input_)
         thread.join()
 
-    def _write(self, frame: bytes) -> None:
+    def _write(self, frames: bytes) -> None:
         """Write whole frames to stdout, while no other thread does."""
         with self._lock:
-            while frame:
-                frame = frame[os.write(1, frame) :]
+            while frames:
+                frames = frames[os.write(1, frames) :]
 
     def _read(self, is_message: bool) -> bytes:
         """Return the next frame's data. Raises Failed if it is incomplete or of the wrong kind."""

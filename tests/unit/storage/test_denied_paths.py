@@ -31,7 +31,7 @@ def test_a_worker_says_whether_it_was_denied(tmp_path, name, kind):
     }
     argv = [sys.executable, "-c", WORKER, json.dumps(job)]
     done = subprocess.run(argv, input=b"", capture_output=True, check=False)
-    assert type(relay._error("restore", json.loads(done.stderr))) is kind
+    assert type(relay.error_of("restore", json.loads(done.stderr))) is kind
 
 
 @pytest.mark.parametrize(("code", "kind"), [(errno.EACCES, PathDenied), (errno.EIO, Unavailable)])

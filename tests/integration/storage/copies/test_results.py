@@ -1,0 +1,347 @@
+"""The workers that copy a pod's results, on real files and disks."""
+
+import io
+import json
+import os
+import shutil
+import socket
+import stat
+from random import Random
+
+import pytest
+
+from edgek.storage.copies.results import VERSION
+from edgek.storage.worker import results, wire
+from tests.support.paths import ROOT
+from tests.support.storage import disks
+from tests.support.storage.copy_workers import frames
+from tests.support.storage.result_workers import LOGS, Copy, Cut
+
+MB = 1 << 20
+LOG = {"main.log": LOGS["main"]}
+FIXTURE = ROOT / "fixtures" / "results" / f"v{VERSION}.stream"
+
+
+@pytest.fixture
+def copy(tmp_path):
+    for name in ("out", "claim", "outside"):
+        (tmp_path / name).mkdir()
+    return Copy(tmp_path / "out", tmp_path / "claim")
+
+
+@pytest.fixture
+def disk(tmp_path, copy):
+    """The claim has 128 MB of its own."""
+    if reason := disks.lacking():
+        pytest.skip(reason)
+    disk = disks.Disk(copy.claim, tmp_path / "disk.img")
+    disk.create(128 * MB)
+    yield disk
+    disk.remove()
+
+
+def tree(top):
+    """Return each file's content, each link's target, and None for each folder."""
+
+    def content(path):
+        if path.is_symlink():
+            return os.readlink(path)
+        return None if path.is_dir() else path.read_bytes()
+
+    return {str(path.relative_to(top)): content(path) for path in top.rglob("*")}
+
+
+def write(copy, name, size):
+    (copy.source / name).parent.mkdir(parents=True, exist_ok=True)
+    (copy.source / name).write_bytes(Random(os.fsencode(name)).randbytes(size))
+
+
+def at(wanted, act):
+    """Return a `before` that acts at the step with this number, or before the commit."""
+    return lambda step, message: wanted in (step, message.get("do")) and act()
+
+
+def cut():
+    raise Cut
+
+
+def expect_whole(copy):
+    assert tree(copy.folder) == tree(copy.source) | LOG
+    assert not (copy.claim / results.INCOMING).exists()
+
+
+def test_odd_names_and_inner_links_arrive_as_they_are(copy):
+    for name in ("a b\n\x1b[2J", "-rf", ".edgek-incoming/x", "é" * 127, os.fsdecode(b"\xff\xfe")):
+        write(copy, name, 10)
+    write(copy, "deep/empty", 0)
+    write(copy, "deep/block", wire.CHUNK_BYTES)
+    (copy.source / "deep/up").symlink_to("../-rf")
+    (copy.source / "dangling").symlink_to("deep/none")
+    os.link(copy.source / "-rf", copy.source / "hard")
+
+    assert copy.run()
+
+    expect_whole(copy)
+    assert not copy.offer["skipped"]
+    assert (copy.folder / "hard").stat().st_mtime_ns == (copy.source / "hard").stat().st_mtime_ns
+
+
+def test_what_could_lead_outside_is_skipped_and_named(copy, monkeypatch):
+    links = {"abs": "/etc/passwd", "up": "../1", "sub/up": "../../1", "via": "here/.."}
+    write(copy, "sub/kept", 10)
+    (copy.source / "here").symlink_to(".")
+    expected = tree(copy.source)
+    for name, target in links.items():
+        (copy.source / name).symlink_to(target)
+    os.mkfifo(copy.source / "pipe\n")
+    monkeypatch.chdir(copy.source)
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind("socket")
+
+    assert copy.run()
+
+    found = tree(copy.folder)
+    lines = found.pop("skipped.txt").decode().splitlines()
+    assert found == expected | LOG
+    named = sorted(line.partition(" is ")[0] for line in lines)
+    assert named == sorted(map(repr, [*links, "pipe\n", "socket"]))
+    assert copy.offer["skipped"].endswith(" and 3 more")
+
+
+def test_a_tree_that_is_too_deep_is_cut_off_and_named(copy):
+    write(copy, "d/" * (results.DEPTH_MAX + 3) + "file", 1)
+
+    assert copy.run()
+
+    assert copy.offer["skipped"].endswith("is nested too deep")
+
+
+def test_a_result_keeps_the_name_of_the_log(copy):
+    write(copy, "main.log", 10)
+    (copy.source / "main.1.log").symlink_to("main.log")
+
+    assert copy.run()
+
+    assert tree(copy.folder) == tree(copy.source) | {"main.2.log": LOGS["main"]}
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="it gives files to other users")
+def test_all_can_read_the_results_and_none_has_a_set_id_bit(copy):
+    write(copy, "private/secret", 1)
+    write(copy, "tool", 1)
+    for name, mode in (("private/secret", 0o600), ("private", 0o2700), ("tool", 0o6700)):
+        os.chown(copy.source / name, 1234, 1234)
+        os.chmod(copy.source / name, mode)
+    os.chown(copy.claim, 70, 71)
+    os.chmod(copy.claim, 0o2770)
+
+    assert copy.run()
+
+    found = {path.name: path.stat() for path in copy.claim.rglob("*")}
+    assert {(status.st_uid, status.st_gid) for status in found.values()} == {(70, 71)}
+    assert {name: stat.S_IMODE(status.st_mode) for name, status in found.items()} == {
+        **dict.fromkeys(("fit", "0", "private", "tool"), 0o775),
+        **dict.fromkeys(("secret", "main.log"), 0o664),
+    }
+
+
+def test_holes_take_no_room(copy, disk):
+    with (copy.source / "sparse").open("wb") as file:
+        file.seek(150 * MB)
+        file.write(b"end")
+
+    assert copy.run()
+
+    assert (copy.folder / "sparse").stat().st_size == 150 * MB + 3
+    assert len(copy.stream) < MB
+
+
+@pytest.mark.parametrize("when", ["before", 1, "commit"])
+def test_the_first_to_arrive_wins_and_the_other_leaves_nothing(copy, tmp_path, when):
+    write(copy, "result", 2 * MB)
+    (tmp_path / "outside" / "result").write_text("first")
+    first = Copy(tmp_path / "outside", copy.claim, uid="pod-2")
+    if when == "before":
+        assert not copy.run(at(1, cut))
+        assert first.run()
+
+    assert copy.run(at(when, first.run))
+
+    expect_whole(first)
+
+
+def test_a_sender_whose_answer_was_lost_sends_nothing_again(copy):
+    write(copy, "result", MB)
+    assert copy.run()
+
+    assert copy.run()
+
+    assert not copy.stream
+    expect_whole(copy)
+
+
+def test_an_empty_folder_in_the_way_is_not_taken_for_results(copy):
+    write(copy, "result", 1)
+    copy.folder.mkdir(parents=True)
+
+    assert copy.run()
+
+    expect_whole(copy)
+
+
+def test_a_copy_resumes_within_a_file_and_mends_a_torn_block(copy):
+    write(copy, "large", 8 * MB)
+    assert not copy.run(at(8, cut))
+    assert not copy.folder.exists()
+    held = (copy.hidden / "large").stat().st_size
+    with (copy.hidden / "large").open("r+b") as file:
+        file.seek(MB)
+        file.write(bytes(4096))
+
+    assert copy.run()
+
+    expect_whole(copy)
+    assert held >= 4 * MB
+    assert len(copy.stream) < 8 * MB - held + 2 * wire.CHUNK_BYTES
+
+
+def test_files_that_the_source_has_lost_meanwhile_are_not_published(copy):
+    write(copy, "lost", 10)
+    write(copy, "shorter", MB)
+    assert not copy.run(at("commit", cut))
+    (copy.source / "lost").unlink()
+    write(copy, "shorter", 10)
+
+    assert not copy.run()
+    assert copy.run()
+
+    expect_whole(copy)
+
+
+@pytest.mark.parametrize("step", [0, "commit"])
+@pytest.mark.parametrize(
+    "place", ["fit", "fit/0", ".edgek-incoming", "HIDDEN", "HIDDEN/sub", "HIDDEN/sub/z"]
+)
+def test_nothing_is_written_through_a_link_that_another_pod_plants(copy, tmp_path, place, step):
+    write(copy, "sub/a", MB)
+    write(copy, "sub/z", MB)
+    outside = tmp_path / "outside"
+    (outside / "z").write_text("stays")
+    link = copy.claim / place.replace("HIDDEN", str(copy.hidden))
+    assert not copy.run(at(2, cut))
+
+    def plant():
+        link.parent.mkdir(parents=True, exist_ok=True)
+        if link.exists():
+            link.rename(copy.claim / "aside")
+        link.symlink_to(outside / "z" if place.endswith("z") else outside)
+
+    is_done = copy.run(at(step, plant))
+
+    assert tree(outside) == {"z": b"stays"}
+    if is_done:
+        assert tree(copy.folder) == tree(copy.source) | LOG
+
+
+def test_nothing_is_written_through_a_hard_link(copy):
+    write(copy, "result", MB)
+    assert not copy.run(at(1, cut))
+    (copy.claim / "other").write_text("stays")
+    (copy.hidden / "result").unlink()
+    os.link(copy.claim / "other", copy.hidden / "result")
+
+    assert copy.run()
+
+    expect_whole(copy)
+    assert (copy.claim / "other").read_text() == "stays"
+
+
+def test_results_that_do_not_fit_take_no_room(copy, disk):
+    write(copy, "large", shutil.disk_usage(copy.claim).free - 8 * MB)
+
+    assert not copy.run()
+
+    assert copy.failure["full"]
+    assert "must stay free" in copy.failure["message"]
+    assert not tree(copy.claim)
+
+
+def test_room_that_other_copies_need_is_left_to_them(copy, disk):
+    write(copy, "large", 20 * MB)
+    copy.job["promised"] = 90 * MB
+
+    assert not copy.run()
+
+    assert not copy.failure["full"]
+    assert not tree(copy.claim)
+
+
+def test_a_copy_stops_when_the_disk_fills_and_resumes_later(copy, disk):
+    write(copy, "large", 20 * MB)
+    filler = copy.claim / "filler"
+
+    def fill():
+        with filler.open("wb") as file:
+            os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(copy.claim).free - 20 * MB)
+
+    assert not copy.run(at(24, fill))
+    assert copy.failure["full"]
+    assert shutil.disk_usage(copy.claim).free > 15 * MB
+    filler.unlink()
+
+    assert copy.run()
+
+    expect_whole(copy)
+    assert len(copy.stream) < 10 * MB
+
+
+@pytest.mark.parametrize("step", [3, "commit", "afterwards"])
+def test_a_power_cut_leaves_whole_results_or_none(copy, disk, step):
+    write(copy, "large", 4 * MB)
+    for number in range(20):
+        write(copy, f"a/{number}", 3000)
+
+    def cut_power():
+        disk.cut_power()
+        cut()
+
+    if copy.run(at(step, cut_power)):
+        disk.cut_power()
+    disk.power_on()
+
+    assert copy.folder.exists() == (step == "afterwards")
+    if step != "afterwards":
+        assert copy.run()
+    assert tree(copy.folder) == tree(copy.source) | LOG
+
+
+def test_the_stream_of_this_version_is_unchanged(copy):
+    """A change needs a new VERSION, and a new fixture: the bytes of `copy.stream`."""
+    (copy.source / "sub").mkdir()
+    (copy.source / "sub" / "fit.csv").write_text("1,2\n")
+    os.utime(copy.source / "sub" / "fit.csv", ns=(10**18, 10**18))
+    (copy.source / "latest").symlink_to("sub/fit.csv")
+    assert copy.run()
+    assert copy.stream == FIXTURE.read_bytes()
+    shutil.rmtree(copy.folder)
+
+    assert copy.receive(0, frames(io.BytesIO(FIXTURE.read_bytes())))
+
+    expect_whole(copy)
+
+
+@pytest.mark.parametrize(
+    "record",
+    [
+        {"op": "file", "path": "../../../outside/x", "size": 0},
+        {"op": "directory", "path": ".."},
+        {"op": "link", "path": "./././x", "target": "../../other"},
+    ],
+)
+def test_a_record_that_leads_outside_is_refused(copy, tmp_path, record):
+    frame = wire.frame(False, json.dumps(record | {"bytes": 0}).encode() + b"\n")
+
+    assert not copy.receive(0, [({}, frame)])
+
+    assert not tree(tmp_path / "outside")
+    assert not tree(copy.hidden)

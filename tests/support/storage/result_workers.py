@@ -1,0 +1,71 @@
+"""The two real workers that copy a pod's results, joined without agents."""
+
+import json
+import subprocess
+from contextlib import contextmanager, suppress
+
+from edgek.storage.programs import python_module
+from edgek.storage.worker import results, wire
+from tests.support.storage.copy_workers import frames
+
+LOGS = {"main": b"fitting\ndone\n"}
+
+
+class Cut(Exception):
+    """A test raises it to kill both workers."""
+
+
+class Copy:
+    """One pod's results. After `run`, `failure` has the error of a worker, or is None."""
+
+    def __init__(self, source, claim, uid="pod-1", folder="fit/0", logs=LOGS):
+        self.source, self.claim, self.logs = source, claim, logs
+        self.job = {"uid": uid, "folder": folder, "promised": 0, "reserve": (0.15, 1 << 30)}
+        self.hidden, self.folder = claim / results.INCOMING / uid, claim / folder
+
+    def run(self, before=lambda _step, _message: None):
+        """Return whether the receiver has said "done". `before` is called before it gets each of
+        the sender's frames, with that frame's number and message."""
+        self.stream, self.failure = b"", None
+        with started(do="send", source=str(self.source)) as sender, suppress(Cut):
+            for container, text in self.logs.items():
+                say(sender, wire.message("log", container=container))
+                say(sender, wire.frame(False, text) * bool(text) + wire.frame(False, b""))
+            say(sender, wire.message("begin"))
+            sent = frames(sender.stdout)
+            self.offer = next(message for message, _ in sent if message["do"] == "offer")
+            return self.receive(self.offer["size"], sent, lambda frame: say(sender, frame), before)
+        return False
+
+    def receive(self, size, sent, answer=len, before=lambda *_: None):
+        """Give a receiver the frames `sent`, and pass its other messages to `answer`."""
+        self.stream, steps = b"", enumerate(sent)
+        with started(do="receive", root=str(self.claim), size=size, **self.job) as receiver:
+            say(receiver, wire.message("begin"))
+            for message, frame in frames(receiver.stdout):
+                if message["do"] == "done":
+                    return True
+                if message["do"] != "next":
+                    answer(frame)
+                    continue
+                step, (message, frame) = next(steps)
+                before(step, message)
+                self.stream += frame
+                say(receiver, frame)
+            self.failure = json.loads(receiver.stderr.read())
+        return False
+
+
+def say(worker, data):
+    worker.stdin.write(data)
+    worker.stdin.flush()
+
+
+@contextmanager
+def started(**job):
+    argv, pipe = [*python_module(results.__name__), json.dumps(job)], subprocess.PIPE
+    with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
