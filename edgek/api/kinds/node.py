@@ -42,6 +42,7 @@ NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' ou
 PODS_REACH_PEERS = "PodsReachPeers"  # only while a probe of the path to another host's pods fails
 MANIFESTS_APPLIED = "ManifestsApplied"
 MANIFEST_PENDING = "ManifestPending"  # its reason while the file is only waiting
+MANIFEST_CONFLICT, MANIFEST_MOVED = "ManifestConflict", "ManifestMoved"
 PART_TIME = "edgek.dev/part-time"  # a label: "true" if the host is switched off on purpose at times
 RESTORED_PREFIX = "restored.edgek.dev/"  # of the annotations of `controllers/nodes/restored.py`
 

@@ -263,6 +263,8 @@ class Store(Protocol):
         """The highest feature level that an object in this store ever needed."""
         ...
 
+    @property
+    def node_id(self) -> str: ...
     def get(self, key: ObjectKey) -> Document | None: ...
     def list(
         self,
@@ -283,6 +285,10 @@ class Store(Protocol):
 
     def applied_keys(self, key: ObjectKey) -> Mapping[str, Sequence[str]]:
         """The labels, annotations and finalizers that an apply removes if it omits them."""
+        ...
+
+    def last_write(self, key: ObjectKey) -> WriteStamp:
+        """The write that gave an object its content, or NO_STAMP if the object is not stored."""
         ...
 
     def commit(self, writes: Sequence[Write | DismissEdit]) -> Awaitable[Sequence[Written]]:

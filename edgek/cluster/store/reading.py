@@ -14,6 +14,7 @@ from collections import OrderedDict
 from collections.abc import Iterator, Mapping, Sequence
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.replication.registers import NO_STAMP, WriteStamp
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import Document, Event, EventType, Listing, Revision, StoreStatistics
 from edgek.cluster.store.core import Core, StoreLimits, decode_live
@@ -53,6 +54,10 @@ class ReadSide:
     @property
     def level(self) -> int:
         return self._meta.level
+
+    @property
+    def node_id(self) -> str:
+        return self.replica.node
 
     def revision(self) -> Revision:
         return Revision(self._prefix | self._revision)
@@ -115,6 +120,11 @@ class ReadSide:
     def applied_keys(self, key: ObjectKey) -> Mapping[str, Sequence[str]]:
         value = self._reader.get(layout.RECORDS, layout.encode_key(key))
         return applied_keys(decode_live(key, value, self._prefix).record) if value else {}
+
+    def last_write(self, key: ObjectKey) -> WriteStamp:
+        value = self._reader.get(layout.RECORDS, layout.encode_key(key))
+        spec = decode_live(key, value, self._prefix).record.registers.get("spec") if value else None
+        return spec.stamp if spec else NO_STAMP
 
     def watch(self, kinds: Sequence[str] | None = None, since: Revision | None = None) -> Watch:
         if since is None:

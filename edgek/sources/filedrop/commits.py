@@ -29,7 +29,7 @@ from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.runtime import writes
 from edgek.errors import Conflict, EdgekError, FieldError, Invalid, Unavailable
 from edgek.sources.filedrop import core, records
-from edgek.sources.filedrop.core import Applied, Elsewhere, Keyed
+from edgek.sources.filedrop.core import Applied, Elsewhere, Keyed, Origin
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.util.timeslice import TimeSlice
 
@@ -65,6 +65,7 @@ class Committer:
         deletes: Keyed,
         held: Keyed,
         own_files: Collection[ProjectRecord] = (),
+        origin: Origin = Origin(),  # noqa: B008
     ) -> tuple[Applied, tuple[ObjectKey, ...]]:
         """Applies a file. Returns its record and the keys of the objects that changed. The stored
         record lacks the uids of new objects until `complete` is called.
@@ -79,7 +80,7 @@ class Committer:
         admitted = await self.admitted(name, manifests, deletes)
         keys = [write.key for write in admitted]
         objects = {**{key: self._uid(key) for key in keys}, **dict(held)}
-        applied = Applied(name, hash_, directory, objects, frozenset(k for k, _ in held))
+        applied = Applied(name, hash_, directory, objects, frozenset(dict(held)), origin)
         # Deletions come first, so that a renamed Service can reuse its address and ports.
         going = self.deletes(deletes)
         writes = [*going, *admitted, self._record(applied)]
@@ -142,10 +143,10 @@ class Committer:
         # The cache may not have the previous apply yet.
         return [w for w in added if not (isinstance(w, Create) and self._store.get(w.key))]
 
-    async def remove(self, before: Applied, removal: core.Delete) -> Applied | None:
+    async def remove(self, before: Applied, removal: core.Delete, origin: Origin) -> Applied | None:
         """Deletes a file's objects. Returns what remains of its record, if anything."""
         changes = self.deletes(removal.deletes)
-        left = _left(before, removal)
+        left = _left(evolve(before, origin=origin), removal)
         if left is not None:
             changes.append(self._record(left))
         else:
@@ -154,9 +155,12 @@ class Committer:
         return left
 
     async def complete(self, applied: list[Applied]) -> None:
-        """Rewrites records with the uids of new objects. If this fails, `index` fills them in."""
+        """Rewrites records with the uids of new objects. If this fails, `index` fills them in.
+
+        A record of an earlier release is left as it is, since its last write is its origin."""
         try:
-            await self._store.commit([self._record(a) for a in applied])
+            if changes := [self._record(a) for a in applied if a.origin.births]:
+                await self._store.commit(changes)
         except EdgekError as error:
             log.warning("filedrop.record_incomplete files=%d cause=%s", len(applied), error)
 
@@ -258,7 +262,10 @@ class Committer:
 
     def _complete(self, applied: Applied) -> Applied:
         """Fills in uids that a crash kept out of the record. Nothing could replace the objects
-        while the agent was down."""
+        while the agent was down. Also fills in the origin, which earlier releases did not note."""
+        if not applied.origin.installation:
+            stamp = self._store.last_write(records.key_of(self._node, applied.file))
+            applied = evolve(applied, origin=Origin(stamp.node, written_s=stamp.wall_ms / 1000))
         if "" not in applied.objects.values():
             return applied
         return evolve(

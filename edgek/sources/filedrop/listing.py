@@ -18,6 +18,7 @@ from attrs import define, field
 
 from edgek.sources.filedrop.reading import identity_of, is_folder, is_manifest, is_near_miss, shown
 from edgek.util import inotify
+from edgek.util.birth import birth_ns
 
 SAVED = inotify.IN_CLOSE_WRITE | inotify.IN_MOVED_TO
 REMOVED = inotify.IN_MOVED_FROM | inotify.IN_DELETE
@@ -39,6 +40,7 @@ class Listing:
     near_misses: set[str] = field(factory=set)  # such as web.yaml.txt
     problems: dict[str, str] = field(factory=dict)  # link -> why it is not followed
     linked: dict[str, str] = field(factory=dict)  # linked folder -> its real path and identity
+    births: dict[str, int] = field(factory=dict)  # by the name of a linked folder, or "" for itself
     # All watch descriptors. For a folder that is read, the prefixes of its files' names.
     watches: dict[int, set[str]] = field(factory=dict)
     # (watch descriptor, entry) -> the names whose resolution depends on it; "" is the folder.
@@ -85,6 +87,7 @@ class _Lister:
         folder = self._directory / prefix
         descriptor = self._add(folder, _CONTENTS)
         identity = identity_of(os.stat(folder))
+        self.listing.births[prefix.rstrip("/")] = birth_ns(os.path.realpath(folder))
         with os.scandir(folder) as entries:
             found = [(entry.name, entry.is_symlink()) for entry in entries]
         self.listing.watches[descriptor].add(prefix)

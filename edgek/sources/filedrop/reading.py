@@ -13,11 +13,12 @@ import re
 import stat
 from contextlib import suppress
 from hashlib import blake2b
+from itertools import islice
 from pathlib import Path
 
 from edgek.api.manifest import Manifest, load
 from edgek.errors import FieldError, Invalid
-from edgek.sources.filedrop.core import ManifestFile
+from edgek.sources.filedrop.core import FILES_MAX, ManifestFile
 from edgek.util.classes import evolve, frozen
 from edgek.util.safe_text import shown as shown
 
@@ -175,6 +176,19 @@ def _missing(directory: Path, name: str) -> ManifestFile | None:
             )
             return ManifestFile("", error=message)
     return None
+
+
+def find_moved(directory: Path, folders: list[str], name: str, digest: str, bytes_max: int) -> str:
+    """Return a file below these subfolders with the missing file's name or content, or ""."""
+    for top in sorted(folders):
+        own = name.removeprefix(f"{os.path.dirname(top)}/")  # Both may be in one linked folder.
+        for here, inner, files in islice(os.walk(directory / top), FILES_MAX):
+            inner[:] = filter(is_folder, inner)
+            for file in (own, *filter(is_manifest, files)):
+                found = _read(Path(here), file, bytes_max, None, 0.0, parse=False).seen
+                if found and (file == own or found.hash == digest):
+                    return shown(os.path.relpath(Path(here, file), directory))
+    return ""
 
 
 def _bytes(path: Path, bytes_max: int) -> tuple[bytes, float]:

@@ -2,7 +2,7 @@
 
 A record is written in the same transaction as its objects, so the two agree after a crash or a
 restore from backup. Deleting a record deletes no object: the file is applied again at the next
-start.
+start. Earlier releases ignore `origin`, and do not write it.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Any
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE, RECORDS_PREFIX
-from edgek.sources.filedrop.core import Applied, Elsewhere
+from edgek.sources.filedrop.core import Applied, Elsewhere, Origin
 
 FORMAT = "1"
 
@@ -31,6 +31,7 @@ def document(node: str, applied: Applied) -> dict[str, Any]:
         for k, uid in applied.objects.items()
     ]
     key = key_of(node, applied.file)
+    origin = " ".join(map(str, (applied.origin.installation, *applied.origin.births)))
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
@@ -42,6 +43,7 @@ def document(node: str, applied: Applied) -> dict[str, Any]:
             "hash": applied.hash,
             "directory": applied.directory,
             "objects": "\n".join(lines),
+            "origin": origin,
         },
     }
 
@@ -60,8 +62,10 @@ def parse(doc: Document) -> tuple[str, Applied] | None:
             objects[key] = uid
             if mark:
                 held.add(key)
+        installation, *births = data.get("origin", "").split(" ")
+        origin = Origin(installation, tuple(map(int, births)))
         return data["node"], Applied(
-            data["file"], data["hash"], data["directory"], objects, frozenset(held)
+            data["file"], data["hash"], data["directory"], objects, frozenset(held), origin
         )
     except (KeyError, ValueError):
         return None

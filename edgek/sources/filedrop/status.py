@@ -46,6 +46,8 @@ def status(
     gone = {key for key, uid in objects.items() if deleted(key, uid)}
     listed, lost = objects.keys() - held, gone - held
     state, message = PENDING, ""
+    if complaint is not None and file is None and objects and gone == objects.keys():
+        return None
     if complaint is not None:
         state, message = complaint.reason, complaint.message
     elif file is None and held:

@@ -23,7 +23,7 @@ from attrs import evolve
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Namespace, Node, Service
-from edgek.api.kinds.node import MANIFEST_PENDING, MANIFESTS_APPLIED
+from edgek.api.kinds.node import MANIFEST_MOVED, MANIFEST_PENDING, MANIFESTS_APPLIED
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.registry import KINDS
@@ -37,7 +37,7 @@ from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import Conflict, EdgekError, Invalid, NotFound, Unavailable
 from edgek.host.facts.health import HealthRegistry
-from edgek.sources.filedrop import core, records
+from edgek.sources.filedrop import core, reading, records
 from edgek.sources.filedrop.commits import Committer
 from edgek.sources.filedrop.core import Applied, Apply, Complain, Delete, ManifestFile
 from edgek.sources.filedrop.reading import KUSTOMIZATIONS, Read, identity_of, read, shown, sync
@@ -59,6 +59,7 @@ RETRY_MAX_S = 60.0  # a full disk costs one attempt a minute
 STEPS_MAX = 8
 # Parsed files carried from the look to the commit; beyond it a file is parsed a second time.
 PARSED_FILES_MAX = 64
+MOVED_S = 5.0  # between looks at a file that was moved into a subfolder, which is not watched
 CONDITION_WAIT_S = 5.0  # The node controller normally needs milliseconds.
 THE_DIRECTORY = ""  # the file name for problems of the directory itself
 
@@ -116,7 +117,7 @@ class FileDrop:
                 self._complaints.get(name),
                 self._elsewhere,
                 self._deleted,
-                lambda key: awaited(key) or self._awaited(key),
+                lambda key: self._inherited(key) or awaited(key) or self._awaited(key),
             )
             for name in sorted({*there, *self._index, *self._complaints})
         )
@@ -125,6 +126,10 @@ class FileDrop:
 
     def _rule(self) -> Callable[[ObjectKey], str]:
         return self._committer.awaited(k for file in self._seen.values() if file for k in file.keys)
+
+    def _inherited(self, key: ObjectKey) -> str:
+        is_it = any(one.objects.get(key) == core.INHERITED for one in self._index.values())
+        return "a file lists it again or you delete it, as its folder was replaced" if is_it else ""
 
     def _awaited(self, key: ObjectKey) -> str:
         """What in the folder the deletion of an object waits for."""
@@ -300,10 +305,11 @@ class FileDrop:
         unfinished: list[Applied] = []
         failed = False
         for _ in range(STEPS_MAX):
+            moved = await self._moved()
             identity = await self._listed_identity()
             if not identity:
                 break
-            planned = self._plan(identity)
+            planned = self._plan(identity, moved)
             complaints = [a for a in planned if isinstance(a, Complain)]
             todo = [a for a in planned if not isinstance(a, Complain)]
             for action in todo:
@@ -332,6 +338,8 @@ class FileDrop:
         if self._projects is not None:
             self._projects.release()
         self._retry(failed)
+        if any(complaint.reason == MANIFEST_MOVED for complaint in complaints):
+            self._watching.retry_in(MOVED_S)
         waiting = self._postponed or any(applied.held for applied in self._index.values())
         self._watching.retry_when_quiet(self._busy and bool(waiting))
         await self._report(complaints + refusals)
@@ -344,7 +352,21 @@ class FileDrop:
             key.kind in (Service.KIND, "Deployment") for key, _ in action.held
         )
 
-    def _plan(self, identity: str) -> list[core.Action]:
+    async def _moved(self) -> dict[str, str]:
+        """Where in a subfolder the missing files are. A record without a hash is past that."""
+        moved, config, folders = {}, self._config, [*self._watching.listing.folders]
+        for name, applied in self._index.items() if folders else ():
+            if applied.hash and self._seen.get(name) is None:
+                where = config.manifests_dir, folders, name, applied.hash, config.body_bytes_max
+                moved[name] = await trio.to_thread.run_sync(reading.find_moved, *where)
+        return moved
+
+    def _origin(self, name: str) -> core.Origin:
+        folders = sorted({"", os.path.dirname(name)})
+        births = tuple(self._watching.listing.births.get(folder, 0) for folder in folders)
+        return core.Origin(self._store.node_id, births)
+
+    def _plan(self, identity: str, moved: dict[str, str]) -> list[core.Action]:
         before = self._elsewhere
         self._index, self._elsewhere = self._committer.index()
         self._again |= core.outlasting(self._index, before, self._elsewhere)
@@ -367,6 +389,9 @@ class FileDrop:
             busy=self._busy,
             linked=self._watching.listing.linked,
             is_kept=lambda key: awaited(key) and self._note_kept(key),
+            origin=self._origin,
+            exists=self._store.get,
+            moved=moved,
         )
 
     def _note_kept(self, key: ObjectKey) -> bool:
@@ -391,10 +416,10 @@ class FileDrop:
 
     async def _carry_out(self, action: Apply | Delete, identity: str) -> list[Applied]:
         """Returns the file's record if it still lacks the uids of new objects."""
-        name = action.file
+        name, origin = action.file, self._origin(action.file)
         WRITER.set(FILE + shown(name))
         if isinstance(action, Delete):
-            left = await self._committer.remove(self._index[name], action)
+            left = await self._committer.remove(self._index[name], action, origin)
             self._index.pop(name)
             if left is not None:
                 self._index[name] = left
@@ -402,11 +427,11 @@ class FileDrop:
             return []
         manifests = await self._manifests(name)
         own_files = await self._own_files(name)
-        before = self._index.get(name)
+        before, digest = self._index.get(name), self._hash(name)
         there = {m.key for m in manifests if m.key in self._elsewhere and self._store.get(m.key)}
         location = core.location(name, identity, self._watching.listing.linked)
         applied, changed = await self._committer.apply(
-            name, self._hash(name), location, manifests, action.deletes, action.held, own_files
+            name, digest, location, manifests, action.deletes, action.held, own_files, origin
         )
         self._index[name] = applied
         self._again.discard(name)

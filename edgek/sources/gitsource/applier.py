@@ -5,16 +5,18 @@ the record with one of a new name. If two nodes have both acted as the home node
 therefore survive. Their objects are then taken together, and the newest commit is applied again.
 
 Replicas that an autoscaler sets or the manifest omits are no drift. Nor are added labels and
-annotations, a `rollout restart`, or a Job that its TTL has removed, which the next commit creates
-again. A GitSource that is created again or restored knows its objects by their annotation, and
-leaves those that have left the repository meanwhile. After a restart or a takeover, drift is found
-only once a good commit has been fetched.
+annotations, a `rollout restart`, or a Job that its TTL has removed, which runs again only when the
+objects of its own file change. A GitSource that is created again or restored knows its objects by
+their annotation, and leaves those that have left the repository meanwhile. After a restart or a
+takeover, drift is found only once a good commit has been fetched.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Mapping
+from functools import cached_property
+from hashlib import blake2b
 
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.gitsource import CREATOR, GitSource
@@ -46,7 +48,7 @@ _FIXED = "differs in a field that cannot be changed"
 Changes = dict[str, list[str]]  # a phrase for each object, by the reason of their Event
 
 
-@frozen
+@frozen(slots=False)
 class Commit:
     id: str
     digest: str  # of everything that decides what is applied
@@ -55,6 +57,20 @@ class Commit:
     path: str  # as in the spec
     units: Mapping[str, list[str]]  # as in `Built`
     own_files: tuple[ProjectRecord, ...] = ()  # of its Compose projects
+
+    @cached_property
+    def expiring(self) -> dict[ObjectKey, str]:
+        """For each Job with a TTL, its line in the record: its key and a digest of its file."""
+        jobs = {key: file_of(m) for key, m in self.manifests.items() if _expires(m)}
+        digests = {file: blake2b(digest_size=16) for file in jobs.values()}
+        for manifest in self.manifests.values() if jobs else ():
+            if digest := digests.get(file_of(manifest)):
+                digest.update(json.dumps(manifest.doc, default=str).encode())
+        return {key: f"{key}\t{digests[file].hexdigest()}" for key, file in jobs.items()}
+
+
+def _expires(manifest: Manifest) -> bool:
+    return "ttlSecondsAfterFinished" in manifest.doc.get("spec", {})
 
 
 class Applier:
@@ -68,12 +84,14 @@ class Applier:
         self.applied, self.commit = core.Applied(str(source.key), "", source.metadata.uid or ""), ""
         self._records: dict[ObjectKey, core.Applied] = {}
         self._projects = ""  # JSON: the path, and the parts of each kustomization
+        self._expiring: set[str] = set()  # the lines of `Commit.expiring` that have been applied
         for doc in store.list("ConfigMap", RECORDS_NAMESPACE).docs:
             node, one = records.parse(doc) or ("", None)
             if one is not None and one.directory == self.applied.directory:
                 key = ObjectKey("ConfigMap", RECORDS_NAMESPACE, doc["metadata"]["name"])
                 self._records[key], self.applied, self.commit = one, one, doc["data"]["commit"]
                 self._projects = doc["data"].get("kustomizations", "")
+                self._expiring.update(doc["data"].get("expiring", "").splitlines())
             elif one is not None and not (node and store.is_deleted(ObjectKey("Member", "", node))):
                 self.elsewhere |= dict.fromkeys(one.listed, one.file)
         # A crash may have left out a uid, and an object that two nodes created may have a new one.
@@ -112,8 +130,9 @@ class Applier:
             is_kept=self._awaited(wanted, wanted.values() if only is None else ()),
         )
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
-        # The record of an earlier release omits the kustomizations, so it is written again.
+        # The record of an earlier release omits kustomizations or Jobs, so it is written again.
         is_noted = self._projects or not any(commit.units.values())
+        is_noted = is_noted and self._expiring.issuperset(commit.expiring.values())
         if only is not None and not only and not action.deletes and is_noted:
             return {}
         if only is None:
@@ -121,6 +140,8 @@ class Applier:
         manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
         manifests = tuple(m for m in manifests if not self._is_left_alone(m))
         due = await self._hooks_due(commit, bool(action.deletes))
+        done = {k for k, line in commit.expiring.items() if line in self._expiring and k not in due}
+        manifests = tuple(m for m in manifests if m.key not in done or self._uid(m.key))
         replaced = tuple([(m.key, u) for m in manifests if (u := await self._to_replace(m, due))])
         going = (*action.deletes, *replaced)
         admitted = await self._committer.admitted(before.file, manifests, going)
@@ -194,8 +215,7 @@ class Applier:
             return ""
         old = self._store.get(manifest.key)
         if old is None or old["metadata"].get("deletionTimestamp"):
-            expires = "ttlSecondsAfterFinished" in manifest.doc.get("spec", {})
-            return "" if expires else "was deleted"
+            return "" if _expires(manifest) else "was deleted"
         try:
             batch = Batch(self._store, self._config, self._cache, from_file=True)
             doc = await batch.admit(manifest.doc, old, apply=True, validated=manifest.obj)
@@ -215,6 +235,7 @@ class Applier:
         lines = "".join(f"\n{k}\t{shown(file_of(m))}" for k, m in commit.manifests.items())
         projects = json.dumps([commit.path, {unit: p for unit, p in commit.units.items() if p}])
         doc["data"] |= {"commit": commit.id, "files": lines, "kustomizations": projects}
+        doc["data"]["expiring"] = "\n".join(commit.expiring.values())
         return Apply(key, doc)
 
     def _marked(self, write: Write) -> Write:

@@ -52,10 +52,10 @@ def is_replaceable(obj: Object) -> bool:
 
 
 def is_due_again(obj: Object, stored: Object | None) -> bool:
-    """Whether it is a sync hook of Argo CD that has finished. One that runs is not interrupted."""
+    """Whether it is a sync hook of Argo CD that has finished or is gone. One that runs goes on."""
     ended = stored.status.conditions if isinstance(stored, Job) else ()
     has_ended = any(c.type in ("Complete", "Failed") and c.status == "True" for c in ended)
-    return has_ended and bool(_marks(obj) & _EACH_SYNC)
+    return (has_ended or stored is None) and obj.KIND == "Job" and bool(_marks(obj) & _EACH_SYNC)
 
 
 def left_alone(obj: Object, stored: Object | None) -> str:

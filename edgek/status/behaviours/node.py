@@ -16,6 +16,8 @@ from edgek.api.kinds.node import (
     BACKED_UP,
     DISKS_HAVE_ROOM,
     IMAGES_IMPORTED,
+    MANIFEST_CONFLICT,
+    MANIFEST_MOVED,
     MANIFEST_PENDING,
     MANIFESTS_APPLIED,
     NAMES_RESOLVE,
@@ -65,6 +67,10 @@ _PROBLEMS = {  # conditions that a Node has only while they are False, with thei
         "remove that obstacle; this ends when the next backup succeeds",
     ),
     IMAGES_IMPORTED: ("an image archive is not imported", "replace or remove the archive"),
+}
+_FILE_REMEDIES = {  # Removing such a file could delete objects.
+    MANIFEST_CONFLICT: "take the duplicates out of the refused file",
+    MANIFEST_MOVED: "move that file back to its place",
 }
 _DOCTOR = "run `sudo edgek doctor` on that host"
 _PRESSURES = {
@@ -142,7 +148,8 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
     files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
     if files is not None and files.status == "False":
         since_s = seconds_since(files.last_transition_time, now)
-        remedy = f"correct or remove that file in the manifests folder of {node.metadata.name}"
+        what = _FILE_REMEDIES.get(files.reason or "", "correct or remove that file")
+        remedy = f"{what} in the manifests folder of {node.metadata.name}"
         if files.reason != MANIFEST_PENDING:
             reason = f"a manifest file is refused: {files.message}"
             return Settled(UNSETTLED, reason, since_s, remedy=remedy)

@@ -25,7 +25,8 @@ def maps(*names, value="1", namespace="default"):
 
 
 class FakeGit:
-    """Each repository has one file. A call raises `failure()`, or takes `delay_s()` to answer."""
+    """A commit is one file's text, or texts by name. A call raises `failure()`, or takes
+    `delay_s()` to answer."""
 
     def __init__(self):
         self.tips, self.failure, self.delay_s = {}, None, lambda: 0
@@ -50,7 +51,9 @@ class FakeGit:
         self.as_docker, self.selects, self.surveys = dialect
         commit, text = await self._tip(source.spec)
         self.fetches, self.secrets = self.fetches + 1, (secret, variables)
-        file = "apps/web.yaml"
-        found = read_all(text.encode(), file)
-        placed = [Written(it.value, overlay.in_file(it.place, file)) for it in found]
-        return commit, Built(tuple(load_written(placed, file)))
+        manifests = []
+        for file, content in ({"apps/web.yaml": text} if isinstance(text, str) else text).items():
+            found = read_all(content.encode(), file)
+            placed = [Written(it.value, overlay.in_file(it.place, file)) for it in found]
+            manifests += load_written(placed, file)
+        return commit, Built(tuple(manifests))

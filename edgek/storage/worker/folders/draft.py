@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import os
 import stat
-import struct
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
@@ -28,9 +27,6 @@ from edgek.storage.worker.wire import Failed
 
 _PARENT = f"{host.SCRATCH}/parent"
 _PATHS_MAX = 200  # in one command
-# See statx(2).
-_AT_FDCWD, _AT_SYMLINK_NOFOLLOW, _STATX_BTIME = -100, 0x100, 0x800
-_STATX = struct.Struct("=I76xqI164x")  # the mask, and the seconds and nanoseconds of the birth
 
 
 def make(folder: str, source: str, draft: str) -> None:
@@ -119,17 +115,10 @@ def update(place: str, before: Iterable[Entry]) -> None:
 def versions() -> Iterator[Entry]:
     """List ./data with each file's birth time in place of its ctime, which changes whenever another
     generation links to the file. Without a birth time the ctime stays, and more is copied."""
-    import ctypes  # The other jobs of a worker start faster without it.
+    from edgek.util.birth import birth_ns  # The other jobs of a worker start faster without ctypes.
 
-    statx = getattr(ctypes.CDLL(None), "statx", None)
-    found = ctypes.create_string_buffer(_STATX.size)
     for entry in listing.walk():
-        if statx and statx(_AT_FDCWD, entry.path, _AT_SYMLINK_NOFOLLOW, _STATX_BTIME, found) == 0:
-            mask, seconds, nanoseconds = _STATX.unpack(found.raw)
-            if mask & _STATX_BTIME and seconds:
-                yield entry._replace(ctime_ns=seconds * 10**9 + nanoseconds)
-                continue
-        yield entry
+        yield entry._replace(ctime_ns=birth_ns(entry.path) or entry.ctime_ns)
 
 
 def _copy(place: str, wanted: Sequence[Entry], first_names: dict[int, bytes]) -> None:

@@ -180,6 +180,38 @@ async def test_another_finished_job_does_not_run_again(marks):
         assert marks == FORCE or "only when it changes" in it.status().warnings[0]
 
 
+@pytest.mark.parametrize("released", [False, True])
+async def test_a_job_that_its_ttl_removed_runs_again_only_when_its_file_changes(released):
+    seed, world = job("one", {}, ttlSecondsAfterFinished=1), GitFollower()
+    async with world.agent() as it:
+        it.git.push({"seed.yaml": seed, "other.yaml": maps("a")})
+        await it.apply(gitsource(selfHeal=True))
+        await it.write(Delete(JOB))
+    if released:  # Earlier releases did not note such Jobs.
+        (record,) = world.store.list("ConfigMap", "kube-system").docs
+        record_key = key(record["metadata"]["name"], "kube-system")
+        await world.edit(record_key, lambda doc: doc["data"].pop("expiring"))
+    async with world.agent() as it:
+        await it.push({"seed.yaml": seed, "other.yaml": maps("a", value="2")})
+        await it.edit(SITE, lambda doc: doc["metadata"]["annotations"].update({SYNC: "now"}))
+        assert (it.values(), it.store.get(JOB), it.verdict().state) == ({"a": "2"}, None, "Settled")
+        assert await it.rests()
+        await it.push({"seed.yaml": seed + maps("b")})
+        assert it.store.get(JOB)
+        await it.push(maps("b"))
+        assert it.store.get(JOB) is None
+
+
+async def test_a_sync_hook_that_its_ttl_removed_runs_for_each_commit_that_changes_something():
+    hook = {"hook.yaml": job("one", {f"{ARGO}hook": "PostSync"}, ttlSecondsAfterFinished=1)}
+    async with following(hook | {"a.yaml": maps("a")}) as it:
+        await it.write(Delete(JOB))
+        await it.push(hook | {"a.yaml": "# a comment\n" + maps("a")})
+        assert it.store.get(JOB) is None
+        await it.push(hook | {"a.yaml": maps("a", value="2")})
+        assert it.store.get(JOB)
+
+
 async def test_a_hook_with_a_generated_name_is_refused():
     hook = job("one", {f"{ARGO}hook": "Sync"}).replace('"name": "work"', '"generateName": "w-"', 1)
     async with following(hook) as it:

@@ -2,6 +2,8 @@
 
 import os
 
+import pytest
+from attrs import evolve
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -14,6 +16,7 @@ from edgek.sources.filedrop.core import (
     Complain,
     Delete,
     ManifestFile,
+    Origin,
     outlasting,
     plan,
 )
@@ -132,10 +135,18 @@ def test_the_first_by_name_wins_and_the_other_is_refused_whole():
     assert "ConfigMap default/x is also in a.yaml" in got[1].message
 
 
+def test_the_file_that_has_an_object_keeps_it():
+    index = (applied("b.yaml", "x", "z"),)
+    for live in (seen("x", "z"), broken()):
+        refusal, *_ = got = decide({"a.yaml": seen("x"), "b.yaml": live}, index)
+        assert (refusal.file, refusal.reason) == ("a.yaml", "ManifestConflict")
+        assert all(isinstance(action, Complain) for action in got)
+    assert decide({"a.yaml": seen("x"), "b.yaml": seen("z")}, index)[0] == Apply("a.yaml")
+
+
 def test_what_a_refused_file_applied_before_stays():
     files = {"a.yaml": seen("x"), "b.yaml": seen("x", "z")}
-    got = decide(files, (applied("b.yaml", "x", "z"),))
-    assert [type(a) for a in got] == [Apply, Complain]
+    # An earlier release let the first by name take an object, which both records then list.
     after = (applied("a.yaml", "x"), applied("b.yaml", "x", "z"))
     assert [type(a) for a in decide(files, after)] == [Complain]
     # The winner goes: the other takes over, and nothing is deleted on the way.
@@ -175,6 +186,27 @@ def test_another_directory_proves_nothing():
 def test_a_file_found_in_another_directory_is_adopted_there():
     index = (applied("a.yaml", "x", directory="inode 8"),)
     assert decide({"a.yaml": seen("x")}, index) == [Apply("a.yaml")]
+
+
+@pytest.mark.parametrize(
+    ("then", "now", "is_deleted"),
+    [
+        (Origin("one", (5,)), Origin("one", (5,)), True),
+        (Origin("one", (5,)), Origin("two", (5,)), False),
+        (Origin("one", (5,)), Origin("one", (6,)), False),
+        (Origin("one", (0,)), Origin("one", (6,)), True),
+        (Origin("one", (5,)), Origin("one", (0,)), True),
+        (Origin("one", (5, 7)), Origin("one", (5, 8)), False),
+        (Origin("one", written_s=9.5), Origin("one", (9 * 10**9,)), True),
+        (Origin("one", written_s=9.5), Origin("one", (10 * 10**9,)), False),
+        (Origin("one", written_s=9.5), Origin("two", (9 * 10**9,)), False),
+    ],
+)
+def test_only_what_this_installation_saw_in_this_directory_is_deleted(then, now, is_deleted):
+    index = (evolve(applied("a.yaml", "x", "y", held=("z",)), origin=then),)
+    for files in ({}, {"a.yaml": seen("x")}, {"a.yaml": seen("x", "y")}):
+        (got,) = decide(files, index, origin=lambda _: now)
+        assert bool(getattr(got, "deletes", ())) == is_deleted, files
 
 
 def test_what_other_nodes_hold_is_deleted_once_they_let_go_of_it():
