@@ -216,7 +216,7 @@ async def _work(
         try:
             began_s = time.thread_time()
             result = loop.reconcile(key, clock(), trio.current_time())
-            spent_s += time.thread_time() - began_s
+            spent_s = (spent_s if left else 0.0) + time.thread_time() - began_s
             ready = loop.queue.statistics().ready if loop.controller.in_rounds else 0
             left = min(left - 1, ready) if left else ready
             if result is not None and await _commit(loop, key, result, cache, store):
@@ -224,10 +224,8 @@ async def _work(
         finally:
             loop.finish(key, trio.current_time())
             runner.wake()  # a key that became dirty meanwhile is ready for another worker
-        if not left:
-            if loop.controller.in_rounds and spent_s > COSTLY_S:
-                await trio.sleep(min(PAUSE_FACTOR * spent_s, PAUSE_MAX_S))
-            spent_s = 0.0
+        if loop.controller.in_rounds and not left and spent_s > COSTLY_S:
+            await trio.sleep(min(PAUSE_FACTOR * spent_s, PAUSE_MAX_S))
         await trio.lowlevel.checkpoint()
 
 

@@ -89,8 +89,9 @@ def reconcile_pod(snapshot: Snapshot, key: ObjectKey, now: float, node_name: str
     if pod is None or pod.spec.node_name or not podstate.is_active(pod):
         return DONE
     turn = _queue(snapshot).turns.get(key) if is_of_job(pod) else None
-    if turn is not None and key in _queue(snapshot).resting:
-        return Result(also_done=_queue(snapshot).resting)
+    resting = _queue(snapshot).resting if turn else frozenset()
+    if key in resting:
+        return Result(also_done=resting)
     gate = _gate(pod, snapshot, node_name, now)
     if not gate.open:
         return gate.result
@@ -104,6 +105,7 @@ def reconcile_pod(snapshot: Snapshot, key: ObjectKey, now: float, node_name: str
         (*(write for result in results for write in result.writes), *placer.spent()),
         tuple(notice for result in results for notice in result.notices),
         min((r.requeue_after_s for r in results if r.requeue_after_s), default=None),
+        resting,
     )
 
 

@@ -37,7 +37,8 @@ def make(node_name: str) -> Controller:
         return is_short and bool(levels.lacking(LEVEL, snapshot.list(Member), node_name))
 
     def keys(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        return (pod.key for pod in snapshot.on_node("") if is_refused(pod, snapshot))
+        has_older = levels.lacking(LEVEL, snapshot.list(Member), node_name)
+        return (p.key for p in snapshot.on_node("") if has_older and is_refused(p, snapshot))
 
     def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
         if is_refused(pod, snapshot):

@@ -90,8 +90,8 @@ class Queue:
             like = next((turn for other, turn in known if other == shape), None)
             hosts = like.hosts if like else self._hosts(pod)
             has_requests = like.takes_room if like else takes_room(pod)
-            follows = hosts <= kept if has_requests else bool(like and refusal_of(like.pod))
-            is_behind = bool(hosts) and follows
+            follows = (like or hosts <= kept) if has_requests else like and refusal_of(like.pod)
+            is_behind = bool(hosts and follows)
             reserves, its_shape = self._reserves(pod, hosts - kept), like.shape if like else number
             turn = Turn(pod, its_rank, its_shape, hosts, reserves, has_requests, is_behind)
             if like is None:
@@ -100,15 +100,11 @@ class Queue:
             yield turn
 
     def _reserves(self, pod: Pod, hosts: frozenset[str]) -> frozenset[str]:
-        if not hosts or any(s.node in hosts for s in place(pod, self._snapshot, self._now).scores):
+        snapshot, away = self._snapshot, self._snapshot.presence.away
+        if not hosts or any(score.node in hosts for score in place(pod, snapshot).scores):
             return hosts
-        away = self._snapshot.presence.away
-        lacks = ((r.name in away, _lack(pod, r), r.name) for r in self._now if r.name in hosts)
-        return frozenset({min(lacks)[-1]})
-
-    @cached_property
-    def _now(self) -> list[NodeUsage]:
-        return [room_of(node, self._snapshot) for node in self._snapshot.list(Node)]
+        rooms = (room_of(node, snapshot) for node in snapshot.list(Node) if node.key.name in hosts)
+        return frozenset({min(rooms, key=lambda r: (r.name in away, _lack(pod, r), r.name)).name})
 
     @cached_property
     def resting(self) -> frozenset[ObjectKey]:

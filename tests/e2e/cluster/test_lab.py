@@ -4,6 +4,7 @@ import json
 import shutil
 import time
 from datetime import datetime
+from itertools import combinations
 
 import pytest
 
@@ -82,7 +83,8 @@ def test_sixty_jobs_take_turns_beside_an_update(lab):
         for condition in pod["status"]["conditions"]
         if condition["type"] == "PodScheduled"
     }
-    assert sorted(shares, key=bound.get) == list(shares)
+    for earlier, later in combinations(shares, 2):  # A Job passes only larger ones.
+        assert bound[earlier] <= bound[later] or shares[earlier] > shares[later]
     first.edgek("delete", "jobs", "--all")
     first.settled()
 
