@@ -20,6 +20,7 @@ from edgek.controllers.lifecycle import gc
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import Controller
+from edgek.controllers.scheduler.placement import suitable_nodes
 from edgek.controllers.workloads import deployment, replicaset
 from edgek.projects.updates.controller import with_updates
 from edgek.util.classes import frozen
@@ -68,6 +69,12 @@ def _deployments(host: Host) -> Iterable[Controller]:
     return [with_updates(deployment.CONTROLLER, Deployment, host.config.node_name)]
 
 
+def _cron_jobs(host: Host) -> Iterable[Controller]:
+    from edgek.controllers.jobs import cronjob  # Only a cluster with CronJobs loads it.
+
+    return [cronjob.make(host.config.node_name, suitable_nodes)]
+
+
 def _replication_controllers(host: Host) -> Iterable[Controller]:
     return [replicaset.make(host.config.node_name, ReplicationController, workers=1)]
 
@@ -85,7 +92,7 @@ CONTROLLERS = {
     "Deployment": Entry(_deployments, at_start=True),
     "StatefulSet": Entry(_made("workloads.statefulset", updating="StatefulSet")),
     "Job": Entry(_made("jobs.job"), finalizer=TRACKING),
-    "CronJob": Entry(_made("jobs.cronjob")),
+    "CronJob": Entry(_cron_jobs),
     "DaemonSet": Entry(_made("workloads.daemonset", updating="DaemonSet")),
     "ClusterIssuer": Entry(_wired("certificates:of_cluster_issuers")),
     "Issuer": Entry(_wired("certificates:of_issuers")),

@@ -6,14 +6,16 @@ gate (`partition/home.py`) starts a run. A home node that has yet to notice a pa
 a Job that the majority creates too. They merge into one, and its own pod was never bound.
 
 Of several missed times, only the latest runs. If the clock is set back a little, nothing runs until
-it has caught up. If it is set back further, the schedule continues from the new time.
+it has caught up. If it is set back further, the schedule continues from the new time. A time
+before the schedule's last change was not missed. A run that has not begun, and waits only for
+part-time hosts, gives way to the next.
 
 Source: Kubernetes' pkg/controller/cronjob.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from attrs import evolve
 
@@ -22,7 +24,9 @@ from edgek.api.kinds.job import Job, with_defaults
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta, ObjectReference
+from edgek.api.pod import Pod
 from edgek.api.records import records_in
+from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.admission import chain
@@ -34,8 +38,10 @@ from edgek.controllers.runtime.writes import controller_of, create, delete, put_
 SCHEDULED_AT = "batch.kubernetes.io/cronjob-scheduled-timestamp"  # an annotation of each Job
 CLOCK_RESET_S = 3 * 3600.0  # A larger step back counts as a correction, as in Debian's cron.
 
+SuitableNodes = Callable[[Pod, Snapshot], set[str]]  # the scheduler's `suitable_nodes`
 
-def make(me: str) -> Controller:
+
+def make(me: str, suitable: SuitableNodes) -> Controller:
     def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
         cron = snapshot.get(CronJob, key.namespace, key.name)
         if cron is None or cron.metadata.deletion_timestamp is not None:
@@ -43,7 +49,7 @@ def make(me: str) -> Controller:
         gate = home.gate(cron, snapshot, me, now)
         if gate.result.writes:  # A takeover is committed on its own.
             return gate.result
-        return gate.plus(_Pass(cron, snapshot, me, now).run(decides=gate.open))
+        return gate.plus(_Pass(cron, snapshot, me, now, suitable).run(decides=gate.open))
 
     watches = {
         CronJob: lambda cron, _: (cron.key,),
@@ -74,7 +80,10 @@ def refusal(cron: CronJob, snapshot: Snapshot) -> chain.Refusal | None:
 class _Pass:
     """One reconcile. Its steps update `record` and collect the writes of one transaction."""
 
-    def __init__(self, cron: CronJob, snapshot: Snapshot, me: str, now: float) -> None:
+    def __init__(
+        self, cron: CronJob, snapshot: Snapshot, me: str, now: float, suitable: SuitableNodes
+    ) -> None:
+        self.suitable = suitable
         self.cron, self.spec, self.snapshot, self.me, self.now = cron, cron.spec, snapshot, me, now
         self.record = CronRecord.of(cron)
         self.active = running(cron, snapshot)
@@ -84,6 +93,7 @@ class _Pass:
     def run(self, *, decides: bool) -> Result:
         stored, wait_s = self.record, None
         self._collect_finished()
+        self.record = self.record.with_schedule(self.cron, self.now)
         if decides and not self.spec.suspend:
             wait_s = self._follow_schedule()
         if self.record != stored:
@@ -126,27 +136,41 @@ class _Pass:
         """Start or skip the run for this time. Return False if it has to wait."""
         job, when = self._new_job(due), times.epoch_to_wire(due)
         deadline_s = self.spec.starting_deadline_seconds
+        policy = self.spec.concurrency_policy
+        staying = [old for old in self.active if not self._gives_way(old)]
         if deadline_s is not None and self.now // 1 > due + deadline_s:
             self._notice("MissSchedule", f"Missed the starting deadline for {when}", "Warning")
         elif self.snapshot.find(job.key) is not None:
             message = f"Skipped the run at {when}, because Job {job.metadata.name} exists"
             self._notice("JobExists", message, "Warning")
-        elif self.active and self.spec.concurrency_policy == "Forbid":
-            message = f"The run at {when} waits for Job {self.active[0].metadata.name} to finish"
+        elif staying and policy == "Forbid":
+            message = f"The run at {when} waits for Job {staying[0].metadata.name} to finish"
             self._notice("JobAlreadyActive", message)
             return False
         elif why := refusal(self.cron, self.snapshot):
             self._notice("FailedCreate", why.message, "Warning")
             return False
         else:
-            while self.active and self.spec.concurrency_policy == "Replace":
-                self._delete(self.active.pop())
+            for old in [old for old in self.active if policy == "Replace" or old not in staying]:
+                self.active.remove(old)
+                self._delete(old)
             self.writes.append(create(job))
             self.active.append(job)
             self._notice("SuccessfulCreate", f"Created job {job.metadata.name}")
             self.record = evolve(self.record, scheduled=due)
         self.record = self.record.moved_to(due)
         return True
+
+    def _gives_way(self, job: Job) -> bool:
+        """Return whether no pod of the Job was ever bound, and only hosts that are off suit it."""
+        absent = part_time.absent(self.snapshot)
+        pods = self.snapshot.owned(Pod, job.metadata.uid or "")
+        if not absent or not pods or any(pod.spec.node_name for pod in pods):
+            return False
+        if JobRecord.of(job).created > len(pods):  # One that is gone may have run.
+            return False
+        nodes = self.suitable(pods[0], self.snapshot)
+        return bool(nodes) and nodes <= absent
 
     def _new_job(self, due: float) -> Job:
         template = self.spec.job_template

@@ -139,6 +139,7 @@ class CronRecord:
     succeeded: float | None = None
     last: Outcome | None = None
     version: int = 0
+    schedule: str = ""  # the one last seen, with its time zone; older members write none
 
     @classmethod
     def of(cls, cron: CronJob) -> CronRecord:
@@ -155,6 +156,7 @@ class CronRecord:
             doc["succeeded"],
             Outcome(*doc["last"]) if doc["last"] else None,
             doc["version"],
+            doc.get("schedule", ""),
         )
 
     def write(self, cron: CronJob, me: str) -> tuple[Write, ...]:
@@ -165,6 +167,13 @@ class CronRecord:
 
     def moved_to(self, handled: float) -> CronRecord:
         return evolve(self, handled=handled, ahead=_later({self.handled, *self.ahead}, handled))
+
+    def with_schedule(self, cron: CronJob, now: float) -> CronRecord:
+        """Note the schedule. If it has changed, its times up to now were not missed."""
+        schedule = f"{cron.spec.schedule} {cron.spec.time_zone or 'UTC'}"
+        is_changed = self.schedule not in ("", schedule)
+        record = self.moved_to(max(self.handled_at(now), now // 1)) if is_changed else self
+        return evolve(record, schedule=schedule)
 
     def with_outcome(self, outcome: Outcome, now: float) -> CronRecord:
         """Keep the newest outcome. A time in the future is from a wrong clock, and never wins."""

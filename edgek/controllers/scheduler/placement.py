@@ -19,7 +19,7 @@ import attrs
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Namespace, Node
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.policies import PodDisruptionBudget
@@ -82,6 +82,14 @@ def place(pod: Pod, snapshot: Snapshot, rooms: Sequence[NodeUsage] = ()) -> Plac
     wanted = tuple(needs(pod, snapshot))
     fit = _with_images(VolumePlanner(snapshot).fit(pod, rooms), pod, rooms, snapshot)
     return decide(pod, rooms, namespaces_of(snapshot), fit, wanted)
+
+
+def suitable_nodes(pod: Pod, snapshot: Snapshot) -> set[str]:
+    """Return the nodes that could run the pod if all were in order and empty."""
+    ready = (Condition(type="Ready", status="True"),)
+    nodes = snapshot.list(Node)
+    well = (attrs.evolve(n, status=attrs.evolve(n.status, conditions=ready)) for n in nodes)
+    return {score.node for score in place(pod, snapshot, [room(n, ()) for n in well]).scores}
 
 
 def _with_images(

@@ -31,6 +31,28 @@ def unsettled(bench):
     return {key.kind for key, _ in behaviours.summary(bench.snapshot, bench.now).objects}
 
 
+@pytest.mark.parametrize("suspend", [False, True])
+@pytest.mark.parametrize("change", [{"schedule": "0 1 * * *"}, {"timeZone": "Etc/GMT-3"}])
+def test_a_time_before_the_last_change_of_the_schedule_was_not_missed(change, suspend):
+    hour = START // HOUR % 24
+    change = {k: v.replace("0 1", f"0 {(hour + 1) % 24:.0f}") for k, v in change.items()}
+    bench = scheduled(schedule=f"0 {(hour + 4) % 24:.0f} * * *", suspend=suspend)
+    bench.advance(2 * HOUR)
+    bench.edit(CronJob, "tick", lambda doc: doc["spec"].update(change))
+    bench.advance(60)
+    bench.edit(CronJob, "tick", lambda doc: doc["spec"].update(suspend=False))
+    bench.advance(24 * HOUR)
+    assert runs(bench) == [25]
+
+
+def test_another_edit_keeps_a_missed_time():
+    bench = scheduled(suspend=True)
+    bench.advance(1.5 * HOUR)
+    bench.edit(CronJob, "tick", lambda doc: doc["spec"].update(suspend=False, timeZone="UTC"))
+    bench.advance(60)
+    assert runs(bench) == [1]
+
+
 def test_each_time_runs_once_and_nothing_is_written_in_between():
     bench = scheduled()
     run_for(bench, 5)

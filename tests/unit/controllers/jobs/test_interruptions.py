@@ -5,6 +5,7 @@ import json
 import pytest
 
 from edgek.api.core import Node
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.node import PART_TIME
 from edgek.api.kinds.pod_state import CUT_OFF
 from edgek.api.pod import (
@@ -16,7 +17,16 @@ from edgek.api.pod import (
 from edgek.cluster.store.api import Bind
 from edgek.controllers.jobs.records import JobRecord
 from tests.support.benches.clusterkit import Cluster
-from tests.support.objects.jobkit import active, conditions, end, job_doc, job_of
+from tests.support.objects.jobkit import (
+    HOUR,
+    active,
+    conditions,
+    cron_doc,
+    end,
+    job_doc,
+    job_of,
+    runs,
+)
 
 INDEXED = {"completionMode": "Indexed", "completions": 8, "parallelism": 8}
 POLICY = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": "In", "values": [42]}}]}
@@ -118,6 +128,47 @@ def test_restarts_after_a_night_do_not_count_but_those_after_a_crash_do():
         assert not conditions(job_of(cluster))
     restart(cluster, 5, "Error")
     assert conditions(job_of(cluster))["FailureTarget"] == "BackoffLimitExceeded"
+
+
+def test_a_pod_that_restarts_in_place_is_interrupted_once_a_night():
+    cluster = on_n2(lab(), job_doc(restart="OnFailure"))
+    for _ in range(3):
+        night(cluster)
+        cluster.everybody()
+        cluster.run_all()
+    assert JobRecord.of(job_of(cluster)).interruptions == {0: 3}
+
+
+@pytest.mark.parametrize("policy", ["Allow", "Forbid"])
+def test_a_run_that_waits_for_a_part_time_host_gives_way_to_the_next(policy):
+    cluster = on_n2(lab(), cron_doc(concurrencyPolicy=policy))
+    cluster.away("n2")
+    cluster.advance(3.5 * HOUR)
+    (job,) = cluster.snapshot.list(Job)
+    assert runs(cluster) == [1, 2, 3]
+    cluster.everybody()
+    cluster.run_all()
+    assert [pod.metadata.controller_ref().uid for pod in active(cluster)] == [job.metadata.uid]
+
+
+def test_a_run_that_has_begun_stays():
+    cluster = on_n2(lab(), cron_doc())
+    cluster.advance(HOUR)
+    (begun,) = cluster.snapshot.list(Job)
+    cluster.away("n2")
+    cluster.advance(3 * HOUR)
+    assert len(cluster.snapshot.list(Job)) == 2
+    assert cluster.snapshot.find(begun.key)
+
+
+def test_a_run_stays_if_no_host_suits_it():
+    cluster = lab()
+    cluster.away("n2")
+    doc = cron_doc()
+    doc["spec"]["jobTemplate"]["spec"]["template"]["spec"]["nodeSelector"] = {"no": "such"}
+    cluster.apply(json.dumps(doc))
+    cluster.advance(3 * HOUR)
+    assert len(cluster.snapshot.list(Job)) == 3
 
 
 def test_the_record_of_an_older_member_is_merged():
