@@ -102,6 +102,7 @@ class Ledger:
         self._overruled: set[str] = set()  # uids of pods that a person's recovery replaced
         self._forced_out: set[str] = set()  # those of them whose node was unreachable
         self._jobs: dict[str, Job] = {}  # by uid
+        self._cron_jobs: dict[str, str] = {}  # by pod uid: the uid of the CronJob that it ran for
         self.scheduled: dict[tuple[str, str], tuple[str, Use]] = {}  # (CronJob uid, Job name)
 
     # --- events ----------------------------------------------------------------------------------
@@ -183,14 +184,18 @@ class Ledger:
                     self._once(f"identity: {identity[-1]} of {run.app} runs twice", other, run)
         self._runs[run.uid, agent.name] = run
         if job is not None and (cron := job.metadata.controller_ref()) is not None:
+            self._cron_jobs[run.uid] = cron.uid
             uid, first = self.scheduled.setdefault((cron.uid, owner.name), (owner.uid, run))
             if uid != owner.uid:
                 self._once(f"run: {owner.name} runs a second time", first, run)
 
     def succeeded(self, node: str, box: Container) -> None:
         run, owner = self._runs[box.uid, node], box.pod.metadata.controller_ref()
-        done, job = self._successes[owner.uid], self._jobs.get(owner.uid)
-        done.append(run)
+        every, job = self._successes[owner.uid], self._jobs.get(owner.uid)
+        every.append(run)
+        # A CronJob that is deleted and created again on one side of a partition is another one.
+        # Each has its own run, although the two Jobs have one name and therefore one uid.
+        done = [it for it in every if self._cron_jobs.get(it.uid) == self._cron_jobs.get(run.uid)]
         if job is None or len(done) <= job.spec.completions:
             return
         if job.replaces_lost_pods() and any(self._was_replaced(each, job) for each in done):
