@@ -17,6 +17,9 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.manifests.reader import Reader
 
+PARALLELISM_MAX = 250  # The queue decides how many pods run. This bounds those that wait in it.
+FOLLOWED_TTL_S = 10
+
 creation_options = options.stacked(
     options.namespace_option,
     click.option("--dry-run", is_flag=True, help="Create nothing. With -o yaml, print a manifest."),
@@ -307,13 +310,11 @@ def job(
     name: str, argv: tuple[str, ...], image: str | None, source: str | None, **how: Any
 ) -> None:
     """Create a Job from an image or a CronJob."""
-    from edgek.cli.objects import job_options
-
     follow = how.pop("follow") and not how["dry_run"]
     more = {key: how.pop(key) for key in ("completions", "requests", "results")}
     if image and not source:
         doc = new_object("Job", name, spec=_job_spec(name, image, argv, "Never"))
-        job_options.add(doc["spec"], **more)
+        _add_to_job(doc["spec"], **more)
     elif not source or image or argv:
         raise Failure("give either --image, with an optional program, or --from cronjob/NAME")
     elif typed := next(filter(options.is_typed, more), None):
@@ -322,11 +323,42 @@ def job(
         )
     else:
         doc = _job_from(source, name, how["namespace"])
+    if follow and doc["spec"].get("ttlSecondsAfterFinished", FOLLOWED_TTL_S) < FOLLOWED_TTL_S:
+        raise Failure("--follow would miss the result, since this Job's TTL removes it at once")
     (made,) = make([doc], **how)
     if follow:
         from edgek.cli.objects import job_follow
 
         job_follow.follow(made)
+
+
+def _add_to_job(
+    spec: Doc, completions: int | None, requests: tuple[str, ...], results: str | None
+) -> None:
+    pod, amounts = spec["template"]["spec"], dict[str, str]()
+    container = pod["containers"][0]
+    if completions is not None:
+        spec["completionMode"] = "Indexed"
+        spec |= {"completions": completions, "parallelism": min(completions, PARALLELISM_MAX)}
+        if completions > 1:  # Pods without a request would all start at once.
+            amounts["cpu"] = "1"
+    for item in (item for text in requests for item in text.split(",")):
+        name, _, amounts[name] = item.partition("=")
+        if not name or not amounts[name]:
+            raise Failure(f"--requests: expected NAME=AMOUNT, got {item}", "for example: cpu=2")
+    if amounts:
+        container["resources"] = {"requests": amounts}
+    if devices := {name: amount for name, amount in amounts.items() if "/" in name}:
+        container["resources"]["limits"] = devices
+    if results is not None:
+        path, _, claim = results.rpartition("=")
+        if not path.startswith("/") or not path.strip("/") or not claim:
+            raise Failure(
+                f"--results: expected /PATH=CLAIM, got {results}", "for example: /out=fits"
+            )
+        container["volumeMounts"] = [{"name": "results", "mountPath": path}]
+        pod["volumes"] = [{"name": "results", "emptyDir": {}}]
+        pod["results"] = {"volume": "results", "claimName": claim}
 
 
 def _job_from(source: str, name: str, namespace: str) -> Doc:

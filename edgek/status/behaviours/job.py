@@ -83,7 +83,9 @@ def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
 def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
     """Return the step that finds out why a Job has failed, and then takes the step `again`."""
     if failed := _last_failed(controller.pods_of(job, snapshot)):
-        return Step("read why with", command("logs", failed.key), ", and correct that", then=again)
+        is_restarted = ending.was_ended(failed) and podstate.restarts(failed)
+        logs = command("logs", failed.key, *(["--previous"] if is_restarted else []))
+        return Step("read why with", logs, ", and correct that", then=again)
     return Step("correct what has made it fail", then=again)
 
 

@@ -57,7 +57,8 @@ def test_a_failed_job_keeps_its_log(lab):
         done = server.run("edgek", "wait", "--for=condition=complete", f"job/{name}", check=False)
         assert (done.returncode, "has failed" in done.stderr) == (1, True)
         assert server.edgek("logs", f"job/{name}") == log
-        print(server.edgek("why", f"job/{name}"))
+    step = re.search(r"read why with `edgek (logs .*?)`", server.edgek("why", "job/crash"))
+    assert server.edgek(*step[1].split()) == "no sample\n"
 
 
 def test_a_sweep_says_where_its_results_are_and_so_does_logs_at_night(lab):

@@ -108,9 +108,9 @@ async def test_a_dry_run_shows_all_that_the_options_add(edgek):
     ("words", "said"),
     [
         ((*CREATE, "--requests", "cpu"), "expected NAME=AMOUNT"),
-        ((*CREATE, "--requests", "cpu=two"), "--requests: cpu: expected a quantity"),
+        ((*CREATE, "--requests", "cpu=two"), "expected a quantity"),
         ((*CREATE, "--results", "out=results"), "expected /PATH=CLAIM"),
-        ((*CREATE, "--results", "/out=My_Data"), "cannot be the name of a claim"),
+        ((*CREATE, "--results", "/out=My_Data"), "results.claimName"),
         ((*CREATE[:3], "--from", "cj/tick", "--completions", "2"), "cannot be used with --from"),
     ],
 )
@@ -145,16 +145,9 @@ async def test_a_log_that_was_cut_goes_on_and_a_failure_is_the_exit_code(edgek):
     assert "fit has failed: Job has reached its backoff limit" in output.text
 
 
-async def test_the_result_of_a_job_that_is_removed_at_once_is_seen(edgek):
-    doc = cron_doc(job={"ttlSecondsAfterFinished": 0})
-    await apply(edgek, doc)
-    async with started(edgek, *CREATE[:3], "--from", "cj/tick", "--follow") as output:
-        await output.shows("1 queued")
-        await edgek(
-            "patch", "job", "fit", "--type=merge", "-p", '{"metadata":{"ownerReferences":null}}'
-        )
-        await report(edgek, "Succeeded")
-        await output.ends(0)
+async def test_a_job_that_is_removed_at_once_cannot_be_followed(edgek):
+    await apply(edgek, cron_doc(job={"ttlSecondsAfterFinished": 0}))
+    assert "TTL" in await edgek(*CREATE[:3], "--from", "cj/tick", "--follow", code=1)
     assert not edgek.world.store.list("Job").docs
 
 
