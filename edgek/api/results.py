@@ -8,7 +8,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import Pod
 from edgek.api.kinds.pod_state import created_at, is_terminal
 from edgek.api.machinery import times
-from edgek.api.meta import Condition, get_condition
+from edgek.api.meta import Condition, ObjectKey, StrMap, get_condition
 from edgek.errors import Unavailable
 
 # A pod's condition. It is False from the end of its containers until its results have arrived.
@@ -18,6 +18,11 @@ COPYING, WAITING, NO_ROOM = "Copying", "Waiting", "NoRoom"  # its reasons while 
 
 class NoRoom(Unavailable):
     """The disk of the claim has no room for a pod's results."""
+
+
+def claim_key(pod: Pod) -> ObjectKey:
+    assert pod.spec.results is not None
+    return ObjectKey("PersistentVolumeClaim", pod.key.namespace, pod.spec.results.claim_name)
 
 
 def job_folder(job: Job) -> str:
@@ -41,6 +46,22 @@ def pending_copy(pod: Pod) -> Condition | None:
 
 def is_copying(pod: Pod) -> bool:
     return pending_copy(pod) is not None
+
+
+def recorded_end(pod: Pod) -> StrMap:
+    """Return how a pod that only copies has ended, once that holds even after a power cut."""
+    found = pending_copy(pod)
+    return found.facts if found else {}
+
+
+def discarding(pod: Pod) -> str:
+    """Say what the pod's deletion would discard, or return "" unless it only copies."""
+    if not is_copying(pod):
+        return ""
+    return (
+        f"deleting pod {pod.key.name} discards its results and its log on host "
+        f"{pod.spec.node_name}, which have not arrived in the volume {claim_key(pod).name}"
+    )
 
 
 def copied_to(pod: Pod) -> str:

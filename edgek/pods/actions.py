@@ -488,7 +488,8 @@ class ActionRunner:
         state = self._state
         sandbox = state.observed.sandbox
         self._deps.devices.release(state.uid)  # other pods may be waiting for them
-        await self._deps.empty(state.uid)  # first, so that it is repeated after a crash
+        if state.pod.spec.results is None:  # Those stay until they have arrived (`results.py`).
+            await self._deps.empty(state.uid)  # first, so that it is repeated after a crash
         if sandbox is not None and sandbox.pid:
             self._deps.runtime.signal(sandbox.infra_id, sandbox.pid, KILL)
             await wait_process(sandbox.pid)
@@ -793,7 +794,7 @@ class ActionRunner:
                 return  # the volumes changed since planning; the next plan will retry
             mounts = state.prepared.mounts.get(c.name, ())
             await fill_volumes(state.pod, spec, c.id, mounts, self._deps)
-        if c.name in adopt.run_once(state.pod):
+        if c.name in adopt.run_once(state.pod) or state.pod.spec.results:
             await self._note_start(c)
         if state.fenced and not self._may_start():
             return  # the lease was lost since planning; the next plan waits for it

@@ -16,6 +16,7 @@ from edgek.api.kinds.pod_state import CUT_OFF, container_statuses, is_terminal
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
+from edgek.api.results import recorded_end
 from edgek.host.runtime.interface import Listed
 from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
 from edgek.host.runtime.podman import payload
@@ -139,9 +140,13 @@ def forgotten(
     wall: float,
 ) -> Iterator[ObservedContainer]:
     """Yield as failed the containers that may run only once, and whose start a power cut has erased
-    from Podman's database."""
-    if is_terminal(pod):
+    from Podman's database. So are those whose results may not have reached the disk."""
+    if is_terminal(pod) or recorded_end(pod):
         return
+    for c in observed.containers if pod.spec.results else ():
+        has_succeeded = c.kind is ContainerKind.APP and c.phase is Phase.EXITED and not c.exit_code
+        if has_succeeded and start_before_boot(c.name) == (c.attempt, c.id):
+            yield interrupted(c, wall)
     known = {c.id: c for c in observed.containers}
     for name, kind in run_once(pod).items():
         if start := start_before_boot(name):

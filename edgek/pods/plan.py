@@ -31,6 +31,7 @@ from edgek.api.kinds.pod_state import AWAITS, AWAITS_CLIENT, CUT_OFF, SIGNALLED,
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
 from edgek.api.podspec.options import RESTART, restart_rule
+from edgek.api.results import recorded_end
 from edgek.host.runtime.model import (
     AllocateAddress,
     CheckImage,
@@ -133,7 +134,7 @@ def crashes_after(c: ObservedContainer) -> int:
 
 def finished(pod: Pod, observed: ObservedPod) -> bool:
     """Return whether the pod has finished, so that none of its containers may start again."""
-    if pod.status.phase in ("Succeeded", "Failed"):
+    if pod.status.phase in ("Succeeded", "Failed") or recorded_end(pod):
         return True
     policy = pod.spec.restart_policy or "Always"
     if policy == "Always" or not pod.spec.containers:

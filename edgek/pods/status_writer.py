@@ -2,7 +2,7 @@
 
 Changes that controllers act on (the phase, readiness, a container starting or exiting) are
 committed at once. Waiting reasons are delayed briefly, because a normal start passes through
-several. Only a final phase is synced to disk, so that a finished pod does not run again after a
+several. Only a pod's end is synced to disk, so that a finished pod does not run again after a
 restart.
 """
 
@@ -17,6 +17,7 @@ from edgek.api.kinds.pod import HEALTHY, PORTS_FREE, PORTS_OPEN
 from edgek.api.kinds.pod_state import EVICTED, LEASED
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import ContainerState, PodStatus
+from edgek.api.results import COPIED
 from edgek.cluster.store.api import PutStatus, Store
 from edgek.errors import Conflict, EdgekError, NotFound
 
@@ -72,6 +73,7 @@ class StatusWriter:
     async def _commit(self, status: PodStatus) -> None:
         # An evicted pod's status is not synced, because the disk may be full.
         durable = status.phase in ("Succeeded", "Failed") and status.reason != EVICTED
+        durable = durable or bool((copy := get_condition(status.conditions, COPIED)) and copy.facts)
         put = PutStatus(self._key, unstructure_part(status), uid=self._uid, durable=durable)
         try:
             await self._store.commit([put])
@@ -91,9 +93,9 @@ def _matters(status: PodStatus) -> object:
         (c.name, _kind(c.state), c.restart_count, c.ready) for c in status.every_container
     )
     leased = get_condition(status.conditions, LEASED) is not None
-    ports = [get_condition(status.conditions, type_) for type_ in (PORTS_OPEN, PORTS_FREE)]
+    told = [get_condition(status.conditions, type_) for type_ in (PORTS_OPEN, PORTS_FREE, COPIED)]
     sick = get_condition(status.conditions, HEALTHY) is not None
-    return status.phase, ready.status if ready is not None else "", leased, states, ports, sick
+    return status.phase, ready.status if ready is not None else "", leased, states, told, sick
 
 
 def _is_past_starting(status: PodStatus) -> bool:

@@ -115,6 +115,7 @@ if TYPE_CHECKING:
     from edgek.pods.host.lan import LanAddress
     from edgek.pods.host.lost_folders import FolderWatch
     from edgek.pods.options.tunnel_watch import TunnelWatch
+    from edgek.pods.results import ResultsCopy
 from edgek.network.routes.targets import is_direct
 from edgek.network.routes.usage import routed_ports
 
@@ -152,6 +153,7 @@ class PodWorker:
         self.ports = PortWatch(state, deps.snapshot, deps.routing)
         self.listening: Condition | None = None  # set by `pods/versions/ports.py`
         self._tunnel: TunnelWatch | None = None
+        self._results: ResultsCopy | None = None
         self._folder_watches: dict[str, FolderWatch] = {}  # by container id
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
@@ -793,6 +795,11 @@ class PodWorker:
 
     def _publish(self, planned: Plan) -> None:
         state = self.state
+        if self._results is None and state.pod.spec.results:
+            from edgek.pods.results import ResultsCopy  # Few pods need it.
+
+            self._results = ResultsCopy(state, self._context, self._deps)
+        copy = self._results.look() if self._results else None
         if state.gone:
             return
         probes = tuple(state.probes.items())
@@ -814,6 +821,7 @@ class PodWorker:
             dict(state.unwritable),
             older := self._older_values(),
             lan,
+            copy,
         )
         if inputs == self._status_inputs:
             return
@@ -849,7 +857,8 @@ class PodWorker:
             now = _with_condition(now, FOLDERS_WRITABLE, closed)
         for condition in self._unkept_volume_conditions():
             now = _with_condition(now, condition.type, condition)
-        self._publisher.publish(self.eviction.shown(_with_condition(now, LAN_ADDRESS, lan)))
+        now = self.eviction.shown(_with_condition(now, LAN_ADDRESS, lan))
+        self._publisher.publish(self._results.shown(now) if self._results else now)
 
     def _unkept_volume_conditions(self) -> list[Condition]:
         unkept = {name: paths for name, paths in self.state.unkept.items() if paths}

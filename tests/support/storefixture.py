@@ -92,6 +92,8 @@ def build() -> MemoryStore:
     waiver = {"targets": {"selector": {}}, "unprotected": ["/mnt/media"]}
     store.commit_now([Create(ObjectKey("WorkloadPolicy", "default", "level-4"), {"spec": waiver})])
     _add_restore_point(store)
+    results = {"results": {"volume": "out", "claimName": "results", "folder": "fit/0"}}
+    store.commit_now([Create(ObjectKey("Pod", "default", "level-7"), {"spec": results})])
     _add_conflict(store)
     return store
 

@@ -233,6 +233,11 @@ def _pending_with_affinity(pod: Pod) -> Iterator[str]:
         yield ""
 
 
+def _claim_for_results(pod: Pod) -> Iterator[str]:
+    if pod.spec.results is not None:
+        yield f"{pod.metadata.namespace}/{pod.spec.results.claim_name}"
+
+
 KIND = Kind(
     Pod,
     short=("po",),
@@ -247,6 +252,7 @@ KIND = Kind(
         "node": lambda pod: (pod.spec.node_name or "",),
         "address": lambda pod: filter(None, (pod.status.pod_ip,)),
         "claim": lambda pod: (f"{pod.metadata.namespace}/{name}" for name in pod.claim_names()),
+        "results": _claim_for_results,
         "pendingWithAffinity": _pending_with_affinity,
     },
 )

@@ -42,7 +42,7 @@ edgek drain attic --force          also delete pods that no controller will recr
 )
 @nodes_argument
 @nodes_selector
-@click.option("--force", is_flag=True, help="Also delete pods that have no controller.")
+@click.option("--force", is_flag=True, help="Also delete bare pods and uncopied results.")
 @click.option(
     "--grace-period",
     type=click.IntRange(min=-1),

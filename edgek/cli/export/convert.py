@@ -202,6 +202,8 @@ def _attention(stored: Doc, manifest: Doc) -> Iterator[str]:
                 yield "it has finished, and will run again unless you remove it from the output"
     if VOLUME_FEATURES in annotations_of(pod_of(stored) or {}):
         yield f"its containers get no {FEATURES_FILE}, so their volumes' features are unknown"
+    if "results" in (pod_of(stored) or {}).get("spec", ()):
+        yield "Kubernetes has no `results`, so its files are lost unless its pods mount the claim"
     pod = (pod_of(manifest) or {}).get("spec", {})
     if pod.keys() & {"nodeName", "nodeSelector"} or "nodeAffinity" in pod.get("affinity", ()):
         yield "it selects nodes, and their names and labels are not exported"

@@ -74,6 +74,7 @@ def manifest_of(stored: Doc) -> Doc:
     if pod := pod_of(doc):
         _without_defaults(pod["spec"], _POD_DEFAULTS)
         pod["spec"].pop("priority", None)
+        pod["spec"].pop("results", None)
         for container in containers(doc):
             _without_defaults(container, _CONTAINER_DEFAULTS)
         if "metadata" in pod:

@@ -26,6 +26,11 @@ def users_of(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Pod, ...
     return snapshot.indexed(Pod, "claim", f"{claim.metadata.namespace}/{claim.metadata.name}")
 
 
+def senders_to(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[Pod, ...]:
+    """Return the pods whose results go to the claim, in any phase."""
+    return snapshot.indexed(Pod, "results", f"{claim.metadata.namespace}/{claim.metadata.name}")
+
+
 def volumes_of(claim: PersistentVolumeClaim, snapshot: Snapshot) -> tuple[PersistentVolume, ...]:
     """Return the volumes that are bound to this incarnation of the claim and not being deleted.
 

@@ -409,6 +409,8 @@ def _inputs(spec: PodSpec) -> Iterator[tuple[str, str]]:
     for volume in spec.volumes:
         if volume.persistent_volume_claim is not None:
             yield PersistentVolumeClaim.KIND, volume.persistent_volume_claim.claim_name
+    if spec.results is not None:
+        yield PersistentVolumeClaim.KIND, spec.results.claim_name
     yield from ((ref.kind, ref.name) for ref in references.of_pod(spec))
 
 
@@ -427,6 +429,15 @@ def _of_volumes(spec: PodSpec, namespace: str, rights: Rights) -> Powers:
             claim = volume.ephemeral.volume_claim_template
             yield from _under(f"{at}.spec", _of_new_claim(claim.spec, snapshot))
             yield from _of_reserved(at, namespace, _ends(f"-{volume.name}"), snapshot)
+    if spec.results is not None:
+        at, name = "results.claimName", spec.results.claim_name
+        yield from _of_claims(at, namespace, name.__eq__, rights)
+        key = ObjectKey(PersistentVolumeClaim.KIND, namespace, name)
+        if snapshot.find(key) is None:
+            for _, reason in _of_new_claim(PersistentVolumeClaimSpec(), snapshot):
+                yield at, reason
+            if not rights.allows(create := Access.to("create", key)):
+                yield at, f"it creates the claim {name}, and you may not {create}"
 
 
 def _of_claims(at: str, namespace: str, named: Callable[[str], bool], rights: Rights) -> Powers:

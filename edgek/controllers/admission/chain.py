@@ -244,6 +244,7 @@ STEPS: tuple[Step, ...] = (
     storage.protect,
     storage.keep_binding,
     storage.await_retention,
+    storage.check_results,
     backups.include_folders,  # It must see whether the writer stated a home node.
     home.record,
     number_job,

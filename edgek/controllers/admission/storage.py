@@ -78,6 +78,23 @@ def await_retention(request: Request) -> Request:
     return request
 
 
+def check_results(request: Request) -> Request:
+    """Refuse a host's folder as the claim for a Job's results."""
+    if request.key.kind not in ("Job", "CronJob") or request.by_controller or request.delete:
+        return request
+    spec, at = request.doc.get("spec", {}), "spec.template.spec.results.claimName"
+    if "jobTemplate" in spec:
+        spec, at = spec["jobTemplate"].get("spec", {}), f"spec.jobTemplate.{at}"
+    if not (name := spec.get("template", {}).get("spec", {}).get("results", {}).get("claimName")):
+        return request
+    claim = request.view.find(ObjectKey(PersistentVolumeClaim.KIND, request.key.namespace, name))
+    if isinstance(claim, PersistentVolumeClaim) and claim.folder():
+        message = f"the claim {name} is a folder of a host, which takes no results"
+        hint = "name another claim, which is created if it is missing"
+        raise Denied(f"{request.operation} {request.key}: {message}", FieldError(at, message, hint))
+    return request
+
+
 def _keep(request: Request, stored: Mapping[str, str], names: tuple[str, ...]) -> Request:
     """An update may change these annotations but not drop them. A manifest can do neither."""
     kept = {name: stored[name] for name in names if name in stored}

@@ -1,4 +1,5 @@
 """Creates the claim of each `ephemeral` volume of a pod. The claim is deleted with the pod.
+It also creates the claim for a pod's results, which stays.
 
 Source: Kubernetes' pkg/controller/volume/ephemeral.
 """
@@ -13,7 +14,8 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
-from edgek.cluster.cache import claims
+from edgek.api.results import claim_key
+from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.admission.home import choose
 from edgek.controllers.runtime.types import DONE, Controller, Result
@@ -25,12 +27,20 @@ def make(me: str) -> Controller:
         pod = snapshot.get(Pod, key.namespace, key.name)
         if pod is None or not podstate.is_active(pod):
             return DONE
-        home = choose(me, snapshot.list(Member), snapshot.presence, oldest_node=False)
+        members, presence = snapshot.list(Member), snapshot.presence
+        if pod.spec.results and snapshot.find(claim_key(pod)) is None:
+            from edgek.controllers.claims.results import new_claim
+
+            # Jobs on several hosts may make it at once, so all must choose the same home node.
+            benches = part_time.hosts(snapshot)
+            home = choose(me, members, presence, oldest_node=True, part_time=benches)
+            return Result((create(with_annotations(new_claim(claim_key(pod)), {**home})),))
+        home = choose(me, members, presence, oldest_node=False)
         missing = (claim for claim in claims_for(pod) if snapshot.find(claim.key) is None)
         return Result(tuple(create(with_annotations(claim, {**home})) for claim in missing))
 
     def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        for pod in claims.users_of(claim, snapshot):
+        for pod in (*claims.users_of(claim, snapshot), *claims.senders_to(claim, snapshot)):
             yield from _key(pod, snapshot)
 
     return Controller("ephemeral", reconcile, {Pod: _key, PersistentVolumeClaim: of_claim})
@@ -64,5 +74,5 @@ def is_foreign(claim: PersistentVolumeClaim, pod: Pod) -> bool:
 
 
 def _key(pod: Pod, _: Snapshot) -> Iterator[ObjectKey]:
-    if any(volume.ephemeral is not None for volume in pod.spec.volumes):
+    if pod.spec.results or any(volume.ephemeral is not None for volume in pod.spec.volumes):
         yield pod.key

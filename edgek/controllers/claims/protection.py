@@ -47,7 +47,7 @@ def holders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[Pod]:
     """
     return [
         pod
-        for pod in claims.users_of(claim, snapshot)
+        for pod in (*claims.users_of(claim, snapshot), *claims.senders_to(claim, snapshot))
         if pod.spec.node_name
         and not ephemeral.is_foreign(claim, pod)
         and not (

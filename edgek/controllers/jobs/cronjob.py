@@ -26,6 +26,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta, ObjectReference
 from edgek.api.pod import Pod
 from edgek.api.records import records_in
+from edgek.api.results import is_copying
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -114,7 +115,8 @@ class _Pass:
         for succeeded, limit in limits.items():
             oldest_first = sorted(history[succeeded], key=lambda entry: entry[:2])
             for *_, job in oldest_first[::-1][limit or 0 :]:
-                self._delete(job)
+                if not self._copies_results(job):
+                    self._delete(job)
 
     def _follow_schedule(self) -> float | None:
         """Start the run that is due, if any. Return the seconds until the next check."""
@@ -138,12 +140,13 @@ class _Pass:
         deadline_s = self.spec.starting_deadline_seconds
         policy = self.spec.concurrency_policy
         staying = [old for old in self.active if not self._gives_way(old)]
+        would_discard = policy == "Replace" and any(map(self._copies_results, staying))
         if deadline_s is not None and self.now // 1 > due + deadline_s:
             self._notice("MissSchedule", f"Missed the starting deadline for {when}", "Warning")
         elif self.snapshot.find(job.key) is not None:
             message = f"Skipped the run at {when}, because Job {job.metadata.name} exists"
             self._notice("JobExists", message, "Warning")
-        elif staying and policy == "Forbid":
+        elif staying and (policy == "Forbid" or would_discard):
             message = f"The run at {when} waits for Job {staying[0].metadata.name} to finish"
             self._notice("JobAlreadyActive", message)
             return False
@@ -188,6 +191,9 @@ class _Pass:
             owner_references=(controller_of(self.cron),),
         )
         return with_defaults(Job(metadata=meta, spec=template.spec))
+
+    def _copies_results(self, job: Job) -> bool:
+        return any(map(is_copying, self.snapshot.owned(Pod, job.metadata.uid or "")))
 
     def _delete(self, job: Job) -> None:
         self.writes.append(delete(job))

@@ -9,6 +9,8 @@ A lost pod gives up its slot but is kept, because it may yet succeed. If both it
 run after its node returns, one of them is deleted. None of that counts as a failure, nor does the
 end of a pod that was only interrupted (`interruptions.py`).
 
+Nothing here ends a pod that only copies its results, and the TTL waits for it.
+
 Any node that owns the Job records results. Only an open gate (`partition/home.py`) creates pods,
 removes surplus ones and enforces the deadline.
 
@@ -25,7 +27,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 from functools import cached_property
-from itertools import islice
+from itertools import filterfalse, islice
 
 from attrs import evolve
 
@@ -37,6 +39,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, get_condition, set_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.replicated import REPLICAS_MAX
+from edgek.api.results import is_copying
 from edgek.cluster.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.cluster.ownership import root
@@ -181,7 +184,7 @@ class _Pass:
         if self.record != stored:
             self.writes += self.record.write(self.job, self.me)
         self.writes += put_status(self.job, self._status())
-        if not self.writes and self._has_expired():
+        if not self.writes and self._has_expired() and not any(map(is_copying, self.pods)):
             return Result((delete(self.job, expected=True),))
         wait_s = min(*self.waits, RECHECK_S) if self.waits else None
         return gate.plus(Result(tuple(self.writes), tuple(self.notices), wait_s))
@@ -312,7 +315,8 @@ class _Pass:
     def _finish(self, verdict: Verdict) -> None:
         """Stop the remaining pods. The Job has finished when all that can be reached have."""
         self.stopping += filter(ending.still_runs, self.pods)
-        for pod in list(self.active):
+        copying = list(filter(is_copying, self.active))
+        for pod in list(filterfalse(is_copying, self.active)):
             if not verdict.succeeded and self.record.finished_at is None:
                 self._add_failure(pod)
             if verdict.succeeded or not ending.has_log(pod):
@@ -321,7 +325,8 @@ class _Pass:
                 self.writes += ending.end(pod)
                 self.active.remove(pod)
                 self.stopping.append(pod)
-        if self.record.finished_at is None and all(map(self._is_given_up, self.stopping)):
+        awaited = (*self.stopping, *copying)
+        if self.record.finished_at is None and all(map(self._is_given_up, awaited)):
             self.record = evolve(self.record, finished_at=self.now)
             if verdict.succeeded:
                 self._notice("Completed", "Job completed")
@@ -343,12 +348,12 @@ class _Pass:
     def _remove_surplus(self) -> None:
         """Delete pods without a slot of their own, then those that are furthest from finishing."""
         free = _open_slots(self.job, self.record)
-        for pod in list(self.active):
+        for pod in list(filterfalse(is_copying, self.active)):
             if self.spec.suspend or not free >> slot_of(pod) & 1:
                 self._delete(pod)
             elif FENCED in pod.metadata.annotations and not needs_lease(pod, self.snapshot):
                 self.writes += edit(pod, with_annotations(pod, {FENCED: None}))
-        holders = sorted(self._holders(), key=_progress)
+        holders = sorted(filterfalse(is_copying, self._holders()), key=_progress)
         if any(self._may_be_stale(pod) for pod in holders):
             self.waits.append(BACK_S)
             return

@@ -16,7 +16,7 @@ from edgek.api.kinds.job import COMPLETION_INDEX, UID_LABELS, Job, PodFailurePol
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateTerminated, Pod, PodStatus
 from edgek.api.podspec.pinning import pinned
-from edgek.api.results import job_folder
+from edgek.api.results import copied_to, job_folder
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.partition import lease_slots
@@ -100,6 +100,11 @@ def has_stopped(pod: Pod) -> bool:
 
 
 def has_succeeded(pod: Pod) -> bool:
+    """A pod that was deleted before its results arrived has not."""
+    return has_worked(pod) and (pod.spec.results is None or bool(copied_to(pod)))
+
+
+def has_worked(pod: Pod) -> bool:
     """A clean exit is no success if a partition or the host's shutdown asked for it."""
     ends = [status.state.terminated for status in pod.status.container_statuses]
     if any(end is not None and end.reason == podstate.CUT_OFF for end in ends):

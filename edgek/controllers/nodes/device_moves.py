@@ -12,6 +12,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import closed_in, host_paths
+from edgek.api.results import is_copying
 from edgek.api.steps import Command, Step, edgek, sudo_edgek
 from edgek.api.workload import OnNodeLost, on_node_lost
 from edgek.cluster.cache.claims import keeps_data_on_node
@@ -68,5 +69,5 @@ def why_it_stays(pod: Pod, snapshot: Snapshot) -> str:
     written = (m.name for c in pod.spec.every_container for m in c.volume_mounts if not m.read_only)
     folders = any(not paths[name].startswith(_NO_DATA) for name in written if name in paths)
     has_run = any(c.container_id for c in podstate.container_statuses(pod))
-    local = (folders and has_run) or keeps_data_on_node(pod, snapshot)
+    local = (folders and has_run) or keeps_data_on_node(pod, snapshot) or is_copying(pod)
     return "it has data on its node" if local else ""

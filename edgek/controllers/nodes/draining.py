@@ -243,7 +243,18 @@ def refusal(
             f"cannot evict pods that no controller would recreate: {listed(bare)}",
             f"to delete them anyway: edgek drain {node} --force",
         )
+    copying = [pod_name(pod) for pod in pods if _is_copying(pod)]
+    if copying and not force:
+        return (
+            f"cannot evict pods whose results have not arrived in their volume: {listed(copying)}",
+            f"wait for them, or to discard their results and logs: edgek drain {node} --force",
+        )
     return None
+
+
+def _is_copying(pod: Doc) -> bool:
+    found = (pod.get("status") or {}).get("conditions") or ()
+    return any(c["type"] == "edgek.dev/ResultsCopied" and c["status"] == "False" for c in found)
 
 
 def controller_kind(pod: Doc) -> str:

@@ -13,6 +13,7 @@ from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.pod import Pod
 from edgek.api.quantity import Resources
+from edgek.api.results import is_copying
 from edgek.util.classes import frozen
 
 Amounts = dict[str, int]  # resource name -> cpu in milli, everything else in whole units
@@ -60,7 +61,7 @@ def room(node: Node, pods: Iterable[Pod]) -> NodeUsage:
     """Add up the requests of `pods`, which are bound to the node. Terminated pods use nothing."""
     running = tuple(p for p in pods if p.status.phase not in ("Succeeded", "Failed"))
     used: Amounts = {"pods": len(running)}
-    for pod in running:
+    for pod in (p for p in running if not is_copying(p)):  # A copy needs no container.
         for resource, value in demand(pod).items():
             used[resource] = used.get(resource, 0) + value
     return NodeUsage(node, used, running, tuple(p for p in running if _repels(p)))

@@ -28,6 +28,7 @@ from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, ObjectKey, set_condition
 from edgek.api.pod import Pod
+from edgek.api.results import claim_key
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import AT_HOME, shard_of
@@ -68,7 +69,9 @@ def _reconcile(claim: PersistentVolumeClaim, snapshot: Snapshot, me: str, now: f
         return Result(edit(claim, with_finalizer(claim, PROTECTION, present=False)))
     result = DONE
     if not deleting:
-        due = not claim.is_decided() and bool(consumers(claim, snapshot))
+        due = not claim.is_decided() and bool(
+            consumers(claim, snapshot) or claims.senders_to(claim, snapshot)
+        )
         gate = home.gate(claim, snapshot, me, now, due=due)
         result = gate.plus(_decide(claim, snapshot, me) if gate.open else DONE)
         if not result.writes:
@@ -136,6 +139,8 @@ def _was_refused(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
 def immediate_choice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice | None:
     """Choose a volume if that needs no decision of the scheduler."""
     nodes, planner = snapshot.list(Node), VolumePlanner(snapshot)
+    if claims.senders_to(claim, snapshot) and not consumers(claim, snapshot):
+        return _for_results(claim, snapshot)
     placed = [pod.spec.node_name for pod in consumers(claim, snapshot) if pod.spec.node_name]
     if placed and not claim.folder():
         nodes = tuple(node for node in nodes if node.metadata.name == placed[0])
@@ -150,6 +155,18 @@ def immediate_choice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice
             return None
     found = (planner.choose((claim,), node) for node in nodes)
     return next((chosen[0] for chosen in found if not isinstance(chosen, str)), None)
+
+
+def _for_results(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice | None:
+    """Choose the full-time host with the most room. A site without any takes another."""
+    nodes = [node for node in snapshot.list(Node) if not node.is_part_time()] or snapshot.list(Node)
+    found = []
+    for node in (node for node in nodes if node.key.name not in snapshot.presence.away):
+        chosen = VolumePlanner(snapshot).choose((claim,), node)
+        if not isinstance(chosen, str):
+            room = chosen[0].room_bytes  # A volume that exists has none, and is best.
+            found.append(((not node.spec.unschedulable, room is None, room or 0), chosen[0]))
+    return max(found, key=lambda entry: entry[0])[1] if found else None
 
 
 def _without_pod(
@@ -224,5 +241,7 @@ def _keys_of_volume(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[Ob
 
 
 def _keys_of_pod(pod: Pod, _: Snapshot) -> Iterator[ObjectKey]:
-    namespace = pod.metadata.namespace or ""
-    return (ObjectKey(PersistentVolumeClaim.KIND, namespace, name) for name in pod.claim_names())
+    if pod.spec.results is not None:
+        yield claim_key(pod)
+    for name in pod.claim_names():
+        yield ObjectKey(PersistentVolumeClaim.KIND, pod.key.namespace, name)

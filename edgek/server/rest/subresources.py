@@ -12,6 +12,7 @@ from edgek.api.kinds.namespace import NamespaceSpec
 from edgek.api.meta import LabelSelector
 from edgek.api.pod import Pod
 from edgek.api.presentation import as_stored, present
+from edgek.api.results import discarding
 from edgek.api.selectors import selector_text
 from edgek.cluster.store.api import Document, PutStatus, Replace, Scale, Write
 from edgek.controllers.disruption import may_evict
@@ -152,14 +153,15 @@ async def evict(context: Context, route: Route, request: Request) -> Reply:
         pod = codec.structure_lenient(doc)
         assert isinstance(pod, Pod)
         spent = _spent_budget(context, pod)
+        headers = statuses.warning_headers(tuple(filter(None, (discarding(pod),))))
         if dry_run(request) or options.dry_run:
-            return Reply.json({**statuses.success(), "code": 201}, 201)
+            return Reply.json({**statuses.success(), "code": 201}, 201, headers)
         deletion = disrupt(pod, "EvictionByEvictionAPI", options.write(key_of(route), doc))
         try:
             await context.store.commit([*spent, *deletion])
         except Conflict:  # another eviction spent it: count again
             continue
-        return Reply.json({**statuses.success(), "code": 201}, 201)
+        return Reply.json({**statuses.success(), "code": 201}, 201, headers)
     raise conflict(kind_of(route), route.name)
 
 

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import secrets
 import uuid
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from edgek.api.decoding import unknown_fields
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod_state import least_grace_s
 from edgek.api.machinery import times
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import Pod
 from edgek.api.registry import Kind
+from edgek.api.results import discarding
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Create, Delete, Document, Replace, Revision, key_in
 from edgek.cluster.store.preview import with_assigned
 from edgek.controllers.admission import gate
@@ -200,13 +205,26 @@ def _refuse_member_while_behind(context: Context, doc: Document) -> None:
 
 
 def _stranding(context: Context, kind: Kind, docs: Sequence[Document]) -> Headers:
-    """Warns of the claims whose volumes are on the hosts that are being deleted."""
+    """Warns of the claims whose volumes are on the hosts that are being deleted, and of results
+    that are discarded."""
+    if kind.name in ("Pod", "Job", "CronJob"):
+        objects = filter(None, (context.cache.snapshot.find(key_in(doc)) for doc in docs))
+        losses = (loss for obj in objects for loss in _discarded(obj, context.cache.snapshot))
+        return statuses.warning_headers(tuple(islice(losses, 10)))
     if kind.name not in ("Node", "Member"):
         return ()
     from edgek.controllers.storage import stranded
 
     found = (stranded.warnings(doc["metadata"]["name"], context.cache.snapshot) for doc in docs)
     return statuses.warning_headers(tuple(text for each in found for text in each))
+
+
+def _discarded(obj: Object, snapshot: Snapshot) -> Iterator[str]:
+    if isinstance(obj, Pod):
+        yield from filter(None, (discarding(obj),))
+    else:
+        for part in snapshot.owned(Pod if isinstance(obj, Job) else Job, obj.metadata.uid or ""):
+            yield from _discarded(part, snapshot)
 
 
 async def delete_collection(context: Context, route: Route, request: Request) -> Reply:

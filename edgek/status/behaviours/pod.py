@@ -7,7 +7,7 @@ from itertools import islice
 
 from attrs import evolve
 
-from edgek.api import levels, released_texts
+from edgek.api import levels, released_texts, results
 from edgek.api.advice import command, namespace_flag
 from edgek.api.cluster import Member
 from edgek.api.container import Container
@@ -182,6 +182,10 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     ended_s = max(0.0, now - podstate.ended_at(pod)) if podstate.is_terminal(pod) else 0.0
     if pod.status.phase == podstate.SUCCEEDED:
         return Settled(SETTLED, "completed", ended_s)
+    if (copy := results.pending_copy(pod)) and not podstate.is_deleting(pod):
+        from edgek.status.explain.results import verdict as of_copy
+
+        return of_copy(pod, copy, now)
     for type_ in (DEVICES_ATTACHED, DEVICES_ACCESSIBLE):
         if lacks := get_condition(pod.status.conditions, type_):
             from edgek.controllers.nodes.device_moves import remedy
@@ -589,6 +593,8 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
     yield from _placement(pod, snapshot)
     yield from _grants(pod, snapshot)
     yield from _claims(pod, snapshot)
+    if folder := results.copied_to(pod):
+        yield f"its files and log are in the volume {results.claim_key(pod).name}, under {folder}"
     yield from (warning.text for warning in _warnings(pod, snapshot))
     yield from _policies(pod, snapshot)
     yield from _multicast(pod, snapshot)

@@ -119,6 +119,7 @@ def pod(page: Page, doc: Document, _now: float) -> None:
         _containers(page, title, spec.get(field) or (), by_name)
     conditions(page, status.get("conditions"), ("Type", "Status", "Reason"))
     _volumes(page, spec.get("volumes") or ())
+    _results(page, spec.get("results"))
     page.field("QoS Class", status.get("qosClass") or qos_class(doc))
     mapping(page, "Node-Selectors", spec.get("nodeSelector"))
 
@@ -140,6 +141,13 @@ def pod_template(
     for title, field in _SECTIONS:
         _containers(page, title, list(map(shown, spec.get(field) or ())), {}, indent=2)
     _volumes(page, spec.get("volumes") or (), indent=2)
+    _results(page, spec.get("results"), indent=2)
+
+
+def _results(page: Page, results: Mapping[str, str] | None, indent: int = 0) -> None:
+    if results:
+        place = f"{results['claimName']}:/{results.get('folder', '')}"
+        page.field("Results", f"{results['volume']} is copied to {place}", indent)
 
 
 def _containers(

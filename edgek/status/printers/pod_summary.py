@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from edgek.api.results import COPIED
 from edgek.cluster.store.api import Document
 from edgek.status.printers.ages import human, seconds_of
 
@@ -36,6 +37,9 @@ def pod_status(doc: Document) -> str:
         return "Unknown" if status.get("reason") == "NodeLost" else "Terminating"
     if any(c.get("reason") == NODE_AWAY for c in status.get("conditions") or ()):
         return "Unknown"  # its node is unreachable
+    conditions = status.get("conditions") or ()
+    if phase == "Running" and any(c["type"] == COPIED for c in conditions):
+        return "CopyingResults"
     starting = _init_status(doc)
     if starting and not _holds(status, "Initialized"):
         return starting

@@ -6,6 +6,7 @@ import pytest
 
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
+from edgek.cluster.store.api import PutStatus
 from edgek.controllers.partition import lease_slots
 from edgek.server import app
 from edgek.server.http.messages import Request
@@ -75,6 +76,56 @@ async def test_the_other_claims_of_a_pod_with_a_static_volume_are_out_of_reach()
         await it.put(static_volume("disk", claimRef={"namespace": "shop", "name": "host"}))
         await it.put(pod("agent", volumes=volumes))
         await it.refuses("ed", mounting("scripts"), "Pod shop/agent uses it")
+
+
+def sending_to(claim, kind="Job"):
+    results = {"volume": "out", "claimName": claim}
+    return workload(kind, volumes=[{"name": "out", "emptyDir": {}}], results=results)
+
+
+async def test_results_need_the_rights_of_a_mount():
+    async with cluster() as it:
+        await it.put(doc("PersistentVolumeClaim", "scripts", spec=SIZE))
+        await it.put(pod("agent", hostNetwork=True, volumes=mounting("scripts")["spec"]["volumes"]))
+        await it.refuses("ed", sending_to("scripts"), "Pod shop/agent uses it")
+        assert (await it.create("ed", sending_to("new"))).status == 201
+
+
+async def test_results_make_a_claim_only_for_a_client_who_may():
+    async with cluster() as it:
+        jobs = doc("Role", "jobs", rules=[rule("create patch", "jobs", "batch")])
+        await it.put(jobs, binding("jo", "jobs", of="Role"))
+        await it.refuses("jo", sending_to("results"), "it creates the claim results")
+        await it.put(doc("PersistentVolumeClaim", "results", spec=SIZE))
+        assert (await it.create("jo", sending_to("results"))).status == 201
+
+
+@pytest.mark.parametrize("kind", ["Job", "CronJob"])
+async def test_not_even_an_administrator_sends_results_to_a_hosts_folder(kind):
+    async with cluster() as it:
+        marks = {"edgek.dev/folder": "/srv/data", "edgek.dev/folder-node": "n1"}
+        await it.put(doc("PersistentVolumeClaim", "data", meta={"annotations": marks}, spec=SIZE))
+        await it.refuses("", sending_to("data", kind), "is a folder of a host")
+
+
+async def test_a_deletion_and_an_eviction_say_which_results_they_discard():
+    async with cluster() as it:
+        job = (await it.create("", sending_to("results"))).json()
+        owner = {"apiVersion": "batch/v1", "kind": "Job", "name": "x", "controller": True}
+        owner["uid"] = job["metadata"]["uid"]
+        spec = job["spec"]["template"]["spec"]
+        spec["results"]["folder"] = "x/0"
+        sender = doc("Pod", "x-0", meta={"ownerReferences": [owner]}, spec=spec)
+        await it.put(sender)
+        copying = {"conditions": [{"type": "edgek.dev/ResultsCopied", "status": "False"}]}
+        await it.world.store.commit([PutStatus(ObjectKey("Pod", "shop", "x-0"), copying)])
+        for method, at in (
+            ("POST", f"{path(sender)}/eviction"),
+            ("DELETE", path(sender)),
+            ("DELETE", path(job)),
+        ):
+            answer = await it.ask("", method, f"{at}?dryRun=All")
+            assert "deleting pod x-0 discards its results" in answer.headers["warning"]
 
 
 async def test_a_statefulset_cannot_adopt_a_powerful_revision():

@@ -2,11 +2,16 @@
 
 import json
 
+from attrs import evolve
+
+from edgek.api import results
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
+from edgek.api.meta import Condition, set_condition
 from edgek.api.pod import ContainerState, ContainerStateTerminated, ContainerStatus
+from edgek.controllers.runtime.writes import put_status
 from tests.support.benches.controllerkit import START, Bench
 
 
@@ -78,3 +83,26 @@ def running(**spec):
     bench = Bench()
     start(bench, job_doc(**spec))
     return bench
+
+
+RESULTS = {
+    "volumes": [{"name": "out", "emptyDir": {}}],
+    "results": {"volume": "out", "claimName": "results"},
+}
+
+
+def results_doc(pod=None, **spec):
+    doc = job_doc(**spec)
+    doc["spec"]["template"]["spec"] |= RESULTS | (pod or {})
+    return doc
+
+
+def report_copy(bench, pod, status, reason, message=None):
+    """The pod's container has exited, and its node reports on the copy."""
+    phase = "Running" if status == "False" else reason
+    end(bench, pod, settle=False, phase="Running")
+    pod = bench.snapshot.find(pod.key)
+    copied = Condition(type=results.COPIED, status=status, reason=reason, message=message)
+    told = set_condition(pod.status.conditions, copied, times.from_epoch(bench.now))
+    bench.commit(*put_status(pod, evolve(pod.status, conditions=told, phase=phase)))
+    bench.settle()

@@ -105,3 +105,14 @@ def test_a_request_for_volume_features_is_dropped_with_a_note():
     (manifest,), notes = for_kubernetes([doc], ())
     assert "annotations" not in manifest["spec"]["template"]["metadata"]
     assert "get no /.edgek-volumes.json" in notes[0]
+
+
+def test_results_are_dropped_with_a_note():
+    job = stored(
+        "{apiVersion: batch/v1, kind: Job, metadata: {name: fit}, spec: {template: {spec: {"
+        "restartPolicy: Never, containers: [{name: c, image: i}],"
+        " volumes: [{name: out, emptyDir: {}}], results: {volume: out, claimName: results}}}}}"
+    )
+    (manifest,), (note,) = for_kubernetes([job], ())
+    assert "results" not in manifest["spec"]["template"]["spec"]
+    assert "Kubernetes has no `results`" in note

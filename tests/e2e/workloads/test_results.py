@@ -1,0 +1,85 @@
+"""A Job's results come from a part-time host to the server, and are read there at night."""
+
+import json
+
+import pytest
+
+from tests.e2e.conftest import cluster, hosts
+from tests.support.objects.jobkit import job_doc
+from tests.support.polling import until
+
+NAME = "results"
+PART_TIME = "edgek.dev/part-time"
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+
+
+def sweep(name, script, claim="results", **spec):
+    doc = job_doc(name, completionMode="Indexed", **spec)
+    pod = doc["spec"]["template"]["spec"]
+    pod["containers"][0].update(
+        image="localhost/edgek-hello:1",
+        command=["sh", "-c", script],
+        volumeMounts=[{"name": "out", "mountPath": "/out"}],
+    )
+    pod["volumes"] = [{"name": "out", "emptyDir": {}}]
+    pod["results"] = {"volume": "out", "claimName": claim}
+    pod["nodeSelector"] = {PART_TIME: "true"}
+    return json.dumps(doc)
+
+
+def claim(**spec):
+    spec |= {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    meta = {"name": "late"}
+    return json.dumps(
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
+    )
+
+
+def files_in(server, name):
+    target = server.projects_dir / name
+    server.edgek("volume", "cp", f"{name}:/", str(target))
+    found = (path for path in target.rglob("*") if path.is_file())
+    return {"/".join(path.parts[-3:]): path.read_text() for path in found}
+
+
+def pods_of(server, job):
+    return server.json("get", "pods", "-l", f"job-name={job}")["items"]
+
+
+def test_results_outlast_a_power_cut_and_are_read_at_night():
+    with hosts(2, NAME) as (server, bench):
+        server.edgek("label", "node", bench.name, f"{PART_TIME}=true")
+        script = "echo fit $JOB_COMPLETION_INDEX; echo $JOB_COMPLETION_INDEX > /out/value"
+        server.apply(sweep("fit", script, completions=2, parallelism=2))
+        server.apply(sweep("crash", "echo boom; exit 3", completions=1, backoffLimit=0))
+        server.apply(claim(storageClassName="missing"))
+        server.apply(sweep("slow", script, "late", completions=1, backoffLimit=0))
+        server.edgek("wait", "--for=condition=complete", "job/fit", "--timeout=120s")
+        server.edgek("wait", "--for=condition=failed", "job/crash", "--timeout=120s")
+        until(lambda: "CopyingResults" in server.edgek("get", "pods"), "the copy that waits")
+        (waiting,) = pods_of(server, "slow")
+        drain = server.run("edgek", "drain", bench.name, "--dry-run", check=False)
+        assert "results have not arrived" in drain.stderr
+        is_recorded = "take the files from /"  # That is said once they are synced.
+        why = ("why", f"pod/{waiting['metadata']['name']}")
+        until(lambda: is_recorded in server.edgek(*why, check=False), "the wait is told", 120)
+
+        cluster("kill", bench.name, name=NAME)
+        (crashed,) = pods_of(server, "crash")
+        failed = crashed["spec"]["results"]["folder"].partition("/")[0]
+        fit = pods_of(server, "fit")[0]["spec"]["results"]["folder"].partition("/")[0]
+        assert files_in(server, "results") == {
+            f"{fit}/0/value": "0\n",
+            f"{fit}/0/c.log": "fit 0\n",
+            f"{fit}/1/value": "1\n",
+            f"{fit}/1/c.log": "fit 1\n",
+            f"{failed}/failed-{crashed['metadata']['name']}/c.log": "boom\n",
+        }
+
+        server.apply(claim())
+        cluster("restart", bench.name, name=NAME)
+        server.edgek("wait", "--for=condition=complete", "job/slow", "--timeout=120s")
+        assert [pod["metadata"]["uid"] for pod in pods_of(server, "slow")] == [
+            waiting["metadata"]["uid"]
+        ]
+        assert sorted(files_in(server, "late").values()) == ["0\n", "fit 0\n"]
