@@ -24,6 +24,7 @@ from edgek.storage.worker.folders import in_place
 from edgek.storage.worker.folders.late_edits import Guard
 from edgek.storage.worker.listing import Entry
 from edgek.storage.worker.wire import Failed
+from edgek.util.birth import birth_ns
 
 _PARENT = f"{host.SCRATCH}/parent"
 _PATHS_MAX = 200  # in one command
@@ -115,8 +116,6 @@ def update(place: str, before: Iterable[Entry]) -> None:
 def versions() -> Iterator[Entry]:
     """List ./data with each file's birth time in place of its ctime, which changes whenever another
     generation links to the file. Without a birth time the ctime stays, and more is copied."""
-    from edgek.util.birth import birth_ns  # The other jobs of a worker start faster without ctypes.
-
     for entry in listing.walk():
         yield entry._replace(ctime_ns=birth_ns(entry.path) or entry.ctime_ns)
 

@@ -69,9 +69,9 @@ def free(gib, inodes=500_000):
     return step
 
 
-def node_says(type_):
+def node_says(type_, reason="Failed"):
     def step(cluster):
-        problem = {"type": type_, "status": "False", "reason": "Failed", "message": "it broke"}
+        problem = {"type": type_, "status": "False", "reason": reason, "message": "it broke"}
         have = cluster.doc(Node, "n2", "")["status"]["conditions"]
         report(cluster, "n2", conditions=[*have, problem])
 
@@ -147,6 +147,16 @@ CASES = (
     Case(
         kind="Node", name="n2", field="folders and settings", when=TASK, healthy=applied(),
         broken=node_says(MANIFESTS_APPLIED), words="a manifest file is refused", remedy="of n2",
+    ),
+    Case(
+        kind="Node", name="n2", field="folders and settings", when=TASK, healthy=applied(),
+        broken=node_says(MANIFESTS_APPLIED, "ManifestConflict"), words="a manifest file is refused",
+        remedy="take the duplicates out of the refused file",
+    ),
+    Case(
+        kind="Node", name="n2", field="folders and settings", when=TASK, healthy=applied(),
+        broken=node_says(MANIFESTS_APPLIED, "ManifestMoved"), words="a manifest file is refused",
+        remedy="move that file back",
     ),
     Case(
         kind="Node", name="n2", field="folders and settings", when=TASK, healthy=applied(),
