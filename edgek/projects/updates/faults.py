@@ -27,7 +27,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.settled import Judge, Settled
 from edgek.controllers.start_errors import last_exit
 from edgek.projects.updates import port_check, probation
-from edgek.projects.updates.attempts import blame, rewind_limits
+from edgek.projects.updates.attempts import blame, rewind_limits, sole_host
 from edgek.util.classes import frozen
 
 # Together they fit into an Event and into a line of a Notifier's message.
@@ -197,7 +197,8 @@ def _host_works(pod: Pod, snapshot: Snapshot) -> bool:
     node, presence = snapshot.get(Node, "", pod.spec.node_name or ""), snapshot.presence
     holds = {c.type for c in node.status.conditions if c.status == "True"} if node else set()
     is_well = "Ready" in holds and "DiskPressure" not in holds
-    return is_well and presence.cut_off is None and not is_unsure(pod, presence)
+    is_judge = presence.cut_off is None or sole_host.may_lead(pod.key.namespace, snapshot)
+    return is_well and is_judge and not is_unsure(pod, presence)
 
 
 def _can_never_start(container: ContainerStatus) -> bool:

@@ -10,6 +10,8 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import edit
+from edgek.errors import Conflict
+from edgek.projects.updates.attempts.group_waits import majority_waits
 from edgek.projects.updates.triggers import on_apply, on_retry, on_up
 from edgek.status.explain.dry_run import AppliedSnapshot
 
@@ -35,11 +37,16 @@ class Versions:
         return [write for new in histories for write in edit(stored.find(new.key) or new, new)]
 
     def take_images(self) -> None:
-        """Give the services the images that were pulled or built for them."""
+        """Give the services the images that were pulled or built for them. Raises Conflict if an
+        update would have to wait for a majority, and so begin later with nobody there."""
         self._services = [
             on_up.with_next_images(service, self._snapshot, self._node, self._warnings.append)
             for service in self._services
         ]
+        for service in self._services:
+            wait = next(majority_waits(service.key.namespace, self._snapshot), None)
+            if wait and on_up.needs_leader(service, self._snapshot):
+                raise Conflict(f"nothing was changed: {wait.awaited}", hint=wait.remedy)
 
     def records(self) -> dict[ObjectKey, dict[str, str]]:
         """Return the annotations to write with each service that gets another version."""

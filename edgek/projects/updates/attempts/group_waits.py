@@ -27,7 +27,7 @@ from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
 from edgek.projects import wording
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.attempts import coverage, data_kinds, groups, partial_points
+from edgek.projects.updates.attempts import coverage, data_kinds, groups, partial_points, sole_host
 from edgek.projects.updates.attempts.groups import Attempt, Part
 from edgek.util.classes import evolve, field, frozen
 
@@ -117,7 +117,7 @@ def may_lead(obj: Object, snapshot: Snapshot) -> bool:
     may_act_alone = history.of(namespace, snapshot) and not snapshot.has(VolumeReplica, namespace)
     if may_act_alone and home.is_tied(snapshot):
         return True
-    return not home.may_be_stale(obj, snapshot)
+    return not home.may_be_stale(obj, snapshot) or sole_host.may_lead(namespace, snapshot)
 
 
 def majority_waits(namespace: str, snapshot: Snapshot) -> Iterator[Wait]:

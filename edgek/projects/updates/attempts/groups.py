@@ -47,7 +47,7 @@ from edgek.controllers.workloads import deployment, history
 from edgek.projects import wording
 from edgek.projects.project import updatable
 from edgek.projects.updates import probation
-from edgek.projects.updates.attempts import coverage
+from edgek.projects.updates.attempts import coverage, sole_host
 from edgek.projects.updates.history import inherited_entry, is_edited_file, takes_points
 from edgek.projects.updates.records import good_template, restored_by_hand, undone
 from edgek.util.classes import evolve, frozen
@@ -291,11 +291,13 @@ def is_best_effort(attempt: Attempt, snapshot: Snapshot) -> bool:
 def skipped_hosts(attempt: Attempt, snapshot: Snapshot) -> set[str]:
     """Return the unreachable nodes that a best-effort update does not wait for.
 
-    It skips none if a changed member has its data there, since that member could not start."""
+    It skips none if a changed member has its data there, since that member could not start, or if
+    one of them may be leading the project itself."""
     away = set(snapshot.presence.away)
     if not (away and is_best_effort(attempt, snapshot)):
         return set()
     needed = {at.node for part in attempt.changed() for at in places.of(snapshot, part.workload)}
+    needed.update(sole_host.candidates(attempt.namespace, snapshot))
     return set() if away & needed else away
 
 

@@ -6,7 +6,7 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.projects.updates.attempts import coverage, project_attempts
+from edgek.projects.updates.attempts import coverage, project_attempts, sole_host
 from edgek.projects.updates.attempts.groups import Attempt, skipped_hosts
 
 
@@ -20,6 +20,7 @@ def leading_node(attempt: Attempt, snapshot: Snapshot, me: str) -> str:
     hosts = attempt.hosts(snapshot)
     if attempt.group.purpose:
         hosts = [*_project_leaders(attempt.namespace, snapshot), *hosts]
+    hosts = [*sole_host.candidates(attempt.namespace, snapshot), *hosts]
     names = [recorded, *hosts, *(node.key.name for node in snapshot.list(Node))]
     skipped = skipped_hosts(attempt, snapshot) - {recorded}
     names.sort(key=lambda name: name in skipped)

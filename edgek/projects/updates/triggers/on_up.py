@@ -13,10 +13,12 @@ from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.stored import digests
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.policies import rollback_of
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.projects import wording
 from edgek.projects.project import Project
 from edgek.projects.updates import history
+from edgek.projects.updates.attempts import coverage, groups
 from edgek.projects.updates.records import good_template, imports, pulled
 from edgek.projects.updates.triggers import on_apply
 from edgek.util.classes import evolve
@@ -48,6 +50,17 @@ def with_next_images(
     if due:
         updated = digests.taken(updated, due, node)
     return service if updated is known else updated
+
+
+def needs_leader(service: Workload, snapshot: Snapshot) -> bool:
+    """Return whether the service, as the apply leaves it, needs an update or a restore point."""
+    own = history.of(service.key.namespace, snapshot)
+    if own and coverage.of(service.key.namespace, snapshot).claims:
+        images = (ImageVersion(image=name) for name in digests.names_in(service.template()))
+        if not all(history.has_run(own, it) or history.is_undone(own, it) for it in images):
+            return True
+    has_rule = service.REVISIONED and rollback_of(service, snapshot)
+    return bool(has_rule) and groups.part_of(service, snapshot).changes
 
 
 def with_known_digests(service: Workload, snapshot: Snapshot, node: str) -> Workload:

@@ -28,7 +28,7 @@ from edgek.controllers.workloads import snapshots
 from edgek.projects import wording
 from edgek.projects.project import Project, group_policy
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.attempts import group_state, migrations
+from edgek.projects.updates.attempts import group_state, group_waits, migrations
 from edgek.util.classes import field, frozen
 
 LEVEL = 4
@@ -101,7 +101,9 @@ def _undone(
 
 
 def _why_wait(workload: Workload, snapshot: Snapshot) -> str:
-    """Return which unfinished update in its project the workload must wait for, or ""."""
+    """Return what the workload must wait for, a majority or an unfinished update, or ""."""
+    for wait in group_waits.majority_waits(workload.key.namespace, snapshot):
+        return f"{wait.awaited}; {wait.remedy}"
     for other in Project(workload.key.namespace, snapshot).affected_by_update(workload):
         if state := under_way(other, snapshot):
             return f"another update is under way ({state}); see `{command('why', other.key)}`"
