@@ -25,6 +25,7 @@ from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import places
 from edgek.util.classes import frozen
 
+ONLY_PART_TIME = "all other hosts are part-time hosts"
 _STEM_CHARS_MAX = 240  # of a name that gets a suffix
 _WATCHED = (
     ReplicaPolicy,
@@ -59,7 +60,10 @@ def lacks(snapshot: Snapshot, namespace: str) -> Iterator[Lack]:
             continue
         volume = claims.volume_of(claim, snapshot)
         if volume is not None and volume.node():
-            yield Lack(claim, volume.node(), replicas.why_unsupported(volume, snapshot))
+            others = (node for node in snapshot.list(Node) if node.key.name != volume.node())
+            has_host = any(replicas.may_choose(node, namespace, snapshot) for node in others)
+            obstacle = replicas.why_unsupported(volume, snapshot)
+            yield Lack(claim, volume.node(), obstacle or ("" if has_host else ONLY_PART_TIME))
 
 
 def bare_namespaces(snapshot: Snapshot, namespace: str | None = None) -> list[str]:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 
+from edgek.api import schedule
 from edgek.client import durations
 from edgek.client.failure import Failure
 
@@ -17,6 +19,17 @@ _DAY_AND_CLOCK = re.compile(r"(?:(.*?) )??(?:at )?(\d+(?::\d+)* ?[ap]m|\d+(?::\d
 _CLOCK_FORMATS = ("%H:%M", "%H:%M:%S", "%I%p", "%I:%M%p", "%I:%M:%S%p")
 _DAY_FORMATS = ("%Y-%m-%d", "%d %b %Y", "%d %B %Y", "%b %d %Y", "%B %d %Y")
 _END_OF_DAY = time(23, 59, 59)
+
+
+def zone_name() -> str:
+    """Return the name of this machine's time zone, or UTC if it has none that a schedule takes."""
+    path = os.environ.get("TZ", "/etc/localtime").removeprefix(":")
+    with suppress(OSError):
+        path = os.readlink(path)
+    name = path.rpartition("zoneinfo/")[2].removeprefix("posix/")
+    with suppress(ValueError):
+        return str(schedule.time_zone(name)).replace("Etc/UTC", "UTC")
+    return "UTC"
 
 
 def show(moment: str | float | datetime) -> str:

@@ -10,6 +10,7 @@ from edgek.api.meta import Object
 from edgek.util.classes import evolve, field, frozen
 
 LEVEL = 5
+PART_TIME_HOSTS = "edgek.dev/part-time-hosts"  # an annotation: "true" lets them keep the copies
 
 
 @frozen(kw_only=True)

@@ -15,7 +15,6 @@ from edgek.procedures.protect.survey import title_of
 from edgek.util.humanize import ago, binary_size
 
 _HEAD = ("PROJECT", "DATA", "BACKUP", "REPLICA")
-_NIGHTLY = {"0 3 * * * UTC": "every night at 03:00 UTC"}
 _TWO_HOSTS = (
     "Of two hosts, one that boots alone waits for the other before it starts replicated projects.",
     "If the other is dead, even a mere spare, a failover ends that wait.",
@@ -105,7 +104,9 @@ def _site(report: Doc, has_backed_up: bool) -> Iterator[str]:
         if each["suspended"]:
             yield f"The backups to {each['repository']} are suspended."
             continue
-        when = _NIGHTLY.get(each["schedule"], f"on the schedule `{each['schedule']}`")
+        line, _, zone = each["schedule"].rpartition(" ")
+        other = f"on the schedule `{each['schedule']}`"
+        when = f"every night at 03:00 {zone}" if line == "0 3 * * *" else other
         yield f"Backups go to {each['repository']} {when}."
         yield from (f"  Note: {note}" for note in each.get("changing", ()))
         for last in each.get("rehearsals", ()):

@@ -15,6 +15,7 @@ from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.replicapolicy import PART_TIME_HOSTS, ReplicaPolicy
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
@@ -132,6 +133,14 @@ def siblings(
     return found
 
 
+def may_choose(node: Node, namespace: str, snapshot: Snapshot) -> bool:
+    """Return whether a policy's replica may go to the node. A part-time host needs a person's
+    consent, because the volume's node waits for it after a boot."""
+    policies = (policy for policy in snapshot.list(ReplicaPolicy) if policy.covers(namespace))
+    answers = (policy.metadata.annotations.get(PART_TIME_HOSTS) for policy in policies)
+    return not node.is_part_time() or "true" in answers
+
+
 def target(
     replica: VolumeReplica,
     volume: PersistentVolume,
@@ -165,6 +174,7 @@ def target(
     }
     beside = siblings(replica, volume, snapshot)
     in_use = {current, *(other.status.node for other, _ in beside)}
+    is_of_policy, namespace = bool(replica.metadata.owner_references), replica.key.namespace
     fit, problems = [], []
     for node in snapshot.list(Node):
         name = node.metadata.name
@@ -174,6 +184,8 @@ def target(
             problem = "is unreachable" if name in away else "has another replica of the claim"
         elif node.spec.unschedulable and name not in in_use:
             problem = "is cordoned"
+        elif is_of_policy and name not in in_use and not may_choose(node, namespace, snapshot):
+            problem = "is a part-time host"
         else:
             problem = _why_unfit(node, volume, snapshot, has_copy=name == current)
         if problem:

@@ -11,9 +11,11 @@ from dataclasses import dataclass, field
 
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
+from edgek.api.kinds.replicapolicy import PART_TIME_HOSTS
 from edgek.client import cluster, kinds
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.procedures import local_time
 from edgek.procedures.kit.kits import PASSWORD
 
 SECRETS = "kube-system"
@@ -148,6 +150,7 @@ def start_backup(client: Client, place: Slot) -> None:
     """Create the schedule, or have it begin a run unless one is under way."""
     if place.schedule is None:
         spec = {"repository": place.address, "secretRef": {"name": place.secret_name}}
+        spec["timeZone"] = local_time.zone_name()
         create(client, _native_doc("BackupSchedule", place.name, spec))
         return
     is_running = place.schedule.get("status", {}).get("phase") == "Running"
@@ -173,15 +176,15 @@ def covers_all(policy: Doc) -> bool:
     return not policy.get("spec", {}).get("namespaces")
 
 
-def start_replicas(client: Client) -> None:
-    """Make sure that a ReplicaPolicy covers every namespace."""
+def start_replicas(client: Client, *, on_part_time: bool = False) -> None:
+    """Make sure that a ReplicaPolicy covers every namespace, and records the person's consent."""
     present = policies(client)
-    if any(map(covers_all, present)):
-        return
-    if POLICY in map(name_of, present):
-        patch(client, "ReplicaPolicy", "", POLICY, {"spec": {"namespaces": None}})
-    else:
-        create(client, _native_doc("ReplicaPolicy", POLICY, {}))
+    name = next(map(name_of, filter(covers_all, present)), POLICY)
+    if name not in map(name_of, present):
+        create(client, _native_doc("ReplicaPolicy", name, {}))
+    if on_part_time or not any(map(covers_all, present)):
+        marks = {"annotations": {PART_TIME_HOSTS: "true"} if on_part_time else {}}
+        patch(client, "ReplicaPolicy", "", name, {"metadata": marks, "spec": {"namespaces": None}})
 
 
 def verdict(client: Client, plural: str, namespace: str, name: str) -> Doc:

@@ -18,7 +18,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.client import backups, kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas
 from edgek.controllers.claims.space import storage_on
@@ -41,8 +41,8 @@ _KINDS = (
 )
 
 
-def plan(client: Client, places: Sequence[DataPlace]) -> list[str]:
-    """Return the plan's lines. Raises Failure."""
+def plan(client: Client, places: Sequence[DataPlace]) -> tuple[list[str], bool]:
+    """Return the plan's lines, and whether it needs part-time hosts. Raises Failure."""
     snapshot = _snapshot(client)
     hosts = site.hosts(client)
     if older := levels.lacking(replicapolicy.LEVEL, snapshot.list(Member)):
@@ -58,11 +58,19 @@ def plan(client: Client, places: Sequence[DataPlace]) -> list[str]:
         for place in places
         if place["claim"] and place["copyable"] and not (place["waived"] or place["lastReplica"])
     ]
-    _check_room(due, [node for node in snapshot.list(Node) if node.key.name in reachable], snapshot)
+    marked = part_time.hosts(snapshot)
+    on_part_time = len(hosts) - len(marked) < 2
+    usable = set(reachable) if on_part_time else set(reachable) - marked
+    _check_room(due, [node for node in snapshot.list(Node) if node.key.name in usable], snapshot)
     size = binary_size(sum(place["sizeBytes"] or 0 for place in due))
     first = f" The first copies of {counted(len(due), 'volume')} take {size}." if due else ""
     copying = f"Keep a recent copy of every project's data on another host.{first}"
-    return [copying, *_address_lines(snapshot)]
+    warning = (
+        f"Warning: the copies go to a part-time host ({', '.join(sorted(marked))}). A host that "
+        "boots while those are off, as after a power cut, starts no replicated project until they "
+        "are on. `compose up` cannot update one either. Backups (--to) have no such cost."
+    )
+    return [copying, *_address_lines(snapshot), *[warning] * on_part_time], on_part_time
 
 
 def backup_warnings(client: Client) -> list[str]:

@@ -34,6 +34,7 @@ class Plan:
     places: list[DataPlace]
     backups: Backups | None
     replica_lines: list[str]
+    on_part_time: bool = False  # The lines warn that part-time hosts keep the replicas.
 
     def lines(self) -> list[str]:
         return [*self.replica_lines, *(self.backups.lines if self.backups else ())]
@@ -51,14 +52,14 @@ def plan(client: Client, options: Options, console: Console, agree: Agree) -> Pl
     No host can try a repository without a key for its server or the right to its directory. Those
     are the only changes, and each is first put to `agree`."""
     places = data_places(client)["items"]  # It lists every repository, which may take long.
-    lines = replicas.plan(client, places) if options.replicas else []
+    lines, on_part_time = replicas.plan(client, places) if options.replicas else ([], False)
     if options.replicas:
         lines += replicas.backup_warnings(client)
     backups = None
     if options.address:
         backups = Backups(client, console, options.address, options.kit, options.credentials)
         backups.check(sum(place["sizeBytes"] or 0 for place in places), agree)
-    return Plan(options, places, backups, lines)
+    return Plan(options, places, backups, lines, on_part_time)
 
 
 def run(client: Client, plan: Plan, console: Console) -> Outcome:
@@ -68,7 +69,7 @@ def run(client: Client, plan: Plan, console: Console) -> Outcome:
         plan.backups.set_up()
         kit_path, schedule = plan.backups.kit_path, plan.backups.slot.name
     if options.replicas:
-        site.start_replicas(client)
+        site.start_replicas(client, on_part_time=plan.on_part_time)
     deadline = Deadline(options.timeout_s)
     try:
         problems = progress.follow(

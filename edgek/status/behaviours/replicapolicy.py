@@ -30,8 +30,10 @@ def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Settled:
         reason = f"the claim {key.namespace}/{key.name} has no replica"
         if lack.obstacle:
             waive = edgek("data", "--waive", key.name, *namespace_words(key))
-            step = Step("accept that with", waive)
-            return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=step)
+            steps = [Step("accept that with", waive)]
+            if lack.obstacle == replica_policy.ONLY_PART_TIME:
+                steps.insert(0, Step("let one keep it with", edgek("protect", "--replicas")))
+            return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=tuple(steps))
         if replicas.is_lost(lack.node, snapshot):
             return Settled(
                 UNSETTLED,
