@@ -25,7 +25,7 @@ from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import refused, waited_for, worst_pod
 from edgek.status.behaviours.registry import settled
-from edgek.status.explain import owners
+from edgek.status.explain import interrupted, owners
 from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import human, seconds_of
@@ -47,6 +47,11 @@ _SETTINGS = {
 
 def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
     record = JobRecord.of(job)
+    verdict = _verdict(job, record, snapshot, now)
+    return evolve(verdict, warnings=(*verdict.warnings, *interrupted.warnings(job, record)))
+
+
+def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Settled:
     if record.verdict is not None:
         since_s = max(0.0, now - record.verdict.at)
         if not record.verdict.succeeded:
@@ -130,6 +135,7 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
             *reservations(job.metadata.uid or "", snapshot),
         )
         yield from filter(None, causes)
+    yield from interrupted.why(job, record, snapshot)
     if failed := _last_failed(pods):
         yield from _last_failure(failed)
     if record.finished_at is not None and spec.ttl_seconds_after_finished is not None:

@@ -95,6 +95,7 @@ class Machine:
     agent: Agent | None = None
     containers: dict[str, Container] = field(factory=dict)
     exited: dict[str, str] = field(factory=dict)  # the phase in which a Job's pod ended, by uid
+    cut_off: set[str] = field(factory=set)  # those of them that ended with their host
     drive: Drive | None = None  # for volumes
     ran: set[str] = field(factory=set)  # the uids of the pods that it has started
     images_of: dict[str, bool] = field(factory=dict)  # copied, by project: whether it still ran

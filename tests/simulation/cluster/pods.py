@@ -236,6 +236,8 @@ class Pods:
         """The final phase is the only status that is synced, as in `status_writer.py`."""
         phase, at = self.agent.machine.exited[pod.metadata.uid], times.from_epoch(self.agent.wall())
         ended = ContainerStateTerminated(exit_code=int(phase == "Failed"), finished_at=at)
+        if pod.metadata.uid in self.agent.machine.cut_off:
+            ended = attrs.evolve(ended, reason=podstate.CUT_OFF)
         state = ContainerState(terminated=ended)
         status = attrs.evolve(
             pod.status, phase=phase,

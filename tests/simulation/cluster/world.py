@@ -204,6 +204,13 @@ class ClusterWorld:
             self.queue.started(machine.agent)
         machine.agent.gossip()
 
+    def cut_off_jobs(self, machine: Machine) -> None:
+        """The host ends its Jobs' containers, because it shuts down or loses power."""
+        for uid in [uid for uid, box in machine.containers.items() if box.is_job()]:
+            del machine.containers[uid]
+            machine.exited[uid] = "Failed"
+            machine.cut_off.add(uid)
+
     def stop(self, machine: Machine, *, power: bool) -> None:
         """Its agent ends without a word; with `power`, the machine and its containers too."""
         agent = machine.agent
@@ -214,7 +221,7 @@ class ClusterWorld:
         agent.gone, machine.agent = True, None
         if power:
             self.net.down.add(machine.place)
-            machine.exited |= {u: "Failed" for u, b in machine.containers.items() if b.is_job()}
+            self.cut_off_jobs(machine)
             machine.containers.clear()
             machine.disk = agent.store.disk
             agent.links.go_dark()
