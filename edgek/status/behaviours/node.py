@@ -92,11 +92,10 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             rejoin = Step("rejoin:", edgek("join", "--discard", "TOKEN"))
             ways = Step("stop this host's agent"), rejoin
             return Settled(UNSETTLED, reason, since_s, remedy=ways, topic="removed")
-        if node.is_part_time():
-            reason = f"it is a part-time host, and is away since {away.when()}"
-            return Settled(SETTLED, reason, since_s, awaited_hosts=(name,))
         from edgek.status.explain import absences  # An idle agent does not need its memory.
 
+        if node.is_part_time():
+            return absences.of_part_time_node(name, snapshot, now)
         return evolve(absences.of_node(name, snapshot, now), warnings=tuple(_label_warnings(node)))
     since_s = seconds_since(ready.last_transition_time, now)
     reason = f"{ready.reason}: {ready.message}"

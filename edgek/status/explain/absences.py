@@ -17,7 +17,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import KINDS
-from edgek.api.steps import Command, Step, Steps, edgek
+from edgek.api.steps import Command, Step, Steps, edgek, remedy_of
 from edgek.cluster.cache import claims, node_liveness, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import known_copies
@@ -28,6 +28,7 @@ from edgek.controllers.settled import (
     SETTLED,
     SETTLING,
     UNSETTLED,
+    Caution,
     Settled,
     Told,
     named,
@@ -38,6 +39,24 @@ from edgek.status.explain import failovers, remedies
 from edgek.util.classes import evolve
 
 _WITH_SCHEDULE = ("CronJob", "BackupSchedule")  # Their own verdicts know when a run is due.
+LONG_OFF_S = 7 * 86400.0  # A part-time host that is off for longer may have been forgotten.
+
+
+def of_part_time_node(node: str, snapshot: Snapshot, now: float) -> Settled:
+    """Return the verdict of a part-time node that is unreachable.
+
+    Nothing records when it went, so the time counts from this agent's start at the earliest.
+    """
+    away = snapshot.presence.away[node]
+    since_s = max(0.0, now - away.since)
+    reason = f"it is a part-time host, and is away since {away.when()}"
+    verdict = Settled(SETTLED, reason, since_s, awaited_hosts=(node,))
+    if since_s < LONG_OFF_S:
+        return evolve(verdict, changes_in_s=LONG_OFF_S - since_s)
+    steps = Step("switch it on, and check its network and its agent"), *_ways_if_gone(node)
+    told = Told(f"The part-time host {node} has been off for more than a week", is_host_wide=True)
+    text = "it is a part-time host, and has been off for more than a week"
+    return evolve(verdict, warnings=(Caution(text, remedy_of(steps), steps=steps, told=told),))
 
 
 def of_node(node: str, snapshot: Snapshot, now: float) -> Settled:
@@ -90,6 +109,10 @@ def _ways_without(
     for command in copies[:NAMED_MAX]:
         more = " and likewise for its other data" * (command in copies[NAMED_MAX - 1 : -1])
         yield Step("see", command, more, condition="for the data that a replica does not have")
+    yield from _ways_if_gone(node)
+
+
+def _ways_if_gone(node: str) -> Iterator[Step]:
     replace = edgek("node", "add", "USER@HOST", "--replace", node)
     yield Step("run", replace, condition="if it is gone for good")
     yield Step("run", edgek("node", "remove", node), condition="if no host will take its place")

@@ -4,7 +4,9 @@ from edgek.api.kinds.node import PART_TIME
 from edgek.api.kinds.pod_state import CUT_OFF
 from tests.support.benches.spreading import label
 from tests.support.objects.jobkit import active, end, job_doc, start
-from tests.unit.status.behaviours.delivered.case import WARNING, Case, steps
+from tests.unit.status.behaviours.delivered.case import WARNING, Case, later, steps
+
+DAY_S = 86400
 
 
 def _mark(cluster):
@@ -22,6 +24,18 @@ def _interrupt(cluster):
 
 
 CASES = (
+    Case(
+        kind="Node",
+        field="the label `edgek.dev/part-time`",
+        when="A part-time host has been off for more than a week.",
+        healthy=steps(_mark, lambda cluster: cluster.away("n2"), later(6 * DAY_S)),
+        broken=later(2 * DAY_S),
+        mended=lambda cluster: cluster.everybody(),
+        name="n2",
+        state=WARNING,
+        words="off for more than a week",
+        remedy="edgek node remove n2",
+    ),
     Case(
         kind="Job",
         field="`template`",
