@@ -186,6 +186,9 @@ class Plan:
             self._rooms[source] = self._rooms[source].without({old.metadata.uid})
             self._rooms[move.node] = self._rooms[move.node].with_pod(new)
 
+    def is_automatic(self, workload: Workload, node: str) -> bool:
+        return is_automatic(workload, node, self._sets[str(workload.key)][2], self._snapshot)
+
     def new_pod(self, workload: Workload, move: Move, node_name: str) -> Pod:
         owner, marks = self._sets[str(workload.key)][1], {surplus.REBALANCED: "true"}
         return replicaset.moved_pod(owner, move, marks, self._snapshot, self._now, node_name)
@@ -199,8 +202,7 @@ class Plan:
         options.sort(key=lambda option: option[0], reverse=True)
         mover = cache(self._mover)  # It runs the scheduler, whose answer holds for all targets.
         for gains, source, node, key in options:
-            workload, _, pods = self._sets[key]
-            if self._only_automatic and not is_automatic(workload, node, pods, self._snapshot):
+            if self._only_automatic and not self.is_automatic(self._sets[key][0], node):
                 continue
             pod, rooms, refused = mover(key, source)
             if pod and self._suits(pod, rooms[source], rooms[node], by_count=not any(gains[:-1])):

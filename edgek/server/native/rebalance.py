@@ -36,7 +36,7 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
         moves.append(f"{workload.key}: {text}")
         if is_dry:
             await turn.rest()
-        elif rebalancing.is_automatic(workload, move.node, snapshot):
+        elif plan.is_automatic(workload, move.node):
             # Two nodes must not both begin it.
             mover = "its policy" if rebalancing.wish(workload, snapshot) else "edgek already"
             waiting = f"{mover} moves {moves.pop()}"
