@@ -36,6 +36,7 @@ from edgek.storage.worker.wire import CHUNK_BYTES, Message
 VERSION = 1  # of the stream; it is in the offer
 SENDING_MAX, RECEIVING_MAX = 2, 4  # copies at once on one node; the others wait
 STALL_S = 180.0  # without progress
+_REFUSING = {*BUSY, pv.MOVE, pv.FROM_COPY}  # annotations of a volume
 _WORKER = "edgek.storage.worker.results"
 
 
@@ -219,19 +220,19 @@ class Results:
             raise Conflict(f"the claim {name} has no volume yet")
         if volume.is_folder() or (volume.spec.nfs and volume.spec.nfs.read_only):
             raise Conflict(f"the claim {name} is a host's folder or read-only")
-        if volume.metadata.annotations.keys() & {*BUSY, pv.MOVE, pv.FROM_COPY}:
+        if volume.metadata.annotations.keys() & _REFUSING:
             raise Conflict(f"the claim {name} is being moved, restored or held")
         return volume
 
     async def discard(self, volume: PersistentVolume, uid: str) -> None:
         """Remove the unfinished copy of the pod with this uid, if that will send no more."""
-        key = volume.claim_key()
-        if key is None or volume.is_folder() or pv.MOVE in volume.metadata.annotations:
+        claim = claims.claim_of(volume, self._context.snapshot)  # A superseded one stays as it is.
+        if claim is None or volume.is_folder() or volume.metadata.annotations.keys() & _REFUSING:
             return
-        pods = self._context.snapshot.list(Pod, key.namespace)
+        pods = claims.senders_to(claim, self._context.snapshot)
         if uid in self._receiving or any(p.metadata.uid == uid and _may_send(p) for p in pods):
             return
-        async with self._receivers, self._context.gates.passing([key]):
+        async with self._receivers, self._context.gates.passing([claim.key]):
             with self._volumes.writing(volume):
                 root = str(self._volumes.path_of(volume))
                 async with await self._start("discard", root=root, uid=uid) as session:
