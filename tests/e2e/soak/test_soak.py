@@ -58,6 +58,14 @@ def test_a_damaged_copy_is_told_and_replaced(tmp_path: Path) -> None:
     assert (tmp_path / "log").read_text().count("/.edgek/copies/") >= 2, "nothing was damaged"
 
 
+def test_the_results_of_a_sweep_arrive_despite_a_power_cut(tmp_path: Path) -> None:
+    steps = [actions.parse(word) for word in ("sweep", "sweep+cut-power:node1@3.0")]
+    plan = Plan(replay=steps, shape=frozenset(), strict=True)
+    result = play(plan, tmp_path / "log")
+    assert not result.failure, str(result)
+    assert result.taken == plan.replay
+
+
 def test_each_rule_notices_sabotage(tmp_path: Path) -> None:
     with new_owner(Result(Plan(strict=True), frozenset(), tmp_path), print) as owner:
 

@@ -168,7 +168,7 @@ class Ledger:
         identity = _identity(pod)
         if identity is None:
             return
-        run = self._use(agent, pod, agent.name, pod.metadata.labels["app"])
+        run = self._use(agent, pod, agent.name, pod.metadata.labels.get("app", ""))
         owner = pod.metadata.controller_ref()
         self._note_job(agent.snapshot.get(Job, "default", owner.name))
         job = self._jobs.get(owner.uid)

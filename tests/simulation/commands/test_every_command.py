@@ -18,6 +18,7 @@ SIMULATED = {
     "compose down": "test_compose_down.py",
     "compose rm": "test_compose_down.py",
     "compose up": "test_compose_down.py",
+    "create job": "test_job_results.py",
     "delete": "test_delete.py",
     "drain": "test_volume_move.py",
     "node add": "test_node_replace.py",
@@ -73,7 +74,7 @@ LEAVE_DATA_ALONE = {
     "They create or change objects. The agents' simulations cover what follows from that.": """
         annotate, autoscale, conflicts, create, create cj, create cm, create configmap,
         create cronjob, create deploy, create deployment, create gatewayclass, create ingressclass,
-        create ipaddresspool, create job, create namespace, create ns,
+        create ipaddresspool, create namespace, create ns,
         create secret docker-registry, create secret generic, create secret login,
         create secret tls, create storageclass, dismiss, edit, expose, issuer create, label, patch,
         replace, rollout accept, rollout extend, rollout pause, rollout resume, rollout retry,

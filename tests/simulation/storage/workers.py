@@ -62,6 +62,18 @@ def _compare(folder: str, source: str, **_: Any) -> differences.Differences:
     )
 
 
+def _results(folder: str) -> dict[str, str]:
+    """Return the files of `result_copies.py` by their paths. Only they are two folders deep."""
+    files = (path for path in sorted(Path(folder).glob("*/*/**/*")) if path.is_file())
+    return {str(path.relative_to(folder)): path.read_text() for path in files}
+
+
+def _write_results(folder: str, files: dict[str, str]) -> None:
+    for path, text in files.items():
+        Path(folder, path).parent.mkdir(parents=True, exist_ok=True)
+        Path(folder, path).write_text(text)
+
+
 def _cost(folder: str) -> rewind.Cost:
     """As the estimates of `rewind.py`, for a volume whose one file always changes."""
     size = len(read(folder)) * WRITE_BYTES
@@ -230,7 +242,8 @@ class _Worker:
             os.stat(source)
             self._drive.world.data.check_whole(self._drive.real(source), "a copy")
             taken_at = time.time()
-            self._say("files", writes=sorted(read(source)), modified=modified_at(source))
+            files = {"writes": sorted(read(source)), "modified": modified_at(source)}
+            self._say("files", **files, results=_results(source))
         self._say("commit", taken_at=taken_at)
         await trio.sleep_forever()
 
@@ -276,11 +289,13 @@ class _Worker:
         if skips_unchanged and previous and REFETCH not in os.listdir(f"{place}/{generation - 1}"):
             again = {**record, **spec, "taken_at": taken_at, "atomic": pauses}
             has_same_files = sorted(read(f"{place}/{generation - 1}/data")) == files["writes"]
+            has_same_files &= _results(f"{place}/{generation - 1}/data") == files["results"]
             if has_same_files and receiver._repeats(previous, again):
                 self._say("done", copy={**previous, **again, "same_as": previous["point"]})
                 return
         os.makedirs(data := f"{place}/{generation}/data", exist_ok=True)
         fill(data, files["writes"], files["modified"])
+        _write_results(data, files["results"])
         record = {
             **record, "taken_at": taken_at, "atomic": pauses, "generation": generation,
             "size_bytes": len(files["writes"]) * WRITE_BYTES,

@@ -15,6 +15,7 @@ from tests.soak.steps import (
     protect,
     removing,
     replacing,
+    results,
     stores,
     updates,
 )
@@ -36,6 +37,7 @@ __all__ = [
     "protect",
     "removing",
     "replacing",
+    "results",
     "stores",
     "updates",
 ]
