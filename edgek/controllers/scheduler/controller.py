@@ -38,6 +38,7 @@ from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_cond
 from edgek.api.pod import Pod
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.priority import PriorityClass
+from edgek.api.results import is_copying
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.node_liveness import BACK_S
 from edgek.cluster.cache.snapshot import Snapshot
@@ -276,12 +277,12 @@ def result_of(pod: Pod, placement: Placement, snapshot: Snapshot, now: float) ->
 def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     """Map a pod to the pending pods that its change affects.
 
-    An unbound pod affects itself. A deleted or terminated pod frees room, even if that was only
-    reserved, and affects all of them. One that is bound, or refused for a new reason, may let the
-    pods behind it go on.
+    An unbound pod affects itself. One that is deleted, has ended or only copies its results frees
+    room, even if that was only reserved, and affects all of them. One that is bound, or refused for
+    a new reason, may let the pods behind it go on.
     """
     found = snapshot.find(pod.key)
-    if found is None or (isinstance(found, Pod) and podstate.is_terminal(found)):
+    if not isinstance(found, Pod) or podstate.is_terminal(found) or is_copying(found):
         yield from _waiting(pod, snapshot)
         return
     if pod.spec.node_name:
@@ -289,7 +290,7 @@ def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
     else:
         yield pod.key
     refusal = refusal_of(pod)
-    is_bound = isinstance(found, Pod) and bool(found.spec.node_name)
+    is_bound = bool(found.spec.node_name)
     if is_bound and refusal:
         yield from _waiting(pod, snapshot)
     elif (is_bound and not pod.status.conditions) or (

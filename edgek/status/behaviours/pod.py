@@ -595,6 +595,8 @@ def _why(pod: Pod, snapshot: Snapshot, now: float) -> Iterator[str]:
     yield from _claims(pod, snapshot)
     if folder := results.copied_to(pod):
         yield f"its files and log are in the volume {results.claim_key(pod).name}, under {folder}"
+    elif path := results.recorded_end(pod).get("path"):
+        yield f"until they arrive, its results are kept in {path} on host {pod.spec.node_name}"
     yield from (warning.text for warning in _warnings(pod, snapshot))
     yield from _policies(pod, snapshot)
     yield from _multicast(pod, snapshot)

@@ -60,9 +60,9 @@ def test_results_outlast_a_power_cut_and_are_read_at_night():
         (waiting,) = pods_of(server, "slow")
         drain = server.run("edgek", "drain", bench.name, "--dry-run", check=False)
         assert "results have not arrived" in drain.stderr
-        is_recorded = "take the files from /"  # That is said once they are synced.
+        is_recorded = "its results are kept in /"  # That is said once they are synced.
         why = ("why", f"pod/{waiting['metadata']['name']}")
-        until(lambda: is_recorded in server.edgek(*why, check=False), "the wait is told", 120)
+        until(lambda: is_recorded in server.edgek(*why, check=False), "the place of the files", 120)
 
         cluster("kill", bench.name, name=NAME)
         (crashed,) = pods_of(server, "crash")

@@ -190,6 +190,16 @@ def test_a_pod_whose_host_is_off_is_replaced_and_outlasts_the_ttl():
     assert job_of(cluster) is None
 
 
+def test_a_pod_that_copies_frees_its_processors():
+    bench = Bench()
+    whole = {"requests": {"cpu": str(bench.node().status.allocatable["cpu"])}}
+    container = {"name": "c", "image": "img:1", "resources": whole}
+    start(bench, results_doc({"containers": [container]}, completions=2, parallelism=2))
+    (first,) = (pod for pod in active(bench) if pod.spec.node_name)
+    copies(bench, first)
+    assert all(pod.spec.node_name for pod in active(bench))
+
+
 def test_a_cron_job_replaces_no_run_that_copies():
     doc = cron_doc(concurrencyPolicy="Replace")
     doc["spec"]["jobTemplate"]["spec"] = results_doc()["spec"]
