@@ -11,7 +11,7 @@ GROUPS = {
     "Start": "overview install tour clusters",
     "Compose": "adopt compose updates",
     "Data": "data recovery host-state",
-    "Manifests": "manifests workloads autoscaling volumes kubernetes",
+    "Manifests": "manifests workloads jobs autoscaling volumes kubernetes",
     "Operation": "status notifications dashboard images host-access network web security upgrading",
     "Reference": """
         cli configuration fields compose-keys annotations verdicts metrics limits performance
@@ -41,7 +41,6 @@ ALIASES = {
     "helm": ("kubernetes", "Helm"),
     "image-updates": ("updates", "Unattended updates"),
     "ingress": ("web", "Ingress"),
-    "jobs": ("workloads", "Jobs and CronJobs"),
     "kubernetes-clients": ("kubernetes", ""),
     "lan": ("host-access", "An address on the LAN"),
     "logins": ("web", "Logins"),
