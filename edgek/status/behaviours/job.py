@@ -10,6 +10,7 @@ from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
+from edgek.api.results import job_folder
 from edgek.api.steps import Step
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
@@ -138,6 +139,8 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
     yield from interrupted.why(job, record, snapshot)
     if failed := _last_failed(pods):
         yield from _last_failure(failed)
+    if results := spec.template.spec.results:
+        yield f"its results go to the volume {results.claim_name}, under {job_folder(job)}"
     if record.finished_at is not None and spec.ttl_seconds_after_finished is not None:
         left_s = record.finished_at + spec.ttl_seconds_after_finished - now
         yield f"it is deleted with its pods in {human(max(0.0, left_s))}"

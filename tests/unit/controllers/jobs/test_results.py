@@ -17,6 +17,7 @@ from edgek.cluster.store.api import Bind
 from edgek.controllers.nodes import draining
 from edgek.controllers.runtime.writes import put_status
 from edgek.errors import EdgekError
+from edgek.status.behaviours.job import JOB
 from edgek.status.behaviours.registry import settled
 from edgek.status.printers.pod_summary import pod_status
 from tests.support.benches.clusterkit import Cluster
@@ -140,6 +141,8 @@ def test_a_job_completes_when_the_results_have_arrived():
     assert settled(job_of(bench), bench.snapshot, bench.now).state == "Settled"
     arrives(bench, pod)
     assert conditions(job_of(bench)) == COMPLETE
+    lines = "\n".join(JOB.why(job_of(bench), bench.snapshot, bench.now))
+    assert f"results, under {results.pod_folder(pod).partition('/')[0]}" in lines
 
 
 def test_a_pod_that_is_deleted_while_it_copies_has_not_succeeded():
