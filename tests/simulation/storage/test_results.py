@@ -138,3 +138,28 @@ def test_a_member_sends_only_its_own_pods_results_into_their_folder():
         assert all(f"not the results of a pod on node {agent.name}" in why for why in refusals)
 
     assert results.run(0, trial) == ""
+
+
+@pytest.mark.parametrize(("step_s", "stalls"), [(20.0, False), (agents.STALL_S + 20, True)])
+def test_only_a_copy_without_progress_is_ended(step_s, stalls):
+    def trial(world, *_):
+        lines = []
+        world.on_step, world.copies.step_s, world.copies.is_held = lines.append, step_s, False
+        world.net.run(agents.STALL_S + 60)
+        assert not world.copies.arrived
+        assert any("made no progress" in line for line in lines) == stalls
+
+    assert results.run(0, trial) == ""
+
+
+def test_a_host_receives_only_so_many_copies_at_once(monkeypatch):
+    monkeypatch.setattr(agents, "RECEIVING_MAX", 1)
+
+    def trial(world, *_):
+        world.copies.step_s = 1.0
+        taken = world.release(0, None)
+        world.await_(lambda: len(world.copies.arrived) == results.COMPLETIONS, "they wait")
+        ends = [line.split()[-1] for line in taken if line.endswith(("listed", "done"))]
+        assert ends == ["listed", "done"] * results.COMPLETIONS
+
+    assert results.run(0, trial) == ""
