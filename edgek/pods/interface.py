@@ -36,6 +36,7 @@ class Pods:
         self.health_registry = health_registry
         self.foreign = 0  # containers of another cluster in the same storage
         self._refusal = ""  # the error, if Podman responds but cannot list containers
+        self.closing = ""  # why no container may start, once the host is shutting down
         self.workers = users.workers  # by uid
         self.images: ImageStore  # set by the manager before it reports itself started
         self.storage = storage
@@ -62,7 +63,7 @@ class Pods:
         Containers stop as they would for a deletion, including preStop hooks, and system-critical
         pods stop last. Quarantined pods are left alone. Returns when nothing runs or after
         `budget_s`, of which waiting for dependents takes at most half."""
-        signal_by = trio.current_time() + budget_s / 2
+        self.closing, signal_by = message, trio.current_time() + budget_s / 2
         priority = priorities(self._deps.snapshot)
         with trio.move_on_after(budget_s):
             for last in (False, True):

@@ -572,6 +572,8 @@ class _PodManager:
     def _begin(self, uid: str, pod: Pod, listed: Iterable[Listed], *, left: bool = False) -> None:
         worker = self._pods.workers[uid] = PodWorker(uid, self._deps, pod)
         worker.left = left
+        if self._pods.closing:
+            worker.close(self._pods.closing, trio.current_time())
         if not is_terminal(pod):
             self._deps.addresses.kept.note(pod, pod.status.pod_ip or "")
         for other in self._pods.workers.values():

@@ -56,6 +56,21 @@ async def test_the_next_agent_starts_them_again(tmp_path, autojump_clock):
         nursery.cancel_scope.cancel()
 
 
+async def test_a_pod_that_arrives_meanwhile_waits_for_the_next_agent(tmp_path, autojump_clock):
+    """A queued Job takes the room that the shutdown has just freed."""
+    rig = Rig(tmp_path)
+    async with trio.open_nursery() as nursery:
+        await rig.start(nursery)
+        await rig.pods.close(WORDS, 60.0)
+        rig.create(pod_document("late", restartPolicy="Never"))
+        await trio.sleep(600)
+        assert not running(rig)
+        rig.stop()
+        await rig.start(nursery)
+        await rig.until(lambda: running(rig) == {"late"})
+        nursery.cancel_scope.cancel()
+
+
 async def test_work_that_the_hosts_end_cut_short_is_not_done(tmp_path, autojump_clock):
     """It left politely, with 0."""
     rig = Rig(tmp_path)
