@@ -25,7 +25,7 @@ from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, 
 from edgek.errors import EdgekError
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.explain.causes import summary_of
-from edgek.status.settledness.reads import Reads, marks_of
+from edgek.status.settledness.reads import ANYTHING, NOT_BATCH, Reads, is_batch, marks_of
 from edgek.status.settledness.recorder import Recorder
 from edgek.util.timeslice import TimeSlice, pause_after
 
@@ -34,6 +34,7 @@ log = logging.getLogger(__name__)
 OVER = "NoLongerUnsettled"  # the reason of an Event
 COLLECT_S = 1.0  # Changes are collected for this long, so a burst is judged once.
 REST_MAX_S = 5.0  # the longest pause after a costly pass
+REVIEW_S = 60.0  # Waiting Jobs are judged this long after a change of other Jobs, not after each.
 WAIT_MAX_S = 3600.0  # A longer wait is cut short, because the wall clock may be set meanwhile.
 EVENTS_MAX = 20  # for one pass, so that a lost host does not displace all other Events
 _ROUTING = frozenset({"Ingress", "IngressRoute", "HTTPRoute", "Certificate"})
@@ -61,6 +62,7 @@ class Monitor:
         self._open: dict[ObjectKey, Settled] = {}  # not Settled, or with a warning
         self._bad: dict[ObjectKey, Object] = {}  # the Unsettled objects
         self._due: dict[ObjectKey, float] = {}  # when time alone can change a verdict
+        self._review_at = math.inf
         self._notices: list[Notice] = []
         cache.observe(self._observe)
 
@@ -88,7 +90,7 @@ class Monitor:
             rest_s = pause_after(began_s, COLLECT_S, REST_MAX_S)
             await self._record_events()
             await trio.sleep(rest_s - COLLECT_S)
-            with trio.move_on_at(min(self._due.values(), default=math.inf)):
+            with trio.move_on_at(min([self._review_at, *self._due.values()])):
                 await self._wake.wait()
 
     def _observe_liveness(self, _: frozenset[str]) -> None:
@@ -105,6 +107,8 @@ class Monitor:
             self._changed.add(obj.key)
             marks = self._placement_marks if is_placement_news(obj, prev) else self._marks
             marks.update(marks_of(obj, prev))
+            if is_batch(obj):
+                self._review_at = min(self._review_at, trio.current_time() + REVIEW_S)
             self._wake.set()
 
     async def _judge(self) -> None:
@@ -113,6 +117,9 @@ class Monitor:
             self._changed.add(key)
             if (obj := self._snapshot.find(key)) is not None:  # Other verdicts follow this one.
                 self._marks.update(marks_of(obj, obj))
+        if self._review_at <= now:
+            self._review_at = math.inf
+            self._marks.add(NOT_BATCH)
         # These also depend on the history, and their reasons state ages.
         alarming = (k for k, v in self._open.items() if v.state == UNSETTLED or v.warnings)
         for key in self._take_stale().union(alarming):
@@ -157,6 +164,8 @@ class Monitor:
                 verdict = behaviours.settled(obj, reads, self._clock())
             except Exception:  # A bug in one kind's verdict must not hide the others.
                 log.exception("settledness.bug key=%s", key)
+            if verdict.state == SETTLING and ANYTHING in reads.marks and is_batch(obj):
+                reads.marks = reads.marks - {ANYTHING} | {NOT_BATCH}
             if reads.marks:
                 self._reads[key] = tuple(reads.marks)
         self._note(obj, verdict)

@@ -9,12 +9,15 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterator
 from typing import Any
 
+from edgek.api.kinds.job import Job
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.scheduler.priority import is_of_job
 
 ANYTHING = "*"  # Every change has this mark.
+NOT_BATCH = "-"  # Every change has this one too, except those of Jobs and their pods.
 
 
 class Reads:
@@ -74,10 +77,16 @@ class Reads:
         return getattr(self._snapshot, name)
 
 
+def is_batch(obj: Object) -> bool:
+    return isinstance(obj, Job) or (isinstance(obj, Pod) and is_of_job(obj))
+
+
 def marks_of(obj: Object, prev: Object | None) -> Iterator[Hashable]:
     """Yield the marks of a change as `Cache.observe` reports it."""
     kind, namespace, _ = obj.key
     yield from (ANYTHING, obj.key, kind, (kind, namespace))
+    if not is_batch(obj):
+        yield NOT_BATCH
     for each in filter(None, (obj, prev)):
         yield from ((kind, namespace, *label) for label in each.metadata.labels.items())
         yield from (ref.uid for ref in each.metadata.owner_references)

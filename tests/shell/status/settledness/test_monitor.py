@@ -1,19 +1,22 @@
 """The monitor tells of each cause that begins or ends, also when only time passes."""
 
+import json
 import random
 
 import pytest
 import trio
 
+from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.history import QUIET_MIN_S
 from edgek.cluster.store.api import Apply, Create, Delete
 from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED, WARNING, Caution, Settled
 from edgek.status.behaviours import registry
-from edgek.status.settledness.monitor import Monitor
+from edgek.status.settledness.monitor import REVIEW_S, Monitor
 from tests.fakes.store import MemoryStore
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.objects.jobkit import active, end, job_doc
 from tests.support.objects.verdicts import INGRESS, container
 
 START = 1_800_000_000.0
@@ -192,3 +195,41 @@ async def test_it_always_agrees_with_judging_everything(nursery, autojump_clock,
             expected.objects, expected.causes,
         )  # fmt: skip
     assert "settledness.bug" not in caplog.text
+
+
+async def queue_of(count, nursery):
+    """Return a bench whose hosts each run one of that many Jobs, and its monitor."""
+    bench = Bench()
+    monitor = Monitor(bench.cache, bench.store, "elsewhere", lambda: bench.now)
+    nursery.start_soon(monitor.run)
+    cpu = str(bench.snapshot.list(Node)[0].status.allocatable["cpu"])
+    for number in range(count):
+        doc = job_doc()
+        doc["metadata"]["name"] = f"job{number}"
+        doc["spec"]["template"]["spec"]["containers"][0]["resources"] = {"requests": {"cpu": cpu}}
+        bench.apply(json.dumps(doc))
+    bench.run_all()
+    await trio.sleep(2 * REVIEW_S)
+    return bench, monitor
+
+
+async def test_a_queue_that_moves_is_judged_only_now_and_then(nursery, autojump_clock, judged):
+    bench, monitor = await queue_of(40, nursery)
+    judged.clear()
+    for _ in range(5):
+        end(bench, next(pod for pod in active(bench) if pod.spec.node_name))
+        await trio.sleep(7)
+    assert len(judged) < 50, "Each of the five changes concerns two Jobs, their pods and a node."
+    await trio.sleep(REVIEW_S)
+    assert monitor.summary.objects == registry.summary(bench.snapshot, bench.now).objects
+
+
+async def test_a_queue_that_loses_its_hosts_is_told_at_once(nursery, autojump_clock):
+    bench, monitor = await queue_of(8, nursery)
+    assert not monitor.summary.alarms()
+    for each in bench.snapshot.list(Node):
+        bench.edit(Node, each.key.name, lambda doc: doc.update(spec={"unschedulable": True}), "")
+    await trio.sleep(7)
+    expected = registry.summary(bench.snapshot, bench.now)
+    assert any(cause.key.kind == "Job" and cause.state == UNSETTLED for cause in expected.causes)
+    assert monitor.summary.alarms() == expected.alarms()
