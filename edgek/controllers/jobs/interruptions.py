@@ -42,6 +42,11 @@ def was_cut_off(pod: Pod, snapshot: Snapshot) -> bool:
     return is_stopped and not has_failed and is_on_part_time_host(pod, snapshot)
 
 
+def was_rejected(pod: Pod) -> bool:
+    """Return whether its host had no room for the pod, so nothing ran. No Job counts such a pod."""
+    return (pod.status.reason or "").startswith("OutOf") and pod.status.start_time is None
+
+
 def replaced(pods: Iterable[Pod], holders: Iterable[Pod]) -> set[ObjectKey]:
     """Return the pods on whose slot a later one of `holders` works."""
     latest = dict(sorted((slot_of(pod), podstate.created_at(pod)) for pod in holders))

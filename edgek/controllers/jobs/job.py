@@ -7,7 +7,7 @@ therefore changes nothing. A finalizer keeps each pod until the transaction that
 
 A lost pod gives up its slot but is kept, because it may yet succeed. If both it and its replacement
 run after its node returns, one of them is deleted. None of that counts as a failure, nor does the
-end of a pod that was only interrupted (`interruptions.py`).
+end of a pod that was only interrupted or rejected (`interruptions.py`).
 
 Nothing here ends a pod that only copies its results, and the TTL waits for it.
 
@@ -25,6 +25,7 @@ Source: Kubernetes' pkg/controller/job and pkg/controller/ttlafterfinished.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import cached_property
 from itertools import filterfalse, islice
@@ -140,6 +141,14 @@ def retry_in_s(record: JobRecord, now: float) -> float:
     return _backoff_left_s(record.backoff.failures, record.backoff.at, now)
 
 
+def rejections(pods: Sequence[Pod], now: float) -> tuple[float, int]:
+    """Return the seconds for which repeated rejections in a slot stop new pods, and their count."""
+    rejected = list(filter(interruptions.was_rejected, pods))
+    counts = Counter(map(slot_of, rejected))
+    found = ((counts[slot_of(pod)], podstate.created_at(pod)) for pod in rejected)
+    return max(((_backoff_left_s(n - 1, at, now), n) for n, at in found), default=(0.0, 0))
+
+
 def refusal(job: Job, snapshot: Snapshot) -> chain.Refusal | None:
     """Return why admission would reject another pod of the Job, or None."""
     pod = chain.sample_pod(job)
@@ -224,9 +233,9 @@ class _Pass:
             self.record = evolve(self.record, verdict=verdict)
 
     def _is_excused(self, pod: Pod) -> bool:
-        return interruptions.are_excused(self.job) and (
-            pod.key in self._replaced or interruptions.was_cut_off(pod, self.snapshot)
-        )
+        is_interrupted = pod.key in self._replaced or interruptions.was_cut_off(pod, self.snapshot)
+        is_rejected = interruptions.was_rejected(pod)
+        return is_rejected or (is_interrupted and interruptions.are_excused(self.job))
 
     @cached_property
     def _replaced(self) -> set[ObjectKey]:
@@ -383,6 +392,9 @@ class _Pass:
             holders += self.stopping
         missing = min(wanted(self.job, self.record) - len(holders), BURST_REPLICAS)
         if missing <= 0:
+            return
+        if left_s := rejections(self.pods, self.now)[0]:
+            self.waits.append(left_s)
             return
         sample, room = chain.sample_pod(self.job), chain.Room(self.snapshot)
         if why := chain.refusal(sample, self.snapshot):

@@ -15,7 +15,7 @@ from edgek.api.steps import Step
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.jobs import ending
+from edgek.controllers.jobs import ending, interruptions
 from edgek.controllers.jobs import job as controller
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
@@ -82,13 +82,18 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Set
         return Settled(SETTLED, f"running, {_progress(job)}", since_s)
     if why := controller.refusal(job, snapshot):
         return refused(job.key, why.message, why.quota, since_s)
+    left_s, count = controller.rejections(controller.pods_of(job, snapshot), now)
+    if left_s and count >= interrupted.OFTEN:
+        step = "find that host with `edgek get pods -A -o wide`, and make room on it"
+        return Settled(UNSETTLED, "a host keeps rejecting its pods for lack of room", remedy=step)
     reason = home.waiting(job, snapshot) or _retry(record, now) or "waiting to create pods"
     return Settled(SETTLING, reason, since_s)
 
 
 def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:
     """Return the step that finds out why a Job has failed, and then takes the step `again`."""
-    if failed := _last_failed(controller.pods_of(job, snapshot)):
+    admitted = [p for p in controller.pods_of(job, snapshot) if not interruptions.was_rejected(p)]
+    if failed := _last_failed(admitted):
         is_restarted = ending.was_ended(failed) and podstate.restarts(failed)
         logs = command("logs", failed.key, *(["--previous"] if is_restarted else []))
         return Step("read why with", logs, ", and correct that", then=again)

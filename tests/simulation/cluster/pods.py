@@ -34,6 +34,8 @@ from edgek.cluster.store.api import Allocate, Delete, PutStatus
 from edgek.controllers.jobs import ending
 from edgek.controllers.partition import lease_slots
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.controllers.scheduler.priority import is_of_job
+from edgek.controllers.scheduling.demand import demand, room
 from edgek.controllers.workloads import next_images
 from edgek.errors import EdgekError
 from edgek.pods import catching_up
@@ -191,6 +193,9 @@ class Pods:
         address = self._address(pod)
         if podstate.is_deleting(pod) or uid in self.held:
             return
+        if self._lacks_room(pod):
+            self._reject(pod)
+            return
         if address is None:
             self._later(uid, (RETRY_S, RETRY_S), self._prepare)
             return
@@ -213,6 +218,19 @@ class Pods:
         self.agent.world.note(f"{self.agent.name} runs {pod.metadata.name} at {address}")
         self.agent.world.leases.check()
         self._publish(pod, ready=False)
+
+    def _lacks_room(self, pod: Pod) -> bool:
+        """As `edgek.pods.manager`, but only for the processors that a Job's new pod requests."""
+        node, asked = self.agent.snapshot.get(Node, "", self.agent.name), demand(pod).get("cpu")
+        if not (node and asked and is_of_job(pod)) or pod.metadata.uid in self.agent.machine.ran:
+            return False
+        return asked > room(node, (box.pod for box in self.held.values())).left("cpu")
+
+    def _reject(self, pod: Pod) -> None:
+        status, uid = {"phase": "Failed", "reason": "OutOfcpu"}, pod.metadata.uid or ""
+        with suppress(EdgekError):
+            self.agent.commit(PutStatus(pod.key, status, uid=uid, durable=True), who="pods")
+            self.agent.machine.exited[uid] = "Failed"
 
     def _finish_later(self, box: Container) -> None:
         """It ends by itself, also while there is no agent."""

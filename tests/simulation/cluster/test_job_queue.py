@@ -3,10 +3,11 @@
 import pytest
 
 from edgek.api.kinds.job import Job
+from edgek.api.pod import Pod
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.scheduler import controller, queue
 from edgek.status.behaviours.registry import summary
-from tests.simulation.cluster import job_queue, released
+from tests.simulation.cluster import job_queue, manifests, pods, released
 from tests.simulation.cluster.world import ClusterWorld, small_limits
 from tests.simulation.controllers.host import Broken
 from tests.simulation.seeds import seeds
@@ -69,3 +70,47 @@ def test_the_jobs_of_a_lost_home_take_one_line_and_hold_no_others_up():
             assert len(summary(snapshot, agent.wall()).causes) <= 2  # with the node's line
         own = [job for job in snapshot.list(Job) if home_of(job, snapshot) == agent.name]
         assert sum(bool(job.status.succeeded) for job in own) >= 6
+
+
+def submit(world, agent, name, cpu, host=None):
+    doc = job_queue._requesting(manifests.job(job_queue.APP), cpu)
+    doc["metadata"]["name"] = name
+    doc["spec"] |= {"completions": 1, "parallelism": 1, "backoffLimit": 0}
+    if host is not None:
+        doc["spec"]["template"]["spec"]["nodeSelector"] = {"kubernetes.io/hostname": host.name}
+    world.operators.apply(agent, doc)
+    world.net.run(5.0)
+
+
+def finish(world, host, uid):
+    world.ledger.succeeded(host.name, host.machine.containers.pop(uid))
+    host.machine.exited[uid] = "Succeeded"
+    host.wake()
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_job_that_loses_the_race_for_an_unreserved_host_does_not_fail(seed, monkeypatch):
+    """Two pods end in quick succession. The first makes room for `small`, and both for `large`."""
+    monkeypatch.setattr(pods.Pods, "_finish_later", lambda *_: None)
+    monkeypatch.setattr(pods, "EXIT_S", (0.01, 0.01))
+    with small_limits():
+        world = ClusterWorld(seed, 3, stateful=True)
+        world.calm()
+        first, second, wanted = world.agents
+        running = ((first, "1300m"), (second, "2300m"), (wanted, "1800m"), (wanted, "1800m"))
+        for number, (host, cpu) in enumerate(running):
+            submit(world, host, f"running{number}", cpu, host)
+        submit(world, first, "large", job_queue.LARGE)
+        submit(world, second, "small", job_queue.SMALL)
+        monkeypatch.setattr(type(world.net), "late_s", lambda *_: 0.3)
+        for uid in list(wanted.machine.containers):
+            finish(world, wanted, uid)
+            world.net.run(0.2)
+        for _ in range(3):
+            world.net.run(10.0)
+            for host in world.agents:
+                for uid in list(host.machine.containers):
+                    finish(world, host, uid)
+        assert [pod.status.reason for pod in wanted.snapshot.list(Pod)].count("OutOfcpu") == 1
+        jobs = wanted.snapshot.list(Job)
+        assert [(job.status.succeeded, job.status.failed) for job in jobs] == [(1, None)] * 6

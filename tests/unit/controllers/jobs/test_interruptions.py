@@ -14,9 +14,9 @@ from edgek.api.pod import (
     ContainerStateTerminated,
     ContainerStatus,
 )
-from edgek.cluster.store.api import Bind
+from edgek.cluster.store.api import Bind, PutStatus
 from edgek.controllers.jobs.records import JobRecord
-from edgek.status.behaviours.registry import explain
+from edgek.status.behaviours.registry import explain, settled
 from tests.support.benches.clusterkit import Cluster
 from tests.support.benches.spreading import set_level
 from tests.support.objects.jobkit import (
@@ -189,3 +189,45 @@ def test_the_record_of_an_older_member_is_merged():
     older = {k: v for k, v in json.loads(text).items() if k != "interruptions"}
     job.metadata.annotations["record.edgek.dev/older"] = json.dumps(older | {"failures": [[0, 1]]})
     assert (JobRecord.of(job).interruptions, JobRecord.of(job).failed) == ({0: 1}, 1)
+
+
+def reject(cluster, **status):
+    for pod in active(cluster):
+        status = {"phase": "Failed", "reason": "OutOfpods", **status}
+        cluster.commit(PutStatus(pod.key, status, uid=pod.metadata.uid))
+    cluster.settle()
+
+
+def bound(**spec):
+    cluster = Cluster()
+    cluster.apply(json.dumps(job_doc(**spec)))
+    cluster.settle()
+    return cluster
+
+
+@pytest.mark.parametrize(
+    "spec", [{"backoffLimit": 0}, {"backoffLimitPerIndex": 0}, {"podFailurePolicy": POLICY}]
+)
+def test_a_rejected_pod_costs_neither_a_retry_nor_a_delay(spec):
+    cluster = bound(**INDEXED, **spec)
+    reject(cluster)
+    assert (len(active(cluster)), job_of(cluster).status.failed) == (8, None)
+
+
+def test_a_pod_that_is_rejected_after_it_has_started_counts():
+    cluster = bound()
+    reject(cluster, startTime="2027-01-01T00:00:00Z")
+    assert job_of(cluster).status.failed == 1
+
+
+def test_repeated_rejections_slow_the_job_down_and_are_told():
+    cluster = bound(completions=100, backoffLimit=0)
+    for _ in range(100):
+        reject(cluster)
+        cluster.advance(1)
+    assert len(cluster.pods()) == 5  # after 0, 0, 10, 20 and 40 s
+    verdict = settled(job_of(cluster), cluster.snapshot, cluster.now)
+    assert (verdict.state, "keeps rejecting" in verdict.reason) == ("Unsettled", True)
+    cluster.advance(60)
+    cluster.run_all()
+    assert settled(job_of(cluster), cluster.snapshot, cluster.now).state == "Settled"
