@@ -25,7 +25,6 @@ from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import places
 from edgek.util.classes import frozen
 
-ONLY_PART_TIME = "all other hosts are part-time hosts"
 _STEM_CHARS_MAX = 240  # of a name that gets a suffix
 _WATCHED = (
     ReplicaPolicy,
@@ -45,6 +44,7 @@ class Lack:
     claim: PersistentVolumeClaim
     node: str  # It has the volume.
     obstacle: str  # why the claim cannot have a replica, or ""
+    needs_consent: bool = False  # A part-time host could keep it, if a person agrees.
 
 
 def has_second_host(snapshot: Snapshot) -> bool:
@@ -61,9 +61,12 @@ def lacks(snapshot: Snapshot, namespace: str) -> Iterator[Lack]:
         volume = claims.volume_of(claim, snapshot)
         if volume is not None and volume.node():
             others = (node for node in snapshot.list(Node) if node.key.name != volume.node())
-            has_host = any(replicas.may_choose(node, namespace, snapshot) for node in others)
             obstacle = replicas.why_unsupported(volume, snapshot)
-            yield Lack(claim, volume.node(), obstacle or ("" if has_host else ONLY_PART_TIME))
+            if obstacle or any(replicas.may_choose(node, namespace, snapshot) for node in others):
+                yield Lack(claim, volume.node(), obstacle)
+            else:
+                obstacle = "all other hosts are part-time hosts"
+                yield Lack(claim, volume.node(), obstacle, needs_consent=True)
 
 
 def bare_namespaces(snapshot: Snapshot, namespace: str | None = None) -> list[str]:

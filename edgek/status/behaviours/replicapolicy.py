@@ -31,7 +31,7 @@ def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Settled:
         if lack.obstacle:
             waive = edgek("data", "--waive", key.name, *namespace_words(key))
             steps = [Step("accept that with", waive)]
-            if lack.obstacle == replica_policy.ONLY_PART_TIME:
+            if lack.needs_consent:
                 steps.insert(0, Step("let one keep it with", edgek("protect", "--replicas")))
             return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=tuple(steps))
         if replicas.is_lost(lack.node, snapshot):
