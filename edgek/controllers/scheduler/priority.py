@@ -9,15 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.job import Job, order_in
+from edgek.api.kinds.job import COMPLETION_INDEX, Job, order_in
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.priority import PriorityClass
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition import home
+from edgek.controllers.runtime.writes import number_in
 
-Rank = tuple[int, bool, float, int, tuple[ObjectKey, ...]]  # The lowest goes first.
+Rank = tuple[int, bool, float, int, ObjectKey, int, str]  # The lowest goes first.
 
 SCHEDULED = "PodScheduled"
 QUEUED = "Queue"  # the obstacle of a pod that leaves a host to earlier ones
@@ -57,15 +58,16 @@ def is_missing(pod: Pod, snapshot: Snapshot) -> bool:
 
 
 def rank(pod: Pod, priority: int, snapshot: Snapshot) -> Rank:
-    """A Job's pod has the age of its Job, so a retry keeps its place."""
+    """A Job's pod has the age of its Job, so a retry keeps its place. Its index comes next."""
     if is_of_job(pod):
-        return rank_of_job(workload_of(pod, snapshot) or pod, priority, pod.key)
-    return -priority, False, podstate.created_at(pod), 0, (pod.key,)
+        index = number_in(pod, COMPLETION_INDEX) or 0
+        return rank_of_job(workload_of(pod, snapshot) or pod, priority, index, pod.key.name)
+    return -priority, False, podstate.created_at(pod), 0, pod.key, 0, ""
 
 
-def rank_of_job(job: Object, priority: int, *pod: ObjectKey) -> Rank:
+def rank_of_job(job: Object, priority: int, index: int = 0, pod: str = "") -> Rank:
     number = order_in(job.metadata.annotations)
-    return -priority, True, podstate.created_at(job), number, (job.key, *pod)
+    return -priority, True, podstate.created_at(job), number, job.key, index, pod
 
 
 def is_of_job(pod: Pod) -> bool:

@@ -90,8 +90,11 @@ class Queue:
             like = next((turn for other, turn in known if other == shape), None)
             hosts = like.hosts if like else self._hosts(pod)
             has_requests = like.takes_room if like else takes_room(pod)
-            follows = (like or hosts <= kept) if has_requests else like and refusal_of(like.pod)
-            is_behind = bool(hosts and follows)
+            if has_requests:
+                follows = like is not None or hosts <= kept
+            else:
+                follows = like is not None and refusal_of(like.pod) is not None
+            is_behind = bool(hosts) and follows
             reserves, its_shape = self._reserves(pod, hosts - kept), like.shape if like else number
             turn = Turn(pod, its_rank, its_shape, hosts, reserves, has_requests, is_behind)
             if like is None:

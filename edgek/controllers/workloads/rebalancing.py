@@ -81,8 +81,9 @@ def wish(workload: Workload, snapshot: Snapshot) -> bool | None:
 def is_automatic(workload: Workload, node: str, others: Sequence[Pod], snapshot: Snapshot) -> bool:
     """Return whether a pod moves to the node without a command, beside these of its workload."""
     wished, marked = wish(workload, snapshot), part_time.hosts(snapshot)
-    is_first = all(pod.spec.node_name in marked for pod in others)
-    return node in marked or is_first if wished is None else wished
+    if wished is not None:
+        return wished
+    return node in marked or all(pod.spec.node_name in marked for pod in others)
 
 
 def workloads(snapshot: Snapshot, namespace: str | None = None) -> list[Workload]:

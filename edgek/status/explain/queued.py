@@ -80,7 +80,10 @@ def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     jobs = counted(len(queue.places), "Job")
     left_s = None if progress.must_end else progress.moved_at + STILL_S - now
     if left_s is None or left_s > 0:
-        reason = f"waits its turn in a queue of {jobs}"
+        reason, job = f"waits its turn in a queue of {jobs}", workload_of(pod, snapshot)
+        if isinstance(job, Job) and job.status.ready:
+            running = counted(job.status.ready, "pod")
+            reason = f"the Job runs {running}, and its next one {reason}"
         return Settled(SETTLING, reason, waited_s, changes_in_s=left_s, topic=QUEUE)
     reason = f"the queue of {jobs} stands still: no Job has started or ended on {where} for an hour"
     remedy = f"wait if they need that long; otherwise {_MAKE_ROOM}"

@@ -350,3 +350,13 @@ def test_a_pod_whose_own_claim_is_missing_does_not_decide_for_the_next(bench):
     bench.apply(json.dumps(pod("a", volumes=volumes)))
     found = Queue(bench.snapshot).turns
     assert {key.name: turn.hosts for key, turn in found.items()} == {"a": set(), "b": {"n1"}}
+
+
+def test_a_sweep_starts_in_the_order_of_its_indexes_and_says_that_it_runs(bench):
+    sweep = job("fit", "500m")
+    sweep["spec"] |= {"completionMode": "Indexed", "completions": 12, "parallelism": 12}
+    submit(bench, sweep)
+    started = (pod for pod in bench.live() if pod.spec.node_name)
+    assert sorted(pod.key.name.split("-")[1] for pod in started) == ["0", "1", "2", "3"]
+    (cause,) = causes(bench)
+    assert "the Job runs 4 pods, and its next one waits its turn" in cause.reason
