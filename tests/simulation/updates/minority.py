@@ -66,8 +66,8 @@ class LabWorld(PointWorld):
         agent.pump()
         return id
 
-    def apply_page(self, agent: Agent, image: str) -> None:
-        self.hosts[PAGE] = SERVER
+    def apply_page(self, agent: Agent, image: str, host: str = SERVER) -> None:
+        self.hosts[PAGE] = host
         doc = manifests.deployment(PAGE, PAGE, image)
         doc["spec"]["template"]["spec"]["volumes"] = []
         self.operators.apply(agent, self._placed(doc))
@@ -120,7 +120,9 @@ def nothing(world: LabWorld, bench: Agent) -> None:
 def failover(world: LabWorld, bench: Agent) -> None:
     """A person says that the server is off, so the benches take its pins away."""
     member = bench.snapshot.get(Member, "", SERVER)
-    bench.commit(*edit(member, with_annotations(member, {SWITCHED_OFF: "true"})), who="person")
+    off = with_annotations(member, {SWITCHED_OFF: member.spec.node_id})
+    bench.commit(*edit(member, off), who="person")
+    world.await_(lambda: SERVER in bench.snapshot.presence.off, "the server does not count as off")
 
 
 def new_replica(world: LabWorld, bench: Agent) -> None:
@@ -160,6 +162,25 @@ def both_sides(world: LabWorld, meanwhile: Callable) -> None:
     world.net.run(4 * STARTING_S)
     world.await_running(SECOND)
     expect(written <= world.data.present(), "writes are gone after the sides have met")
+
+
+def removed_server(world: LabWorld) -> None:
+    """An edit waits for the dead server even after a failover, and its removal ends that wait."""
+    bench = world.machines[BENCHES[0]].agent
+    world.apply_page(world.server.agent, "sound:0", bench.name)
+    world.net.run(2 * STARTING_S)
+    world.stop(world.server, power=True)
+    world.net.run(40.0)
+    failover(world, bench)
+    world.apply_page(bench, "sound:1", bench.name)
+    world.net.run(2 * STARTING_S)
+    attempt = groups.current(PROJECT, "images", bench.snapshot)
+    remedy = next(group_waits.waits(attempt, bench.snapshot)).remedy
+    expect(f"node remove {SERVER}" in remedy and "failover" not in remedy, f"it says {remedy}")
+    world.remove(world.server, bench)
+    world.net.run(3 * STARTING_S)
+    images = {pod.spec.containers[0].image for pod in bench.snapshot.on_node(bench.name)}
+    expect("sound:1" in images, f"{images} run after the removal")
 
 
 def older_bench(world: LabWorld) -> None:

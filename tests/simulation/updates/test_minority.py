@@ -52,3 +52,8 @@ def test_the_checker_finds_a_majority_that_skips_the_server(monkeypatch):
 def test_the_wait_remains(trial):
     for seed in seeds(1):
         assert minority.run(seed, trial) == "", seed
+
+
+def test_an_edit_goes_on_once_the_dead_server_is_removed():
+    for seed in seeds(1):
+        assert minority.run(seed, minority.removed_server) == "", seed

@@ -143,6 +143,8 @@ def unreachable(node: str, namespace: str, snapshot: Snapshot) -> Wait:
     name = node.lstrip("-")  # It may come from an edited record.
     failover = Step("go on without it with", edgek("node", "failover", name))
     remove = Step("then run", edgek("node", "remove", name), condition="if it is gone for good")
+    if node in snapshot.presence.off:  # The failover has been done, and has not ended this wait.
+        return Wait(awaited, (Step("bring it back"), evolve(remove, sentence="run")))
     return Wait(awaited, (Step("bring it back"), failover, remove))
 
 

@@ -289,11 +289,12 @@ def is_best_effort(attempt: Attempt, snapshot: Snapshot) -> bool:
 
 
 def skipped_hosts(attempt: Attempt, snapshot: Snapshot) -> set[str]:
-    """Return the unreachable nodes that a best-effort update does not wait for.
+    """Return the unreachable and removed nodes that a best-effort update does not wait for.
 
     It skips none if a changed member has its data there, since that member could not start, or if
     one of them may be leading the project itself."""
-    away = set(snapshot.presence.away)
+    data = filter(None, (volume.node() for volume in attempt.volumes(snapshot).values()))
+    away = {*snapshot.presence.away, *(node for node in data if not snapshot.get(Node, "", node))}
     if not (away and is_best_effort(attempt, snapshot)):
         return set()
     needed = {at.node for part in attempt.changed() for at in places.of(snapshot, part.workload)}

@@ -6,8 +6,8 @@ That one leaves out as little as it can, and no failure rewinds it (`rewind_limi
 Without room, an edit leaves out the largest sub-folders that hold no database, or else the largest
 claims, while any other update checks again every two minutes. If a snapshot fails, an edit leaves
 out that host's claims, and any other update ends until it is retried. An edit waits a minute for an
-unreachable host with claims, and without limit if that host leads the update or has a changed
-service's data.
+unreachable host with claims, and without limit if that host leads the update, may be leading the
+project (`sole_host.py`) or has a changed service's data.
 """
 
 from __future__ import annotations

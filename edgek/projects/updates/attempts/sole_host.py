@@ -36,13 +36,16 @@ def candidates(namespace: str, snapshot: Snapshot) -> list[str]:
 def may_lead(namespace: str, snapshot: Snapshot) -> bool:
     """Return whether the project is on one host, and needs none that is unreachable from here."""
     data, away = _data(namespace, snapshot), snapshot.presence.away
-    if len(data) != 1 or data != {(host, host) for host in candidates(namespace, snapshot)}:
+    if len(data) != 1:
+        return False
+    host, pin = data.pop()
+    if host != pin or host in away or host not in candidates(namespace, snapshot):
         return False
     own = (home.holder_of(it, snapshot) for it in snapshot.list(PersistentVolumeClaim, namespace))
     if snapshot.has(VolumeReplica, namespace) or any(home.may_be_stale(it, snapshot) for it in own):
         return False
     pods = (pod for pod in snapshot.list(Pod, namespace) if not podstate.is_terminal(pod))
-    return away.keys().isdisjoint({*data.pop(), *(pod.spec.node_name for pod in pods)})
+    return not any(pod.spec.node_name in away for pod in pods)
 
 
 def _data(namespace: str, snapshot: Snapshot) -> set[tuple[str, str | None]]:
