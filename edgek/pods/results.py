@@ -20,7 +20,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
 from edgek.api.pod import Pod, PodStatus
 from edgek.controllers.jobs.pods import has_worked
-from edgek.errors import EdgekError
+from edgek.errors import EdgekError, Unavailable
 from edgek.host.mounts.prepare import empty_dir
 from edgek.pods import results_copy
 from edgek.pods.dependencies import Dependencies
@@ -34,6 +34,7 @@ log = logging.getLogger(__name__)
 SYNC_AFTER_S = 1.0  # Most results have arrived by then, which saves the sync.
 RETRY_S, RETRY_MAX_S = 0.5, 30.0
 RESUMED_S = 30.0  # An attempt that has lasted this long is past the last one's obstacle.
+ACCEPTED_S = 3.0  # So is one that the claim's host has been receiving for this long.
 _TARGET = "sandbox results"  # While it is busy, the plan removes none of the pod's files.
 _COPYING = Condition(type=results.COPIED, status="False", reason=results.COPYING)
 
@@ -124,14 +125,18 @@ class ResultsCopy:
 
     async def _attempt(self, folder: str) -> bool:
         self._state.busy.add(_TARGET)
+        accepted = trio.Event()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._show_resumed)
+            nursery.start_soon(self._show_resumed, accepted)
             try:
-                await results_copy.copy(self._state, self._deps, folder)
+                await results_copy.copy(self._state, self._deps, folder, accepted.set)
                 return True
+            except results.NoRoom as error:
+                self._show(results.NO_ROOM, str(error))
+            except Unavailable as error:  # Its hint is to try again, which needs no user here.
+                self._show(results.WAITING, error.message)
             except EdgekError as error:
-                is_full = isinstance(error, results.NoRoom)
-                self._show(results.NO_ROOM if is_full else results.WAITING, str(error))
+                self._show(results.WAITING, str(error))
             except Exception as error:  # A bug holds up this pod, and not the agent.
                 log.exception("podman.results_broke pod=%s", self._state.key)
                 self._show(results.WAITING, f"{type(error).__name__}: {error}")
@@ -141,8 +146,10 @@ class ResultsCopy:
                 self._context.wake()
         return False
 
-    async def _show_resumed(self) -> None:
-        await trio.sleep(RESUMED_S)
+    async def _show_resumed(self, accepted: trio.Event) -> None:
+        with trio.move_on_after(RESUMED_S):
+            await accepted.wait()
+            await trio.sleep(ACCEPTED_S)
         self._show(results.COPYING)
 
     def _show(self, reason: str, message: str | None = None, status: str = "False") -> None:

@@ -79,7 +79,7 @@ def await_retention(request: Request) -> Request:
 
 
 def check_results(request: Request) -> Request:
-    """Refuse a host's folder as the claim for a Job's results."""
+    """Refuse a host's folder as the claim for results, and for a new Job a deleted claim."""
     if request.key.kind not in ("Job", "CronJob") or request.by_controller or request.delete:
         return request
     spec, at = request.doc.get("spec", {}), "spec.template.spec.results.claimName"
@@ -88,11 +88,16 @@ def check_results(request: Request) -> Request:
     if not (name := spec.get("template", {}).get("spec", {}).get("results", {}).get("claimName")):
         return request
     claim = request.view.find(ObjectKey(PersistentVolumeClaim.KIND, request.key.namespace, name))
-    if isinstance(claim, PersistentVolumeClaim) and claim.folder():
+    if not isinstance(claim, PersistentVolumeClaim):
+        return request
+    if claim.folder():
         message = f"the claim {name} is a folder of a host, which takes no results"
-        hint = "name another claim, which is created if it is missing"
-        raise Denied(f"{request.operation} {request.key}: {message}", FieldError(at, message, hint))
-    return request
+    elif claim.metadata.deletion_timestamp and request.old is None:
+        message = f"the claim {name} is being deleted, and the results would go with it"
+    else:
+        return request
+    hint = "name another claim, which is created if it is missing"
+    raise Denied(f"{request.operation} {request.key}: {message}", FieldError(at, message, hint))
 
 
 def _keep(request: Request, stored: Mapping[str, str], names: tuple[str, ...]) -> Request:

@@ -51,7 +51,12 @@ class Results:
         self._receiving: dict[str, int] = {}  # the bytes that each copy needs, by its pod's uid
 
     async def send(
-        self, pod: Pod, folder: str, source: str, logs: Mapping[str, AsyncIterable[bytes]]
+        self,
+        pod: Pod,
+        folder: str,
+        source: str,
+        logs: Mapping[str, AsyncIterable[bytes]],
+        on_accepted: Callable[[], None] = lambda: None,
     ) -> str:
         """Try once to copy the directory `source`, which may be "", and each container's log.
         Return the names of what is skipped, once `folder` is whole and synced in the claim."""
@@ -76,11 +81,16 @@ class Results:
                 offer = {"results": VERSION, "size": found["size"]}
                 offer |= {"namespace": pod.key.namespace, "pod": pod.key.name}
                 offer |= {"uid": pod.metadata.uid, "folder": folder, "volume": volume.key.name}
+
+                def arriving() -> None:
+                    on_accepted()
+                    progress()
+
                 if node == self._me:
-                    await self._receive(offer, node, worker, progress)
+                    await self._receive(offer, node, worker, arriving)
                 else:
                     async with self._copies.connect(offer, node) as receiver:
-                        await self._relay(worker, receiver, node, progress)
+                        await self._relay(worker, receiver, node, arriving)
         if self._volume_of(pod).key != volume.key:  # Its node may not have heard of a failover.
             raise Conflict("the claim was switched to another volume during the copy")
         return str(found["skipped"])
@@ -185,9 +195,8 @@ class Results:
         if pod is None or pod.metadata.uid != offer["uid"] or not _may_send(pod):
             raise Conflict(f"node {self._me} knows of no such pod with results to copy")
         folders = (results.pod_folder(pod), results.pod_folder(pod, succeeded=False))
-        is_plain = [part not in ("", ".", "..") for part in offer["folder"].split("/")] == [
-            True
-        ] * 2
+        names = offer["folder"].split("/")
+        is_plain = len(names) == 2 and {"", ".", ".."}.isdisjoint(names)
         if pod.spec.node_name != node or offer["folder"] not in folders or not is_plain:
             raise Conflict(f"these are not the results of a pod on node {node}")
         volume = self._volume_of(pod)

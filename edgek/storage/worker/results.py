@@ -180,12 +180,15 @@ class Receiver:
             os.fsync(self._top)
 
     def _is_published(self) -> bool:
-        with suppress(FileNotFoundError), ExitStack() as stack:
-            fd = self._top
-            for name in self._job["folder"].split("/"):
-                fd = stack.enter_context(opened(name, _DIRECTORY, fd))
-            return bool(os.listdir(fd))
-        return False
+        parent, name = self._job["folder"].split("/")
+        try:
+            with opened(parent, _DIRECTORY, self._top) as job, opened(name, _DIRECTORY, job) as fd:
+                return bool(os.listdir(fd))
+        except FileNotFoundError:
+            return False
+        except NotADirectoryError:
+            problem = f"a file or a link is in the way of their folder {parent}/{name}"
+            raise Failed(f"{problem}; remove it with `edgek volume rm`", "") from None
 
     def _held_bytes(self) -> int:
         """Return the room that an earlier attempt has taken."""

@@ -12,16 +12,17 @@ from edgek.errors import Unavailable
 from edgek.host.mounts.prepare import empty_dir
 from edgek.host.runtime.model import Phase
 from edgek.pods import results_copy
+from edgek.pods.results import RESUMED_S
 from edgek.util import atomic
 from tests.support.pods.podman_rig import IMAGE, Rig, pod_document
 
 
 class Claim:
     def __init__(self):
-        self.refusal = Unavailable("its host is off")
+        self.refusal = Unavailable("its host is off", hint="try again")
         self.folders = []
 
-    async def copy(self, state, deps, folder):
+    async def copy(self, state, deps, folder, on_accepted):
         assert not state.running_ids()
         assert empty_dir(deps.config, state.uid, "out").is_dir()
         await trio.lowlevel.checkpoint()
@@ -80,6 +81,7 @@ async def test_a_pod_runs_until_its_results_have_arrived(
     rig.runtime.finish(rig.runtime.find("main").id, code)
     await until_recorded(rig)
     assert (rig.status("fit").phase, reason(rig)) == ("Running", "Waiting")
+    assert results.pending_copy(rig.pod("fit")).message == "its host is off"
     claim.refusal = results.NoRoom("the disk is full")
     await rig.until(lambda: reason(rig) == "NoRoom")
     claim.refusal = None
@@ -87,6 +89,25 @@ async def test_a_pod_runs_until_its_results_have_arrived(
     assert claim.folders == [results.copied_to(rig.pod("fit"))] == [folder]
     files = empty_dir(rig.config, rig.pod("fit").metadata.uid, "out")
     await rig.until(lambda: not files.exists())
+
+
+async def test_a_full_disk_is_no_longer_told_once_the_files_arrive(
+    tmp_path, nursery, autojump_clock, claim, monkeypatch
+):
+    accepted_at = []
+
+    async def copy(state, deps, folder, on_accepted):
+        accepted_at.append(trio.current_time())
+        on_accepted()
+        await trio.sleep_forever()
+
+    claim.refusal = results.NoRoom("the disk is full")
+    rig = await started(tmp_path, nursery)
+    rig.runtime.finish(rig.runtime.find("main").id)
+    await until_recorded(rig)
+    monkeypatch.setattr(results_copy, "copy", copy)
+    await rig.until(lambda: reason(rig) == "Copying")
+    assert trio.current_time() - accepted_at[0] < RESUMED_S / 2
 
 
 @pytest.mark.parametrize("restart", ["Never", "OnFailure"])
@@ -150,7 +171,7 @@ async def test_a_deletion_ends_the_copy_before_it_removes_the_files(
 ):
     had_files = []
 
-    async def copy(state, deps, folder):
+    async def copy(state, deps, folder, on_accepted):
         try:
             await trio.sleep_forever()
         finally:

@@ -108,6 +108,18 @@ async def test_not_even_an_administrator_sends_results_to_a_hosts_folder(kind):
         await it.refuses("", sending_to("data", kind), "is a folder of a host")
 
 
+async def test_a_claim_that_is_being_deleted_refuses_the_results_of_new_jobs():
+    async with cluster() as it:
+        held = {"finalizers": ["kubernetes.io/pvc-protection"]}
+        claim, old = doc("PersistentVolumeClaim", "data", meta=held, spec=SIZE), sending_to("data")
+        old["metadata"]["name"] = "old"
+        await it.put(claim, old)
+        await it.ask("", "DELETE", path(claim))
+        await it.refuses("", sending_to("data"), "the results would go with it")
+        old["spec"]["suspend"] = True
+        await it.put(old)
+
+
 async def test_a_deletion_and_an_eviction_say_which_results_they_discard():
     async with cluster() as it:
         job = (await it.create("", sending_to("results"))).json()

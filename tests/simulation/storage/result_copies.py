@@ -122,7 +122,7 @@ class ResultCopies:
         while (now := agent.snapshot.find(pod.key)) and not podstate.is_deleting(now):
             try:
                 if not self.is_held:
-                    await results_copy.copy(SimpleNamespace(pod=pod), deps, folder)
+                    await results_copy.copy(SimpleNamespace(pod=pod), deps, folder, lambda: None)
                     self._note_arrival(agent, pod, folder)
                     outcome = Condition(type=results.COPIED, status="True", reason=phase)
                     break

@@ -243,6 +243,14 @@ def test_nothing_is_written_through_a_link_that_another_pod_plants(copy, tmp_pat
         assert tree(copy.folder) == tree(copy.source) | LOG
 
 
+def test_a_link_in_the_place_of_the_folder_is_named_with_its_remedy(copy, tmp_path):
+    copy.folder.parent.symlink_to(tmp_path / "outside")
+
+    assert not copy.run()
+
+    assert copy.failure["message"].endswith("folder fit/0; remove it with `edgek volume rm`")
+
+
 def test_nothing_is_written_through_a_hard_link(copy):
     write(copy, "result", MB)
     assert not copy.run(at(1, cut))
