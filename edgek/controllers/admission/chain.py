@@ -291,6 +291,7 @@ class Refusal:
 
     message: str
     quota: str = ""  # the name of the ResourceQuota that it would exceed
+    claim: ObjectKey | None = None  # It is being deleted, and nothing may be written to it.
 
 
 def sample_pod(workload: Workload) -> Pod:

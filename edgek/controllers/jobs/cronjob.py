@@ -21,6 +21,7 @@ from attrs import evolve
 
 from edgek.api.kinds.cronjob import CronJob, CronJobStatus
 from edgek.api.kinds.job import Job, with_defaults
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta, ObjectReference
@@ -56,6 +57,7 @@ def make(me: str, suitable: SuitableNodes) -> Controller:
         CronJob: lambda cron, _: (cron.key,),
         Job: _keys_of_job,
         ResourceQuota: in_namespace(CronJob),
+        PersistentVolumeClaim: in_namespace(CronJob),
         **home.watches(CronJob),
     }
     return Controller(name="cronjob", reconcile=reconcile, watches=watches)
@@ -73,7 +75,12 @@ def running(cron: CronJob, snapshot: Snapshot) -> list[Job]:
 
 
 def refusal(cron: CronJob, snapshot: Snapshot) -> chain.Refusal | None:
-    """Return why a quota has no room for another Job, or None."""
+    """Return why another Job may not be created, or None."""
+    if results := cron.spec.job_template.spec.template.spec.results:
+        claim = snapshot.get(PersistentVolumeClaim, cron.key.namespace, results.claim_name)
+        if claim is not None and claim.metadata.deletion_timestamp:
+            message = f"the claim {claim.key.name} is being deleted, and the results would go too"
+            return chain.Refusal(message, claim=claim.key)
     meta = ObjectMeta(name=cron.metadata.name, namespace=cron.metadata.namespace)
     return chain.Room(snapshot).take(Job(metadata=meta))
 

@@ -64,7 +64,11 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
     try:
         is_due = cron.times().latest(CronRecord.of(cron).handled_at(now), now) is not None
         if is_due and not cron.spec.suspend and (why := controller.refusal(cron, snapshot)):
-            return refused(cron.key, f"FailedCreate: {why.message}", why.quota, since_s)
+            reason = f"FailedCreate: {why.message}"
+            if why.claim:
+                step = "fetch the claim's files, and delete the earlier Jobs, whose pods keep it"
+                return Settled(UNSETTLED, reason, since_s, remedy=step, causes=(why.claim,))
+            return refused(cron.key, reason, why.quota, since_s)
         return Settled(SETTLED, _next_run(cron, now), since_s)
     except ValueError:
         reason = f"this host does not know the time zone {cron.spec.time_zone}"

@@ -9,6 +9,7 @@ from attrs import evolve
 from edgek.api import results
 from edgek.api.core import Node
 from edgek.api.decoding import decode
+from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
@@ -214,3 +215,21 @@ def test_a_cron_job_replaces_no_run_that_copies():
     assert len(runs(bench)) == 1
     arrives(bench, pod)
     assert len(runs(bench)) == 2
+
+
+def test_a_cron_job_starts_no_run_until_its_deleted_claim_is_gone():
+    doc = cron_doc()
+    doc["spec"]["jobTemplate"]["spec"] = results_doc()["spec"]
+    start(bench := Bench(), doc)
+    bench.advance(HOUR)
+    bench.run_all()
+    arrives(bench, active(bench)[0])
+    bench.delete(PersistentVolumeClaim, "results")
+    bench.advance(HOUR)
+    assert not active(bench)
+    verdict = settled(bench.snapshot.list(CronJob)[0], bench.snapshot, bench.now)
+    assert (verdict.state, verdict.causes) == ("Unsettled", (claim_of(bench).key,))
+    bench.delete(Job, bench.snapshot.list(Job)[0].key.name)
+    bench.run_all()
+    assert len(active(bench)) == 1
+    assert claim_of(bench).metadata.deletion_timestamp is None
