@@ -1,6 +1,6 @@
 #!/bin/sh
 # The first process of a rig, in its new namespaces: mounts the file systems and becomes systemd.
-# Usage: boot.sh DISK SYSTEM IMAGES
+# Usage: boot.sh DISK SYSTEM IMAGES [MEMINFO]
 set -eu
 [ $$ = 1 ] || { echo "boot.sh is started by scripts/rig, in namespaces of its own" >&2; exit 2; }
 cd "$1"
@@ -37,6 +37,7 @@ mkdir run/rig/proc
 mount -t proc proc run/rig/proc
 cat proc/sys/kernel/random/uuid > run/rig/boot_id
 mount --bind run/rig/boot_id proc/sys/kernel/random/boot_id
+[ $# = 3 ] || mount --bind -o ro "$4" proc/meminfo
 
 mount -t tmpfs -o mode=755 tmpfs dev
 mkdir dev/pts dev/shm dev/net

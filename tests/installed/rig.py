@@ -19,6 +19,8 @@ from functools import partial
 from pathlib import Path
 
 from tests.installed import bare, cache
+from tests.installed.board import Board
+from tests.installed.board import lacking as lacking_for_limits
 from tests.installed.cache import RigError, sh
 from tests.support import privileges
 from tests.support.paths import ROOT
@@ -62,6 +64,13 @@ def lacking() -> str:
     return "" if _cgroups() else "a rig needs a mounted cgroup2 file system"
 
 
+def lacking_for_board() -> str:
+    """Why this machine cannot run a rig with the limits of a small board, or nothing."""
+    if reason := lacking() or lacking_for_limits():
+        return reason
+    return f"a board needs a disk of its own: {reason}" if (reason := disks.lacking()) else ""
+
+
 def _cgroups() -> Path | None:
     mounts = (line.split() for line in Path("/proc/mounts").read_text().splitlines())
     return next((Path(mount[1]) for mount in mounts if mount[2] == "cgroup2"), None)
@@ -73,9 +82,10 @@ def _checked(name: str) -> str:
     return name
 
 
-def _joining(cgroup: Path) -> list[str]:
-    """The start of a command line that runs the rest in `cgroup`."""
-    return ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', str(cgroup)]
+def _joining(*cgroups: Path) -> list[str]:
+    """The start of a command line that runs the rest in these cgroups."""
+    join = 'echo $$ > "$0/cgroup.procs" && exec "$@"'
+    return [word for cgroup in cgroups for word in ("sh", "-c", join, str(cgroup))]
 
 
 def _plugs() -> list[dict[str, str]]:
@@ -91,6 +101,7 @@ class Rig:
         self.disk = disks.Disk(self.folder / "disk", self.folder / "disk.ext4")
         self.netns = f"edgek-rig.{name}"
         self.cgroup = (_cgroups() or Path("/sys/fs/cgroup")) / self.netns
+        self.board = Board(self.folder)
 
     @property
     def address(self) -> str:
@@ -111,11 +122,13 @@ class Rig:
         docker: bool = False,
         debian: int = 0,
         ssh: bool = False,
+        board: bool = False,
     ) -> None:
         """Make it and boot it, with the wheels of edgek's dependencies in /opt/wheels.
 
-        With `debian`, 12 or 13, it is a bare system of that version, as bare.py describes."""
-        if reason := lacking():
+        With `debian`, 12 or 13, it is a bare system of that version, as bare.py describes. With
+        `board`, it has the limits in board.py until `down`."""
+        if reason := lacking_for_board() if board else lacking():
             raise RigError(reason)
         if self.folder.exists():
             raise RigError(f"the rig {self.name} exists: run scripts/rig down --name {self.name}")
@@ -129,6 +142,8 @@ class Rig:
         self.folder.mkdir()
         try:
             (self.folder / "system").symlink_to(system)
+            if board:
+                self.board.choose_groups(self.netns)
             if not disks.lacking():
                 self.disk.create()
             self._write_files(system, _checked(hostname or self.name))
@@ -213,16 +228,21 @@ class Rig:
         sh("ip", "-n", self.netns, "-batch", "-", input=inside)
 
     def _start(self, system: Path, images: Path) -> None:
+        if limits := self.board.groups_to_join():
+            self.board.limit(self.disk.place)
+        meminfo = [self.board.meminfo] if limits else []
         self.cgroup.mkdir()
         log = self.folder / "boot.log"
         with log.open("w") as output:
             subprocess.run(
-                [*_joining(self.cgroup), "setsid", "--fork", "nsenter",
+                [*_joining(self.cgroup, *limits), "setsid", "--fork", "nsenter",
                  f"--net=/run/netns/{self.netns}", "unshare", "--mount", "--pid", "--uts", "--ipc",
                  "--cgroup", "--fork", "--kill-child", Path(__file__).with_name("boot.sh"),
-                 self.disk.place, system, images],
+                 self.disk.place, system, images, *meminfo],
                 stdin=subprocess.DEVNULL, stdout=output, stderr=output, check=True,
             )  # fmt: skip
+            if limits:
+                self.board.report_memory(self.cgroup, output)
         deadline = time.monotonic() + BOOT_TIMEOUT_S
         while time.monotonic() < deadline:
             time.sleep(0.2)
@@ -261,7 +281,8 @@ class Rig:
             raise RigError(f"the rig {self.name} is off: run scripts/rig boot --name {self.name}")
         enter = ["nsenter", "--target", init, "--all", "env", "-i", "-C", "/root", *ENVIRONMENT]
         terminal = f"TERM={os.environ.get('TERM', 'dumb')}"
-        return [*_joining(self.cgroup / "init.scope"), *enter, terminal, *argv]
+        cgroups = self.cgroup / "init.scope", *self.board.groups_to_join()
+        return [*_joining(*cgroups), *enter, terminal, *argv]
 
     def require_existence(self) -> None:
         if not (self.folder / "system").exists():
@@ -294,6 +315,7 @@ class Rig:
         self.require_existence()
         if self.has_processes():
             raise RigError(f"the rig {self.name} is running, and only one that is off can boot")
+        self.board.groups_to_join()  # It refuses before anything has changed.
         if self.cgroup.exists():  # It has shut down by itself, and left its network as it was.
             self.cut_power()
         elif self.disk.image.exists() and not self.disk.is_mounted():  # This machine has booted.
@@ -307,6 +329,7 @@ class Rig:
         self._unplug()
         self._give_up_address()
         self.disk.remove()
+        self.board.remove()
         sh("rm", "-rf", "--one-file-system", self.folder)
 
     def cut_power(self) -> None:
