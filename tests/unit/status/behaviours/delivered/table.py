@@ -28,8 +28,8 @@ kinds of issuer have the same checks.
 NOT_CHECKED = """
 ## What is not checked
 
-edgek judges by what it can know without sending traffic of its own. So an application that runs but
-gives wrong answers is Settled, unless one of its probes notices that.
+edgek tests the network between hosts, but sends no requests of its own to an application. So one
+that runs but gives wrong answers is Settled, unless one of its probes notices that.
 
 What you may have intended is no fault. That covers a workload that is scaled to zero, a paused
 autoscaler, a Service without pods to which nothing routes, and an Ingress of another controller.
