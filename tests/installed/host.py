@@ -44,7 +44,7 @@ class Host(Rig):
 
     def shut_down(self) -> None:
         self.attempt("systemctl poweroff")
-        until(lambda: not self._init(), "the shutdown", PATIENCE_S)
+        until(lambda: not self.has_processes(), "the shutdown", PATIENCE_S)
         self.sync()  # In a container, systemd leaves this to the machine.
 
     def reboot(self) -> None:

@@ -296,7 +296,8 @@ def undo_a_move_that_was_confirmed(database: Database, home: Node, path: Path) -
     moved = database.volume(home)[1]
     until(lambda: not target.json("volume", "recover", CLAIM)["items"][0]["problem"], "it confirms")
     until(lambda: members(home)[target.name] == "dead", "the target is declared dead")
-    until(lambda: ADVICE in status(home), "status points to the command")
+    until(lambda: f"edgek why node/{target.name}" in status(home), "status points to the choices")
+    assert ADVICE in home.run("edgek", "why", f"node/{target.name}", check=False).stdout
     refused = home.run(*ADVICE.split(), "--from", "released", check=False)
     assert "--force" in refused.stderr, refused
     home.run(*ADVICE.split(), "--from", "released", "--force")
