@@ -25,9 +25,8 @@ from tests.support.network import firewalls
 from tests.support.network.nethost_child import ToldCache
 from tests.support.network.nethosts import fits, introduce, lan, meet, member, routed
 from tests.support.network.netns import Echo, Namespace, skip_unless_possible
+from tests.support.network.policies import grouped, policy
 from tests.support.polling import until
-from tests.unit.network.policy.test_compiler import policy
-from tests.unit.network.test_multicast import grouped
 
 pytestmark = pytest.mark.netns
 GROUP, BROADCAST, PORT = "239.255.0.1", "255.255.255.255", 7400

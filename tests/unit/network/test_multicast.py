@@ -20,14 +20,9 @@ from edgek.network.nftables.expressions import UDP, Compare, Jump, Load
 from edgek.network.policy.compiler import Guard
 from edgek.status.behaviours.pod import _multicast
 from tests.support.network.nethost_child import ToldCache
-from tests.unit.network.policy.test_compiler import NAMESPACES, GuardedTable, pod, policy
+from tests.support.network.policies import NAMESPACES, GuardedTable, grouped, pod, policy
 
 GATEWAYS = {f"n{n}": f"10.42.{n}.1" for n in (1, 2, 3)}
-
-
-def grouped(number, node, *networks, namespace="d"):
-    labels = {f"network.edgek.dev/{name}": "true" for name in networks}
-    return pod(f"p{number}", f"10.42.{node[1]}.{number}", namespace, node, **labels)
 
 
 def guard_of(*policies):
