@@ -110,7 +110,9 @@ def _await_pods(client: Client, namespace: str, target: Target) -> None:
 
     if target.kind.name == "Job" and not has_begun():
         sys.stderr.write(f"Waiting for the Job to start. See: edgek why {target.at(namespace)}\n")
-        any(poll(has_begun, every_s=1))
+        for is_begun in poll(has_begun, every_s=1):
+            if is_begun:
+                return
 
 
 def _sources(

@@ -343,9 +343,10 @@ def _add_to_job(
         if completions > 1:  # Pods without a request would all start at once.
             amounts["cpu"] = "1"
     for item in (item for text in requests for item in text.split(",")):
-        name, _, amounts[name] = item.partition("=")
-        if not name or not amounts[name]:
+        name, _, amount = item.partition("=")
+        if not name or not amount:
             raise Failure(f"--requests: expected NAME=AMOUNT, got {item}", "for example: cpu=2")
+        amounts[name] = amount
     if amounts:
         container["resources"] = {"requests": amounts}
     if devices := {name: amount for name, amount in amounts.items() if "/" in name}:

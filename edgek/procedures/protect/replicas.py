@@ -70,7 +70,10 @@ def plan(client: Client, places: Sequence[DataPlace]) -> tuple[list[str], bool]:
         "boots while those are off, as after a power cut, starts no replicated project until they "
         "are on. `compose up` cannot update one either. Backups (--to) have no such cost."
     )
-    return [copying, *_address_lines(snapshot), *[warning] * on_part_time], on_part_time
+    lines = [copying, *_address_lines(snapshot)]
+    if on_part_time:
+        lines.append(warning)
+    return lines, on_part_time
 
 
 def backup_warnings(client: Client) -> list[str]:

@@ -84,8 +84,8 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Set
         return refused(job.key, why.message, why.quota, since_s)
     left_s, count = controller.rejections(controller.pods_of(job, snapshot), now)
     if left_s and count >= interrupted.OFTEN:
-        step = "find that host with `edgek get pods -A -o wide`, and make room on it"
-        return Settled(UNSETTLED, "a host keeps rejecting its pods for lack of room", remedy=step)
+        find = "find that host with `edgek get pods -A -o wide`, and make room on it"
+        return Settled(UNSETTLED, "a host keeps rejecting its pods for lack of room", remedy=find)
     reason = home.waiting(job, snapshot) or _retry(record, now) or "waiting to create pods"
     return Settled(SETTLING, reason, since_s)
 

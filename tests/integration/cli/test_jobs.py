@@ -61,7 +61,10 @@ async def report(edgek, phase, number=0):
     container["state"] = {"running": {}} if phase == "Running" else state
     if not doc["spec"].get("nodeName"):
         await store.commit([Bind(key, "n1")])
-    await store.commit([PutStatus(key, {"phase": phase, "containerStatuses": [container]})])
+    status = {"phase": phase, "containerStatuses": [container]}
+    if "results" in doc["spec"] and phase != "Running":
+        status["conditions"] = [{"type": results.COPIED, "status": "True", "reason": phase}]
+    await store.commit([PutStatus(key, status)])
 
 
 class Output:
