@@ -19,6 +19,7 @@ from typing import TextIO
 CORES = 0.5
 MEMORY_BYTES = 1 << 30
 DISK_BYTES_PER_S = 20_000_000
+READ_AHEAD_KIB = 128  # This is usual for disks. A loop device may read 2.5 MiB for one page fault.
 PERIOD_US = 20_000  # With the usual 100 ms, a short command would run at full speed.
 SHARES = 65_536  # This is 64 times the default, so a busy machine still gives it its half core.
 REFRESH_S = 0.5
@@ -95,7 +96,9 @@ class Board:
         for group in self.groups_to_join():
             group.mkdir(exist_ok=True)
         device = disk.stat().st_dev
-        rate = f"{os.major(device)}:{os.minor(device)} {DISK_BYTES_PER_S}"
+        number = f"{os.major(device)}:{os.minor(device)}"
+        Path(f"/sys/dev/block/{number}/queue/read_ahead_kb").write_text(str(READ_AHEAD_KIB))
+        rate = f"{number} {DISK_BYTES_PER_S}"
         settings = {
             "cpu.cfs_period_us": PERIOD_US,
             "cpu.cfs_quota_us": int(PERIOD_US * CORES),
