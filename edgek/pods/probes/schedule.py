@@ -9,9 +9,10 @@ delays the other two until it succeeds. A container starts as live and not ready
 after a liveness or startup probe fails. An UNKNOWN result changes none of that, but is described
 in `not_run` if a further try, at least NOT_RUN_S later, still has that result.
 
-Unlike in kubelet, a startup or readiness probe is retried during its first period, after 100 ms and
-then at doubling intervals, and only the successes of these retries count. A container that listens
-after 300 ms is therefore ready in half a second instead of after `periodSeconds`.
+Unlike in kubelet, a startup or readiness probe is retried until it first succeeds, after 100 ms and
+then at intervals that double up to 2 s, and only the successes of these retries count. A container
+that listens after 300 ms is therefore ready in half a second instead of after `periodSeconds`.
+After a minute the retries end, unless the first period still lasts: then they double further.
 
 A probe that keeps a container unready is described in `failing`. That goes into the pod's status,
 so it is set late and changes seldom: a normal start, or output that varies, causes no writes.
@@ -31,6 +32,8 @@ from edgek.util.classes import define, frozen
 PERIOD_S, TIMEOUT_S, SUCCESSES, FAILURES = 10, 1, 1, 3  # Kubernetes' defaults
 EARLY_FIRST_S = 0.1
 EARLY_FACTOR = 2.0
+EARLY_PAUSE_S_MAX = 2.0
+EARLY_FOR_S = 60.0  # On a small board, a database needs several periods to start.
 # The second regular try comes up to this part of a period early, so that pods started together
 # do not stay in step for ever.
 SPREAD = 0.1
@@ -77,6 +80,7 @@ class _Track:
     regular_at: float = 0.0  # when the last regular try was due
     regular: bool = True  # the try in flight, or the next one, is a regular one
     early_s: float = EARLY_FIRST_S
+    early_until: float = 0.0
     tries: int = 0
     in_flight: bool = False
     last: Result | None = None
@@ -249,6 +253,7 @@ class Probes:
     def _begin(self, track: _Track, now: float) -> None:
         delay = float(track.probe.initial_delay_seconds or 0)
         track.next_at = max(now, self._started_at + delay)
+        track.early_until = track.next_at + EARLY_FOR_S
 
     def _schedule(self, track: _Track, now: float) -> None:
         """Set when this probe is due next."""
@@ -261,16 +266,17 @@ class Probes:
         if track.tries == 1:
             period *= 1 - SPREAD * self._rng.random()
         regular = max(now, track.regular_at + period)
-        if self._early(track) and now + track.early_s < regular:
+        if self._early(track, now) and now + track.early_s < regular:
             track.next_at, track.regular = now + track.early_s, False
-            track.early_s *= EARLY_FACTOR
+            longest_s = EARLY_PAUSE_S_MAX if now < track.early_until else inf
+            track.early_s = min(track.early_s * EARLY_FACTOR, longest_s)
         else:
             track.next_at, track.regular = regular, True
 
-    def _early(self, track: _Track) -> bool:
+    def _early(self, track: _Track, now: float) -> bool:
         return (
             track.kind is not Kind.LIVENESS
-            and track.tries == 1
+            and (track.tries == 1 or now < track.early_until)
             and not track.succeeded
             and (track.probe.success_threshold or SUCCESSES) == 1
         )

@@ -1,5 +1,6 @@
 """probes: schedule, thresholds, gating, early tries; played as a conversation in virtual time."""
 
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -87,6 +88,24 @@ def test_a_slow_starter_is_ready_soon_after_it_listens_not_a_period_later():
     p.until(30)
     assert p.ready_at < 0.8
     assert len([at for at in p.of(R) if at < 1]) <= 5
+
+
+@pytest.mark.parametrize(("period_s", "listens_s"), [(5, 5.5), (30, 13), (30, 31), (10, 52)])
+def test_a_start_within_a_minute_is_noticed_within_two_seconds(period_s, listens_s):
+    c = container(readiness=probe(period_seconds=period_s))
+    p = Played(c, lambda k, t: OK if t > listens_s else BAD).until(100)
+    assert listens_s < p.ready_at < listens_s + 2.1
+
+
+def test_a_container_that_never_gets_ready_is_probed_at_its_period_after_a_minute():
+    p = Played(container(readiness=probe(period_seconds=10)), lambda k, t: BAD).until(200)
+    late = [at for at in p.of(R) if at > 63]
+    assert [b - a for a, b in pairwise(late)] == pytest.approx([10] * 13)
+
+
+def test_a_start_after_a_minute_does_not_wait_for_the_end_of_a_long_first_period():
+    p = Played(container(readiness=probe(period_seconds=300)), lambda k, t: OK if t > 70 else BAD)
+    assert p.until(400).ready_at < 100
 
 
 def test_early_tries_never_count_as_failures():
