@@ -123,7 +123,7 @@ def test_the_advised_keep_frees_a_repository_without_room_for_a_lock(site, place
 
         print(said := await_true(advice, "the lower keep", 120))
         assert backups(host, name) == before
-        host.run("edgek patch" + said.partition("edgek patch")[2].splitlines()[0])
+        host.run("edgek patch" + said.partition("`edgek patch")[2].partition("`")[0])
         await_true(lambda: status(host, name)["phase"] == "Succeeded", "a new backup", 900)
         (point,) = backups(host, name)
         assert point not in before

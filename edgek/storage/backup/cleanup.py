@@ -154,7 +154,7 @@ class Cleanup:
                 return (
                     f"give the repository more room, or free about {binary_size(freed_bytes)} by "
                     f"deleting {count} of its {counted(len(layout.points(saved)), 'backup')} "
-                    f"for good: {lower}"
+                    f"for good with `{lower}`"
                 )
         return ""
 

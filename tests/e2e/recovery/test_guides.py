@@ -264,9 +264,10 @@ def leave_out(owner: Owner) -> None:
     (folder / "compose.yaml").write_text(yaml.safe_dump(project))
     owner.type("edgek compose up -d --wait")
     assert "folder-media" in owner.run("edgek get pvc -n blog")
+    project["services"]["app"]["x-edgek"]["data"]["/media"] = False
+    (folder / "compose.yaml").write_text(yaml.safe_dump(project))
     owner.follow("edgek annotate -n blog pvc/folder-media edgek.dev/back-up=false")
-    owner.follow("edgek data blog --waive ./media")
-    owner.type("edgek compose up -d --wait")  # It must undo neither command.
+    owner.type("edgek compose up -d --wait")  # It must not undo the command.
     owner.type("edgek protect --to /media/nas/backups")
     data, media = yaml.safe_load(owner.run("edgek data blog -o yaml"))["items"]
     assert data["lastBackup"]
