@@ -83,7 +83,7 @@ def test_a_crashing_tag_is_rolled_back_and_stays_undone(host, name):
     project.up("bad", "c")
     project.has_run("one-a one-a one-a one-c")
     project.says("its file names app:bad, which was undone")
-    project.says("apply it (edgek compose up -d)")
+    project.says("put app:one back into the Compose file, and run `edgek compose up -d`")
     project.edgek("rollout", "retry", "deploy/app")
     project.has_run("one-a one-a one-a one-c one-c")
     project.down()

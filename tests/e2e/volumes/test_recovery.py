@@ -221,7 +221,7 @@ def go_back_to_a_snapshot(database: Database, home: Node, path: Path) -> None:
 def restore_on_a_nearly_full_disk(database: Database, home: Node, path: Path) -> None:
     """The snapshot would fit, but the disk would then be so short that it empties its trash."""
     disk = path.parent
-    trash = set((disk / ".edgek" / "trash").iterdir())
+    trash = until(lambda: set((disk / ".edgek" / "trash").iterdir()), "the replaced data's trash")
     resize(disk, SMALL_DISK_BYTES)
     left = int(SHORT_SHARE * SMALL_DISK_BYTES) + (12 << 20)
     with (filler := disk / ".filler").open("wb") as file:
@@ -231,7 +231,6 @@ def restore_on_a_nearly_full_disk(database: Database, home: Node, path: Path) ->
     assert "the trash would be emptied early" in refused.stderr, refused
     assert not database.missing(home)
     assert database.volume(home) == (home, path)
-    assert trash
     assert all(entry.exists() for entry in trash)
     filler.unlink()
     resize(disk, DISK_BYTES)
