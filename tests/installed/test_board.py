@@ -21,7 +21,7 @@ from edgek.client.failure import Failure
 from edgek.host.install import sample
 from edgek.host.install.system import VENV
 from tests.installed import board, cache, reader
-from tests.installed import test_readme_project as readme
+from tests.installed import readme_project as readme
 from tests.installed.first_install import APT, assert_serves
 from tests.installed.host import Host
 from tests.installed.tours import INSTALL, Step, tours
