@@ -161,7 +161,7 @@ def of(snapshot: Snapshot, only: Object | None = None, namespace: str | None = N
         is_own = place.kind == CLAIM or place.is_of_project() or place.is_data()
         if (is_own or not read_only) and not (owner and owner.kind == Pod.KIND):
             found.append(place)
-    found = [evolve(place, waived=_is_waived(place, snapshot)) for place in found]
+    found = _each_once([evolve(place, waived=_is_waived(place, snapshot)) for place in found])
     active = [each for each in snapshot.list(BackupSchedule) if not each.spec.suspend]
     return [
         evolve(place, schedules=tuple(s.key.name for s in active if place.is_saved_by(s)))
@@ -254,6 +254,18 @@ def back_up_command(claim: ObjectKey) -> str:
 def sentence(place: Place, as_path: bool) -> str:
     how = "saved as a path, which is not crash-consistent" if as_path else "left out"
     return f"{place.title()} is {how}" + " (waived)" * place.waived
+
+
+def _each_once(found: list[Place]) -> list[Place]:
+    """A project's folder that has been waived is mounted by its path, and its earlier claim stays.
+    The two are one place, which has the claim's copies and the users of the path."""
+    waived = {(p.namespace, p.node, p.path): p for p in found if p.kind == FOLDER and p.waived}
+    others = []
+    for place in (p for p in found if not (p.kind == FOLDER and p.waived)):
+        is_unused = place.is_of_project() and not place.users
+        same = waived.pop((place.namespace, place.node, place.path), None) if is_unused else None
+        others.append(evolve(place, users=same.users) if same else place)
+    return [*others, *waived.values()]
 
 
 def _is_waived(place: Place, snapshot: Snapshot) -> bool:

@@ -7,13 +7,14 @@ import pytest
 
 from edgek.api.codec import structure_lenient
 from edgek.api.container import Container
-from edgek.api.kinds.backupschedule import BackupPath
+from edgek.api.kinds.backupschedule import FOLDERS, BackupPath
+from edgek.api.kinds.persistentvolumeclaim import BACK_UP
 from edgek.api.kinds.pod import UNKEPT_PATHS, VOLUMES_KEPT, unkept_message, unkept_paths
 from edgek.cluster.cache.index import Index
 from edgek.controllers.storage import places
 from edgek.pods.options.container import image_volumes
 from tests.support.objects import storagekit as kit
-from tests.support.storage.offsitekit import backup_schedule, writer
+from tests.support.storage.offsitekit import backup_schedule, static_claim, writer
 
 
 def listed(*docs):
@@ -104,3 +105,30 @@ def test_a_schedule_leaves_out_static_volumes_and_claims_that_it_does_not_select
         "the static volume of the claim default/static is left out",
     ]
     assert found[-1].is_within([BackupPath(node="n1", path="/srv")])
+
+
+def mounted_by_path(path, *, waived, marks=()):
+    """Return the places of a project whose claim for /srv/media has lost its user."""
+    volume, claim, _ = static_claim("/srv/media", project=True, marks=marks)
+    policy = {
+        "apiVersion": "edgek.dev/v1",
+        "kind": "WorkloadPolicy",
+        "metadata": {"name": "unprotected", "namespace": "default"},
+        "spec": {"targets": {"selector": {}}, "unprotected": [path] * waived},
+    }
+    schedule = backup_schedule()
+    schedule["metadata"]["annotations"] = {FOLDERS: "true"}
+    return listed(volume, claim, writer(path, nodeName="old"), policy, schedule)
+
+
+@pytest.mark.parametrize(("marks", "schedules"), [({BACK_UP: "false"}, ()), ({}, ("nightly",))])
+def test_a_waived_folder_and_its_earlier_claim_are_one_place(marks, schedules):
+    (place,) = mounted_by_path("/srv/media", waived=True, marks=marks)
+    assert (place.name, place.waived, place.schedules) == ("data", True, schedules)
+    assert [key.name for key in place.users] == ["app"]
+
+
+@pytest.mark.parametrize(("path", "waived"), [("/srv/media", False), ("/srv/media/films", True)])
+def test_a_claim_hides_no_folder_that_is_not_waived_or_has_another_path(path, waived):
+    folder, earlier = mounted_by_path(path, waived=waived)
+    assert (folder.name, folder.waived, earlier.name, earlier.users) == (path, waived, "data", ())
