@@ -122,6 +122,10 @@ def test_ten_minutes(first):
     first.settle()
 
 
+def without_ages(table: list[str]) -> list[list[str]]:
+    return [re.sub(r" (\d+[smh])+ ", " AGE ", row).split() for row in table]
+
+
 @pytest.mark.long
 def test_a_second_machine(first, boot):
     hosts = {"first": first, "second": boot("second")}
@@ -132,9 +136,8 @@ def test_a_second_machine(first, boot):
         if "token create" in step.command:
             (printed,), token = step.shown, output.strip()
             assert token.startswith(printed.partition("_")[0])
-        elif step.shown:  # a table whose last column is an age
-            rows = [line.split()[:-1] for line in output.splitlines()]
-            assert rows == [line.split()[:-1] for line in step.shown]
+        elif step.shown:
+            assert without_ages(output.splitlines()) == without_ages(step.shown)
     assert_shares_the_sample(hosts["second"])
 
 
