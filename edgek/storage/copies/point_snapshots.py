@@ -42,7 +42,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-FREEZE_S = 10.0  # If the last passes take longer, the pods are stopped instead.
+# If the last passes take longer, the pods are stopped instead. That repeats the passes, so it
+# lengthens the outage, and a slow disk needs half a minute just to read an open database.
+FREEZE_S = 120.0
 FRESH_S = 5.0  # A rewind that begins later after its snapshot of the present walks the volume.
 
 Record = Callable[[Mapping[str, Copy]], Sequence[Write]]  # gets the snapshots by claim uid

@@ -24,6 +24,7 @@ class Replica:
         self.source, self.directory = source, directory
         self.place = directory / on_disk.COPIES / NAME
         self.version, self.command = wire.VERSION, worker_command
+        self.is_local = False
         self.stream = self.asked = b""  # what the sender and the receiver wrote in the last pass
 
     def data(self):
@@ -33,7 +34,8 @@ class Replica:
         record = {"name": NAME, "claim_uid": "u", "epoch": 1, "node": "b", "sender": "a"}
         return self.command(
             "receive", directory=str(self.directory), name=NAME, record={**record, "owner": {}},
-            pauses=pauses, verify=False, source="", guarded=True, moved="", version=self.version,
+            pauses=pauses, verify=False, guarded=True, moved="", version=self.version,
+            source=str(self.source) if self.is_local else "",
         )  # fmt: skip
 
     def renew(self, paused=list, resumed=list, *, first="pass", pauses=True):

@@ -80,7 +80,7 @@ class Build:
         self.skipped: Skipped = {}
         self._damaged = set[bytes]()
         self.parted = set[bytes]()  # names whose file may have other names than at the source
-        self.changing = list[bytes]()  # the large files that are unstable
+        self.changing = dict[bytes, int]()  # the large files that are unstable, and their sizes
         # The paths that differ from the complete generation, or None if they are not known.
         self.changed: set[bytes] | None = set()
         # It gets the listing of the files here and the sender's first, and returns what is left.
@@ -177,7 +177,7 @@ class Build:
         wanted = Entries()
         differs = bool(self.unsure)
         changed = set[int]()
-        self.changing = []
+        self.changing = {}
         self.parted = set(self.unsure)
         for old, new in listing.pairs(*pages.differing(before, self._listing, self._doubtful())):
             # The last field, `used`, can change while the file does not.
@@ -192,7 +192,7 @@ class Build:
             if stat.S_ISDIR(new.mode):
                 self._damaged.discard(new.path)  # The files in it may be whole.
             if new.unstable and new.size >= blocks.LARGE and stat.S_ISREG(new.mode):
-                self.changing.append(new.path)
+                self.changing[new.path] = new.used
             if old is not None and old.linked and old.inode != new.inode:
                 self.parted.add(new.path)
             if not is_same or new.unstable or self._compare_all or new.path in self.unsure:

@@ -39,6 +39,9 @@ from edgek.storage.worker.wire import Failed, Message, Wire
 PASSES_AHEAD_MAX = 3
 SHORT_PASS_S = 2.0  # After a pass that copied for no longer, the rest is left to the last one.
 LITTLE_BYTES = 4 << 20  # So it is after one that found no more, as another would only read again.
+# Each pass reads the open files whole. Without a network, that takes most of the time of a pass
+# which has found less than this share of them, so the next one would find as much again.
+LOCAL_SHARE = 0.25
 
 
 class Job(NamedTuple):
@@ -93,7 +96,7 @@ def receive(wire: Wire, job: Job) -> None:
     is_local = bool(job.source)
     fetcher = Patcher(wire, build, is_local, job.version) if job.version > 1 else Rsync(wire, build)
     try:
-        answer = _copy(wire, build, fetcher, job.pauses)
+        answer = _copy(wire, build, fetcher, job)
         record = _commit(job, build, previous, float(answer["taken_at"]), spec)
         if not is_staged:
             on_disk.trash_replaced(unconfined, job.name)
@@ -190,7 +193,7 @@ def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
     return previous
 
 
-def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> Message:
+def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, job: Job) -> Message:
     """Transfer the files in repeated passes, and return the sender's answer to `commit`."""
 
     def run_pass(*, last: bool) -> bool:
@@ -199,11 +202,12 @@ def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, pauses: bool) -> M
         began = time.monotonic()
         before = build.received
         with gone.file, wanted.file:
-            fetcher.fetch(gone, wanted, last=last, paused=last and pauses)
+            fetcher.fetch(gone, wanted, last=last, paused=last and job.pauses)
         found = build.received - before + (gone.count + wanted.count) * PAGE
-        return found > LITTLE_BYTES and time.monotonic() - began > SHORT_PASS_S
+        little = LOCAL_SHARE * sum(build.changing.values()) if job.source else 0
+        return found > max(LITTLE_BYTES, little) and time.monotonic() - began > SHORT_PASS_S
 
-    for _ in range(PASSES_AHEAD_MAX if pauses else 0):
+    for _ in range(PASSES_AHEAD_MAX if job.pauses else 0):
         found_much = run_pass(last=False)
         fetcher.finish(last=False)
         build.advance()

@@ -267,6 +267,19 @@ def test_a_slow_pass_ahead_is_repeated_only_if_it_found_much(replica, big):
         assert readings(replica, first=slow) == (1, 1)
 
 
+@pytest.mark.parametrize(("is_local", "passes_ahead"), [(True, 1), (False, 2)])
+def test_a_local_pass_ahead_is_not_repeated_for_a_small_part_of_an_open_file(
+    replica, big, is_local, passes_ahead
+):
+    slow = "from edgek.storage.worker.transfer import receiver as r; r.SHORT_PASS_S = 0"
+    slow += "; r.LITTLE_BYTES = 1 << 16"
+    replica.command, replica.is_local = worker_command, is_local
+    with big.open("ab"):
+        assert readings(replica, first=slow) == (2, 1)
+        put(big, MIB, Random(1).randbytes(MIB))
+        assert readings(replica, first=slow) == (passes_ahead, 1)
+
+
 def test_a_pass_says_why_it_could_not_watch(replica):
     assert not replica.renew()["unwatched"]
     replica.command = sending_after("from edgek.storage.worker import watch; watch._LOCAL = ()")
