@@ -16,7 +16,7 @@ probed, and suspicions of that incarnation are ignored. If it is not back in tim
 
 A member whose link has stalled is suspected for `stall_s`, and gets no requests meanwhile. Each
 node learns that by itself, from how long its suspicions lasted. A new process or a longer outage
-teaches nothing.
+teaches nothing. A member whose host still accepts connections is suspected for `busy_s`.
 
 Each process has a random instance id. If an instance reappears after another has replaced it, two
 live processes share a node id. `clones.py` detects this for the local node.
@@ -288,6 +288,15 @@ class Roster:
         self.members[node_id].stalled = True
         self.events.append(Changed(live=False))
 
+    def note_connection(self, address: Address, now: float) -> None:
+        """Gives a suspected member time, because its host has accepted a connection."""
+        for member in self.members.values():
+            suspicion = member.suspicion
+            if suspicion and member.address == address and now < suspicion.accepted_s:
+                suspicion.accepted_s = now
+                suspicion.min_s = max(suspicion.min_s, self.settings.busy_s)
+                self._timers.set(("suspect", member.node_id), max(now, suspicion.ends_s))
+
     def note_path(self, member: Member, *, direct: bool) -> None:
         """Records whether the member answered us directly or through a helper."""
         before = member.indirect
@@ -390,8 +399,10 @@ class Roster:
         """Applies a member's newer announcement, which also clears any suspicion."""
         if member.state is not State.ALIVE and alive.instance == member.alive.instance:
             member.grudge.add(now)  # a false suspicion: the same process is alive
-            member.link.stalls.add(member.doubted_s, now)
-            self._own_link.stalls.add(member.doubted_s, now)
+            accepted_s = member.suspicion.accepted_s if member.suspicion else now
+            if now - accepted_s < self.settings.probe_deadline_s:  # or else its link has worked
+                member.link.stalls.add(member.doubted_s, now)
+                self._own_link.stalls.add(member.doubted_s, now)
             if now - member.doubted_s > self.settings.stall_s:
                 member.link.forget_unanswered()
         if alive.instance != member.alive.instance:

@@ -63,6 +63,9 @@ class Settings:
     stall_s: float = 15.0
     stall_kept_s: float = 240.0
     stalls_kept_s: float = 6 * 3600.0
+    # A member whose kernel still accepts connections is suspected for this long. Its pods run, and
+    # its agent either waits for a busy disk or is about to be replaced by its watchdog.
+    busy_s: float = 30.0
 
     # --- silence ---------------------------------------------------------------------------
     # After this many probe intervals without any answer, several members are pinged at once.

@@ -24,6 +24,7 @@ class Suspicion:
     max_s: float
     needed: int  # confirmations that make it shortest; 0: it is at once
     accusers: set[str] = field(factory=set)  # the first one included
+    accepted_s: float = math.inf  # when the member's host first accepted a connection meanwhile
 
     def confirm(self, accuser: str) -> bool:
         """True if this accuser is new and one was still needed."""

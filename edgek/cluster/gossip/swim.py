@@ -122,6 +122,10 @@ class Swim:
 
     # --- calls of ours ---------------------------------------------------------------------------
 
+    def connected(self, address: Address, now: float) -> None:
+        """The host at that address has accepted a call, for which its agent need not run."""
+        self.roster.note_connection(address, now)
+
     def answered(self, number: int, data: bytes, address: Address, now: float) -> None:
         """The frame that came back for a call."""
         packet = self._read(data)

@@ -296,11 +296,14 @@ class Gossip:
         self._nursery.start_soon(self._call, call)
 
     async def _call(self, call: Call) -> None:
+        def connected() -> None:
+            self._core.connected(call.address, trio.current_time())
+
         error = "no answer in time"
         answer: bytes | None = None
         try:
             with trio.move_on_after(call.timeout_s):
-                answer = await self._transport.exchange(call.address, call.data)
+                answer = await self._transport.exchange(call.address, call.data, connected)
         except EdgekError as refusal:
             error = str(refusal)
         finally:

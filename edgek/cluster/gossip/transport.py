@@ -223,14 +223,15 @@ class Transport:
                 self.counts["frames_refused"] += 1
                 log.debug("gossip.frame_refused from=%s cause=%s", peer[0], error)
 
-    async def exchange(self, to: Address, data: bytes) -> bytes:
-        """Connects, sends one frame and returns the response.
+    async def exchange(self, to: Address, data: bytes, connected: Callable[[], None]) -> bytes:
+        """Connects, calls `connected`, sends one frame and returns the response.
 
         Raises Unavailable without a response, and Forbidden if it cannot be decrypted.
         """
         try:
             stream = await self._dial(to)
             async with stream:
+                connected()
                 self._watch_clock()
                 await _send_frame(stream, self._frames.seal(data))
                 sealed = await _receive_frame(stream)

@@ -10,7 +10,6 @@ import subprocess
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -85,14 +84,19 @@ def test_one_cable_cut_between_two_hosts_makes_nobody_dead(three: Trio) -> None:
 def test_a_frozen_agent_is_replaced_and_thaws(three: Trio) -> None:
     first, second, third = three
     before = containers(first)
-    pid = third.agent_pid
+    frozen = supervisor_of(third), third.agent_pid  # The supervisor would replace the agent.
     third.take_away()
-    os.kill(pid, signal.SIGSTOP)
+    for pid in frozen:
+        os.kill(pid, signal.SIGSTOP)
     try:
+        until(lambda: members(first)[third.name] == "suspect", "it is suspected")
+        time.sleep(6)  # longer than a host without power needs to be found dead
+        assert members(first)[third.name] == "suspect", "its kernel still accepts connections"
+        assert containers(first) == before
         until(lambda: members(first)[third.name] == "dead", "silence is death")
         first.apply(config("meanwhile", "first"))
     finally:
-        with suppress(ProcessLookupError):  # On a slow machine the watchdog ends it first.
+        for pid in reversed(frozen):
             os.kill(pid, signal.SIGCONT)
     all_alive(three)
     until(lambda: data(third, "meanwhile") == "first", "it caught up")

@@ -86,3 +86,23 @@ def test_the_setting_that_the_verdict_names_bears_longer_stalls(seed):
     host = world.cluster(2, settle_s=60)[-1]
     deaths = [stall(world, host, 40.0, calm_s=300) for _ in range(6)]
     assert deaths[2:] == [0] * 4
+
+
+@pytest.mark.parametrize("size", [2, 5])
+def test_an_agent_that_waits_for_its_disk_is_no_death_and_no_bad_link(seed, size):
+    world = GossipWorld(seed)
+    host = world.cluster(size)[-1]
+    for seconds in (3.0, 7.0, 12.0, LAN.busy_s - 1):
+        world.hold_up(host, seconds)
+        world.net.run(seconds + 60)
+    assert world.false_deaths() == []
+    assert not any(peer.stalls for h in world.live for peer in h.core.view().others())
+    assert power_cut(world, host) < LAN.stall_s
+
+
+@pytest.mark.parametrize("size", [2, 5])
+def test_an_agent_that_never_answers_again_is_dead_although_its_host_accepts(seed, size):
+    world = GossipWorld(seed)
+    *others, host = world.cluster(size)
+    world.hold_up(host, 600)
+    assert world.net.run(LAN.busy_s + 10, lambda: all(other.deaths for other in others))

@@ -42,6 +42,7 @@ class GossipHost:
     deaths: list[tuple[float, str]] = field(factory=list)  # when it took whom for dead
     bytes_sent: int = 0
     packets_sent: int = 0
+    busy_until: float = 0.0  # Its agent stands still, and its kernel accepts connections.
 
 
 class GossipWorld:
@@ -98,6 +99,11 @@ class GossipWorld:
     def kill(self, host: GossipHost) -> None:
         self.net.down.add(host.where)
         host.due = None
+
+    def hold_up(self, host: GossipHost, seconds: float) -> None:
+        """Only its agent stands still, as when it waits for a disk."""
+        self.net.pause(host.where, seconds)
+        host.busy_until = self.net.now + seconds
 
     def end(self, host: GossipHost, seconds: float) -> None:
         """Its agent is stopped in good order, and says that it will be back in that time."""
@@ -222,7 +228,13 @@ class GossipWorld:
             self._after(there)
             self.net.stream(place, host.where, lambda: answered(answer), failed)
 
+        def connected() -> None:
+            if mine():
+                host.core.connected(call.address, self.net.now)
+                self._after(host)
+
         def answered(answer: bytes) -> None:
+            connected()
             if mine():
                 host.core.answered(call.number, answer, call.address, self.net.now)
                 self._after(host)
@@ -233,6 +245,8 @@ class GossipWorld:
                 self._after(host)
 
         if place in self.hosts:
+            if self.net.now < self.hosts[place].busy_until and self.net.reaches(host.where, place):
+                self.net.after(0.001, connected, host.where)
             self.net.stream(host.where, place, serve, failed)
         else:
             self.net.after(1.0, failed, host.where)
