@@ -34,9 +34,8 @@ BACKOFF_FIRST_S = 0.1  # RestartSec=100ms of the unit
 BACKOFF_MAX_S = 10.0  # a child that cannot start costs one attempt in ten seconds
 HEALTHY_S = 10.0  # a child that lived so long starts over at BACKOFF_FIRST_S
 STOP_TIMEOUT_S = 30.0  # then SIGKILL; an agent stops in well under a second
-# WatchdogSec= of the unit. A stalled agent is replaced within ten seconds, the second that its
-# start takes included. Shorter: a card that keeps it waiting for a few seconds costs a restart.
-WATCHDOG_S = 8.0
+WATCHDOG_S = 120.0  # WatchdogSec= of the unit; `util/watchdog.py` ends most hangs far sooner
+STOPPED_S = 8.0  # A child that a signal has stopped is not slow, and cannot end itself.
 ABORT_TIMEOUT_S = 1.0  # TimeoutAbortSec= of the unit: its stack is written, or it never will be
 EXIT_CONFIG = 78  # EX_CONFIG of sysexits.h; RestartPreventExitStatus= of the unit
 EXIT_CLONED = 79  # the state directory is a copy of one that runs; it as well
@@ -125,7 +124,7 @@ class Supervisor:
             self._kill_at = self._alive_until = 0.0
             os.kill(self._pid, signal.SIGKILL)
         elif self._alive_until and now >= self._alive_until:
-            say(f"{self._pid} did not respond for {WATCHDOG_S:.0f} s: aborted")
+            say(f"{self._pid} did not respond in time: aborted")
             self._alive_until = 0.0
             os.kill(self._pid, signal.SIGABRT)  # it writes its stack to the log
             os.kill(self._pid, signal.SIGCONT)  # a process that was stopped hears nothing else
@@ -192,12 +191,14 @@ class Supervisor:
         """Collects dead children (as PID 1 also strangers). The exit code once it is the end."""
         while True:
             try:
-                pid, wait_status = os.waitpid(-1, os.WNOHANG)
+                pid, wait_status = os.waitpid(-1, os.WNOHANG | os.WUNTRACED)
             except ChildProcessError:
                 return None
             if pid == 0:
                 return None
-            if pid == self._pid:
+            if pid == self._pid and os.WIFSTOPPED(wait_status):
+                self._alive_until = min(self._alive_until, time.monotonic() + STOPPED_S)
+            elif pid == self._pid:
                 return self._on_exit(wait_status, time.monotonic())
 
     def _on_exit(self, wait_status: int, now: float) -> int | None:

@@ -99,9 +99,9 @@ from edgek.util.systemd import (
     FdStore,
     Notifier,
     host_is_stopping,
-    run_watchdog,
     watchdog_interval_s,
 )
+from edgek.util.watchdog import run_watchdog
 
 if TYPE_CHECKING:
     from edgek.agent.path_probes import PathProber

@@ -15,11 +15,8 @@ import re
 import socket
 from collections.abc import MutableMapping
 from pathlib import Path
-from typing import NoReturn
 
 import trio
-
-from edgek.util import memory
 
 log = logging.getLogger(__name__)
 
@@ -104,7 +101,7 @@ class Notifier:
         return self.send(f"EXTEND_TIMEOUT_USEC={round(seconds * 1e6)}")
 
     def watchdog(self) -> bool:
-        """Proof of life; see `run_watchdog`."""
+        """Proof of life; see `watchdog.py`."""
         return self.send("WATCHDOG=1")
 
     def store(self, name: str, sock: socket.socket) -> bool:
@@ -207,38 +204,6 @@ def watchdog_interval_s(
     if whom and whom != str(os.getpid() if pid is None else pid):
         return None
     return int(usec) / 2e6
-
-
-class _Progress(trio.abc.Instrument):
-    """Notifies the watchdog between the steps of any tasks."""
-
-    def __init__(self, notifier: Notifier, interval_s: float) -> None:
-        self._notifier, self._interval_s = notifier, interval_s
-        self._due = 0.0
-
-    def notify(self) -> None:
-        self._notifier.watchdog()
-        self._due = trio.current_time() + self._interval_s
-
-    def before_task_step(self, task: trio.lowlevel.Task) -> None:
-        if trio.current_time() >= self._due:
-            self.notify()
-
-
-async def run_watchdog(notifier: Notifier, interval_s: float) -> NoReturn:
-    """Notify the watchdog for as long as tasks run. After a blocking call, or if a task never
-    yields, the notifications end and the manager restarts the agent.
-
-    A timer alone would wait behind all other tasks, so a slow and busy host would seem stuck."""
-    progress = _Progress(notifier, interval_s / 2)
-    trio.lowlevel.add_instrument(progress)
-    try:
-        while True:
-            progress.notify()
-            memory.trim()  # here, so that it needs no timer of its own
-            await trio.sleep(interval_s)
-    finally:
-        trio.lowlevel.remove_instrument(progress)
 
 
 def _listen_fds(environ: MutableMapping[str, str], pid: int) -> dict[str, list[socket.socket]]:

@@ -286,11 +286,13 @@ while True:
 """
 
 
-def test_a_stalled_child_is_replaced(tmp_path: Path):
+@pytest.mark.parametrize("limit", ["WATCHDOG_S", "STOPPED_S"])
+def test_a_stalled_child_is_replaced(tmp_path: Path, limit: str):
     """Stopped as by a debugger, or by a disk that does not answer: it cannot even hear SIGABRT."""
     root = str(ROOT)
     child = CHILD.format(root=root) + textwrap.dedent(PROVES)
-    quick = "import sys; from edgek import supervise; supervise.WATCHDOG_S = 1.0"
+    quick = "import sys; from edgek import supervise"
+    quick += f"; supervise.WATCHDOG_S = supervise.STOPPED_S = 999; supervise.{limit} = 1.0"
     call = f"sys.exit(supervise.main(['--dir', {str(tmp_path)!r}, '--', *sys.argv[1:]]))"
     argv = [sys.executable, "-c", f"{quick}; {call}", sys.executable, "-c", child]
     with subprocess.Popen(argv, cwd=root, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as run:
@@ -299,5 +301,5 @@ def test_a_stalled_child_is_replaced(tmp_path: Path):
         first = int(run.stdout.readline())
         os.kill(first, signal.SIGSTOP)
         assert int(run.stdout.readline()) != first
-        assert b"did not respond for 1 s: aborted" in run.stderr.readline()
+        assert b"did not respond in time: aborted" in run.stderr.readline()
         run.send_signal(signal.SIGTERM)

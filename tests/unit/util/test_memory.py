@@ -52,7 +52,8 @@ def test_garbage_waits_but_not_without_end(monkeypatch):
 def test_the_watchdog_returns_what_a_burst_left_free_within_the_heap():
     code = """
 import trio
-from edgek.util.systemd import Notifier, run_watchdog
+from edgek.util.systemd import Notifier
+from edgek.util.watchdog import run_watchdog
 
 def resident():
     return int(open("/proc/self/statm").read().split()[1])

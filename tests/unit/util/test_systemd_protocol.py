@@ -2,15 +2,12 @@
 
 import os
 import socket
-from itertools import pairwise
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
-import trio
 
 from edgek.util import systemd
-from edgek.util.systemd import FdStore, Notifier, run_watchdog, watchdog_interval_s
+from edgek.util.systemd import FdStore, Notifier, watchdog_interval_s
 
 
 class Manager:
@@ -198,21 +195,3 @@ async def test_without_systemd_nobody_says_that_the_host_goes_down(tmp_path: Pat
     monkeypatch.setattr(systemd, "BOOTED", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
     assert not await systemd.host_is_stopping()
-
-
-@pytest.mark.parametrize(("steps", "step_s", "is_aborted"), [(20, 1, False), (1, 20, True)])
-async def test_only_one_long_step_lets_the_watchdog_expire(
-    steps, step_s, is_aborted, autojump_clock, nursery
-):
-    times = []
-
-    async def compute():
-        autojump_clock.jump(step_s)
-
-    notifier = SimpleNamespace(watchdog=lambda: times.append(trio.current_time()))
-    nursery.start_soon(run_watchdog, notifier, 4)
-    await trio.sleep(3.9)
-    for _ in range(steps):
-        nursery.start_soon(compute)
-    await trio.sleep(60)
-    assert (max(later - earlier for earlier, later in pairwise(times)) > 8) == is_aborted
