@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Container, Iterator
+from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 from typing import NamedTuple
@@ -17,6 +18,7 @@ from edgek.api.kinds.hostports import is_loopback
 
 PROC = Path("/proc/thread-self/net")  # /proc/net is the main thread's, in tests another host's
 TCP, UDP = 6, 17
+_PAGE_BYTES = 4096  # One read of a table returns as many whole rows as fit into a page.
 _STATES = {TCP: "0A", UDP: "07"}  # TCP_LISTEN; an unconnected UDP socket is TCP_CLOSE
 
 
@@ -75,8 +77,21 @@ def tcp_inodes(net: Path) -> dict[int, set[int]]:
 
 def _tcp_tables(net: Path) -> list[str]:
     """Read the tables of TCP sockets for both address families."""
-    six = net / "tcp6"  # It is absent without IPv6.
-    return [six.read_text() if six.exists() else "", (net / "tcp").read_text()]
+    has_ipv6 = (net / "tcp6").exists()
+    return [_tcp_table(net, "6") if has_ipv6 else "", _tcp_table(net, "")]
+
+
+def _tcp_table(net: Path, suffix: str) -> str:
+    """Read one of them with as few calls as possible. To find a table's end, the kernel walks the
+    whole host's hash table of connections, which takes milliseconds even if that is empty."""
+    with suppress(OSError):
+        if f"TCP{suffix}: inuse 0" in (net / f"sockstat{suffix}").read_text():
+            return ""
+    with open(net / f"tcp{suffix}", "rb", buffering=0) as file:
+        chunks = [file.read(_PAGE_BYTES)]
+        while len(chunks[-1]) > _PAGE_BYTES // 2:  # Only the last chunk can be shorter.
+            chunks.append(file.read(_PAGE_BYTES))
+    return b"".join(chunks).decode()
 
 
 def ports(table: str, protocol: int, *, loopback: bool = False) -> Iterator[int]:
