@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, WITH_PROJECT
+from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, WITH_PROJECT, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
@@ -95,8 +95,9 @@ def _why_arriving(pod: Pod, snapshot: Snapshot, node: str) -> str:
         volume = claims.volume_of(claim, snapshot) if claim is not None else None
         if volume and volume.node() == node and FROM_COPY in volume.metadata.annotations:
             return f"the data of the claim {name} is being put in place"
-    others = snapshot.list(PersistentVolumeClaim, pod.key.namespace) if pod.claim_names() else ()
-    for other in others:
+    if not pod.claim_names() or not snapshot.derived(_is_any_project_moving):
+        return ""
+    for other in snapshot.list(PersistentVolumeClaim, pod.key.namespace):
         for volume in claims.volumes_of(other, snapshot):
             marks = volume.metadata.annotations
             if WITH_PROJECT in marks and FROM_COPY in marks:
@@ -104,6 +105,10 @@ def _why_arriving(pod: Pod, snapshot: Snapshot, node: str) -> str:
             if WITH_PROJECT in marks and HOLD in marks and not why_stopped(pod, snapshot, node):
                 return "its project is being moved"
     return ""
+
+
+def _is_any_project_moving(snapshot: Snapshot) -> bool:
+    return any(WITH_PROJECT in v.metadata.annotations for v in snapshot.list(PersistentVolume))
 
 
 def why_stopped(pod: Pod, snapshot: Snapshot, node: str) -> str:

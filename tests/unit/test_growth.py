@@ -9,12 +9,16 @@ import pytest
 
 from edgek.api.core import Node, Service
 from edgek.api.kinds.node import NodeAddress, NodeVolume, is_placement_news
+from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.pod import Pod
 from edgek.controllers.runtime.writes import put_status
 from edgek.status.behaviours.registry import summary
 from edgek.status.settledness.reads import Reads, marks_of
 from edgek.status.words.translate import message_of
+from edgek.storage import obstacles
 from edgek.util import timeslice
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
+from tests.support.objects import storagekit
 from tests.support.objects.certificatekit import acme, ingress
 from tests.support.objects.failing_project import failing_project
 
@@ -128,3 +132,16 @@ def test_a_verdict_that_asks_whether_any_exists_follows_only_creations_and_delet
         assert reads.marks.isdisjoint(marks_of(service, service))
         assert not reads.marks.isdisjoint(marks_of(service, None))
     assert not it.snapshot.has(Service, "other")
+
+
+def test_the_check_of_each_pods_volumes_does_not_grow_with_their_number():
+    def work(count):
+        it = storagekit.three_nodes()
+        for name in (f"data{number}" for number in range(count)):
+            it.apply(storagekit.claim_yaml(name), storagekit.pod_yaml(name, [name]))
+        it.run_all()
+        pods = it.snapshot.list(Pod)
+        assert len(pods) == len(it.snapshot.list(PersistentVolume)) == count
+        return calls(lambda: [obstacles.find(p, (), it.snapshot, p.spec.node_name) for p in pods])
+
+    assert work(12) / 12 <= GROWTH_MAX * work(3) / 3

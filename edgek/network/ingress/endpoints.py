@@ -23,7 +23,7 @@ from edgek.network.ingress.proxy import Proxy, write_private
 from edgek.network.ingress.servers import map_lines, name_of
 from edgek.network.ingress.text import ENDPOINTS
 from edgek.network.nftables.expressions import TCP
-from edgek.network.nftables.render import packed, port_key, split
+from edgek.network.nftables.render import Port, packed, port_key, split
 from edgek.network.routes.model import Backend
 from edgek.util.backoff import next_backoff_s
 
@@ -36,6 +36,8 @@ class Endpoints:
     def __init__(self, snapshot: Snapshot, host_ports: HostPorts, proxy: Proxy) -> None:
         self._snapshot, self._host_ports, self._proxy = snapshot, host_ports, proxy
         self._servers: dict[str, Backend] = {}  # by their names in HAProxy
+        self._keys: dict[str, bytes] = {}  # of the ports of their cluster IPs in the dataplane
+        self._made: dict[str, tuple[object, list[str]]] = {}  # their last inputs and lines
         self._sent: list[str] | None = None  # None: what the worker has is not known
         self._changed = trio.Event()
         self.scope = trio.CancelScope()  # of `run`
@@ -46,14 +48,18 @@ class Endpoints:
 
     def add(self, servers: Iterable[Backend]) -> None:
         """Call it before the proxy gets a configuration with these servers. Raises OSError."""
-        self._servers |= {name_of(server): server for server in servers}
+        for server in servers:
+            name = name_of(server)
+            self._servers[name] = server
+            address = packed(server.address)
+            self._keys[name] = port_key(address, TCP, server.port) if address else b""
         self._sent = None
         self.wake()
         self._write(list(self._lines()))
 
     def retain(self, servers: Iterable[Backend]) -> None:
         """Call it afterwards. A new worker may have read the file before its last change."""
-        self._servers = {}
+        self._servers, self._keys, self._made = {}, {}, {}
         self.add(servers)
 
     async def run(self) -> None:
@@ -95,16 +101,12 @@ class Endpoints:
         for name, server in self._servers.items():
             refused = server.namespace in guarded and self._is_blocked(server)
             keep = not refused and (server.namespace, server.service) not in counted
-            yield from map_lines(name, server.endpoints or self._behind(server), keep=keep)
-
-    def _behind(self, server: Backend) -> list[tuple[str, int]]:
-        """Return the endpoints of its cluster IP, unless the kernel has to choose among them.
-
-        It has to with `sessionAffinity`, so such a Service's connections are not reused."""
-        address = packed(server.address)
-        port = self._host_ports.port(port_key(address, TCP, server.port)) if address else None
-        targets = sorted(split(port.targets)) if port and not port.affinity_s else ()
-        return [(inet_ntoa(to[:4]), int.from_bytes(to[4:6])) for to in targets]
+            port = self._host_ports.port(key) if (key := self._keys[name]) else None
+            inputs, made = (server.endpoints, port, keep), self._made.get(name)
+            if made is None or made[0] != inputs:
+                lines = list(map_lines(name, server.endpoints or _behind(port), keep=keep))
+                made = self._made[name] = inputs, lines
+            yield from made[1]
 
     def _is_blocked(self, server: Backend) -> bool:
         """A NetworkPolicy stops only new connections."""
@@ -114,3 +116,11 @@ class Endpoints:
         pods = selected_pods(service, self._snapshot)
         ports = (port for port in service.spec.ports if port.port == server.port)
         return any(blocked(pods, port, self._snapshot) for port in ports)
+
+
+def _behind(port: Port | None) -> list[tuple[str, int]]:
+    """Return the endpoints of a cluster IP's port, unless the kernel has to choose among them.
+
+    It has to with `sessionAffinity`, so such a Service's connections are not reused."""
+    targets = sorted(split(port.targets)) if port and not port.affinity_s else ()
+    return [(inet_ntoa(to[:4]), int.from_bytes(to[4:6])) for to in targets]

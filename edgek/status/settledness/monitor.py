@@ -58,6 +58,7 @@ class Monitor:
         self._changed: set[ObjectKey] = set()
         self._marks: set[Hashable] = set()  # of those changes
         self._placement_marks: set[Hashable] = set()  # of those that cannot unsettle a route
+        self._routes_behind = False  # The open routes have not been judged since such a change.
         self._reads: dict[ObjectKey, tuple[Hashable, ...]] = {}  # the marks of each verdict
         self._open: dict[ObjectKey, Settled] = {}  # not Settled, or with a warning
         self._bad: dict[ObjectKey, Object] = {}  # the Unsettled objects
@@ -146,7 +147,11 @@ class Monitor:
         if self._placement_marks:
             marks, self._placement_marks = self._placement_marks, set()
             readers = (key for key, read in self._reads.items() if not marks.isdisjoint(read))
-            keys.update(key for key in readers if key.kind not in _ROUTING or key in self._open)
+            keys.update(key for key in readers if key.kind not in _ROUTING)
+            self._routes_behind = True
+        if self._routes_behind and self._bad:  # Placement unsettles a route only through its pods.
+            self._routes_behind = False
+            keys.update(key for key in self._open if key.kind in _ROUTING)
         return keys
 
     def _judge_one(self, key: ObjectKey) -> None:

@@ -3,15 +3,26 @@
 import json
 import random
 
+import attrs
 import pytest
 import trio
 
 from edgek.api.core import Node
+from edgek.api.kinds.node import NodeVolume
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.history import QUIET_MIN_S
 from edgek.cluster.store.api import Apply, Create, Delete
-from edgek.controllers.settled import PATIENCE_S, SETTLED, UNSETTLED, WARNING, Caution, Settled
+from edgek.controllers.runtime.writes import put_status
+from edgek.controllers.settled import (
+    PATIENCE_S,
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    WARNING,
+    Caution,
+    Settled,
+)
 from edgek.status.behaviours import registry
 from edgek.status.settledness.monitor import REVIEW_S, Monitor
 from tests.fakes.store import MemoryStore
@@ -233,3 +244,25 @@ async def test_a_queue_that_loses_its_hosts_is_told_at_once(nursery, autojump_cl
     expected = registry.summary(bench.snapshot, bench.now)
     assert any(cause.key.kind == "Job" and cause.state == UNSETTLED for cause in expected.causes)
     assert monitor.summary.alarms() == expected.alarms()
+
+
+@pytest.mark.parametrize("has_failure", [False, True])
+async def test_a_report_on_volumes_judges_a_starting_route_only_beside_a_failure(
+    nursery, autojump_clock, judged, has_failure
+):
+    bench = Bench()
+    monitor = Monitor(bench.cache, bench.store, "elsewhere", lambda: bench.now)
+    nursery.start_soon(monitor.run)
+    bench.apply(deployment_yaml(replicas=1), service_yaml(), INGRESS)
+    bench.settle()
+    if has_failure:
+        bench.commit(pod("failed", phase="Failed"))
+    await trio.sleep(7)
+    assert {key.kind: it.state for key, it in monitor.summary.objects}["Ingress"] == SETTLING
+    judged.clear()
+    host = bench.snapshot.list(Node)[0]
+    volumes = (NodeVolume(name="data", path="/data"),)
+    bench.commit(*put_status(host, attrs.evolve(host.status, volumes=volumes)))
+    await trio.sleep(7)
+    assert host.key in judged
+    assert any(key.kind == "Ingress" for key in judged) == has_failure
