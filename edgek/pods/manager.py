@@ -372,17 +372,18 @@ class _PodManager:
             await self._nursery.start(self._repair.run)
             if not any(container.phase is Phase.RUNNING for container in listed):
                 await self._repair.wait_checked()
-                return await self._list()
+                return await self._list(has_info=True)
         return listed
 
-    async def _list(self) -> tuple[Listed, ...]:
+    async def _list(self, *, has_info: bool = False) -> tuple[Listed, ...]:
         """List the containers, retrying until Podman responds."""
         runtime, runtime_info = self._deps.runtime, self._deps.runtime_info
         while True:
             health = runtime.health
             try:
                 if health.ok:
-                    runtime_info.info = await runtime.info()
+                    if not has_info:
+                        runtime_info.info = await runtime.info()
                     listed = await runtime.list()
                     self._pods.refused("")
                     return listed

@@ -80,6 +80,7 @@ def agent(file: Path | None, log_level: str, **flags: Any) -> None:
     (pod_cidr = "...").
     """
     from edgek.agent.host_checks import start
+    from edgek.host.runtime.podman import early_start
     from edgek.util import memory
 
     memory.prepare()
@@ -93,6 +94,7 @@ def agent(file: Path | None, log_level: str, **flags: Any) -> None:
         for finding in start.check_python(sys.executable, start.missing_functions()):
             click.echo(f"edgek agent: {finding}", err=True)
             sys.exit(EXIT_CONFIG)
+    early_start.request(config)
     from edgek.agent import daemon
 
     try:

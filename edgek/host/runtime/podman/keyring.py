@@ -15,6 +15,7 @@ from edgek.util import atomic
 
 log = logging.getLogger(__name__)
 
+_PLACE = ".config/containers/containers.conf.d/edgek.conf"
 _CONF = b"# Written by the edgek agent when it starts.\n[containers]\nkeyring = false\n"
 _KEYCTL, _JOIN_SESSION_KEYRING = {"x86_64": 250, "aarch64": 219}, 1
 
@@ -22,14 +23,19 @@ _KEYCTL, _JOIN_SESSION_KEYRING = {"x86_64": 250, "aarch64": 219}, 1
 def turn_off(*, spawns_podman: bool) -> None:
     """Call it before any thread starts, because each thread has its own session keyring."""
     try:
-        path = Path.home() / ".config/containers/containers.conf.d/edgek.conf"
+        path = Path.home() / _PLACE
         if spawns_podman and not _leave_session():
             path.unlink(missing_ok=True)
-        elif not path.exists() or path.read_bytes() != _CONF:
+        elif not is_off():
             path.parent.mkdir(parents=True, exist_ok=True)
             atomic.write(path, _CONF, mode=0o666)
     except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home
         log.warning("podman.keyring_setting_not_applied error=%s", error)
+
+
+def is_off() -> bool:
+    path = Path.home() / _PLACE
+    return path.exists() and path.read_bytes() == _CONF
 
 
 def _leave_session() -> bool:

@@ -119,6 +119,8 @@ def copies_in_use(
     workload: Workload, template: PodTemplateSpec, snapshot: Snapshot
 ) -> dict[ObjectKey, Secret]:
     """Return the saved ConfigMaps and Secrets that the template's pods use."""
+    if not _owned(workload.key, snapshot):
+        return {}
     copies = _copies(workload.key, template, snapshot)
     is_left = _is_superseded(workload, template)
     return {

@@ -1,0 +1,23 @@
+"""Has systemd start Podman's service, which is slow after a boot, while the agent still loads."""
+
+from __future__ import annotations
+
+import socket
+from contextlib import suppress
+
+from edgek.config import Config
+from edgek.host.runtime.podman import keyring
+
+
+def request(config: Config) -> None:
+    """Connect to the service's socket, without waiting for an answer.
+
+    The service reads the keyring setting only when it starts, so that must have been written.
+    `registry_config` tells a running service of its own changes."""
+    if config.witness or config.podman_spawn:
+        return
+    # The first call reports what is wrong with Podman. RuntimeError: the user has no home.
+    with suppress(OSError, RuntimeError), socket.socket(socket.AF_UNIX) as connection:
+        if keyring.is_off():
+            connection.setblocking(False)
+            connection.connect(str(config.podman_socket))
