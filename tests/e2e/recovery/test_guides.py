@@ -117,13 +117,13 @@ class Owner:
     def run(self, line: str) -> str:
         return subprocess.run(self.argv(line), input="", capture_output=True, text=True).stdout
 
-    def follow(self, command: str, code: int = 0) -> None:
+    def follow(self, command: str, code: int = 0, zone: str = "UTC") -> None:
         """Type a command of the guides, and note the lines of the page that it does not print."""
         expected = self.shown[command]
         self.unused.discard(command)
         # The owner is root, and the project has no yesterday.
         line = re.sub(r'"yesterday.*?"|yesterday', "now", command.removeprefix("sudo "))
-        printed = self.type(line, code)
+        printed = self.type(f"export TZ={zone}; {line}", code)
         for shown in expected:
             if not any(is_like(shown, each) for each in printed):
                 self.outdated.append(f"{command}: {shown}")
@@ -220,7 +220,7 @@ def update(owner: Owner) -> None:
 
 
 def protect(owner: Owner) -> None:
-    owner.follow("edgek protect --to /media/nas/backups --replicas")
+    owner.follow("edgek protect --to /media/nas/backups --replicas", zone="Europe/Berlin")
     owner.follow("edgek data -n blog")
 
 
