@@ -53,15 +53,18 @@ def _emptyings(
         assert isinstance(claim, PersistentVolumeClaim)
         yield from (loss.noticed for loss in losses.pending(claim) if loss.noticed)
         size, former = _sizes(last).get(name), _sizes(before).get(name)
-        if size is None or not former or emptied.is_inbox(claim):
+        if size is None or former is None or not former.used_bytes or emptied.is_inbox(claim):
             continue
-        if not size or chooser.is_much_smaller(size, former):
+        # A move or a restore leaves holes in a preallocated file, which keeps its length.
+        removed = min(former.used_bytes - size.used_bytes, former.full_bytes - size.full_bytes)
+        left = former.used_bytes - removed
+        if not size.used_bytes or chooser.is_much_smaller(left, former.used_bytes):
             yield _time(last)
 
 
 def _copy(name: str, point: RepositoryPoint, claims: set[str], since: float) -> chooser.Copy:
     standing: Standing = "Future" if _time(point) > time.time() else "Good"
-    known = [size for claim, size in _sizes(point).items() if claim in claims and size is not None]
+    known = [size.used_bytes for claim, size in _sizes(point).items() if claim in claims and size]
     return {
         "name": name,
         "store": "backup",
@@ -72,12 +75,9 @@ def _copy(name: str, point: RepositoryPoint, claims: set[str], since: float) -> 
     }
 
 
-def _sizes(point: RepositoryPoint) -> dict[str, int | None]:
+def _sizes(point: RepositoryPoint) -> dict[str, sizes.Size | None]:
     tags = point.get("sizes", {})
-    parsed = {
-        part["claim"]: sizes.parse(tags.get(part["snapshot"], "")) for part in point["claims"]
-    }
-    return {claim: size.used_bytes if size else None for claim, size in parsed.items()}
+    return {part["claim"]: sizes.parse(tags.get(part["snapshot"], "")) for part in point["claims"]}
 
 
 def _time(point: RepositoryPoint) -> float:

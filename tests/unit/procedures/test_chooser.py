@@ -100,11 +100,12 @@ def repository(points):
         if each["standing"] == "Doubtful" and not marks:
             at = int(chooser.time_of(each))
             marks = losses.marks(losses.Loss("", 1, at - 3600, reason=losses.EMPTIED, noticed=at))
+        length = each.get("length", each["sizeBytes"])
         listing.append(
             {"id": str(index), "time": each["takenAt"], "cluster": "c", "schedule": "s"}
             | {"complete": True, "own": True, "images": []}
             | {"claims": [{"claim": "blog/db", "snapshot": each["name"]}]}
-            | {"sizes": {each["name"]: f"{each['sizeBytes']}:{each['sizeBytes']}"}}
+            | {"sizes": {each["name"]: f"{length}:{each['sizeBytes']}"}}
         )
     source = Repository(None, Access("s"), None)
     source.points, source.contents = lambda: listing, contents.get
@@ -247,3 +248,21 @@ def test_a_file_comes_from_the_backup_of_another_projects_restore_last(having, t
             chosen()
     else:
         assert chosen() == f"backup-{taken}"
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_in_doubt"),
+    [
+        ((150, 150), (150, 20), False),  # A copy has left holes in a database's preallocated log.
+        ((1000, 150), (870, 20), True),  # Files were removed beside a large sparse one.
+        ((1000, 20), (20, 20), False),  # Only a sparse file was removed.
+    ],
+)
+@pytest.mark.parametrize("command", [kit, schedule])
+def test_holes_do_not_count_as_removed_files(command, before, after, is_in_doubt, monkeypatch):
+    points = [
+        point(index, length=length * MIB, sizeBytes=used * MIB)
+        for index, (length, used) in enumerate((before, after))
+    ]
+    command(points, script := Person(), monkeypatch)
+    assert ("is in doubt" in script.text) == is_in_doubt
