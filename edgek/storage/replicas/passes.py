@@ -109,7 +109,7 @@ class Pass:
                 return await self._complete(stage)
             if self._refused_s:  # The round has ended, so the next pass resumes from its copies.
                 unwatched = max(copy.unwatched for copy in self._made.values())
-                raise freeze_limit.refusal(batch.replicas, self._refused_s, unwatched)
+                raise freeze_limit.refusal(self._replicas(), self._refused_s, unwatched)
         raise Conflict("the project kept changing its versions", hint="try again")
 
     def _may_skip_unchanged(self) -> bool:
@@ -144,13 +144,12 @@ class Pass:
 
     async def _last_passes(self, stage: Stage, began: float, passes: LastPasses) -> bool:
         """Run the last passes in one pause. Return False if they need another round."""
-        limit_s = freeze_limit.seconds(self._batch.replicas) if self._freezes else inf
         freezes = self._freezes or FreezeHistory()
         ready_at = trio.current_time()
-        if freezes.is_in_doubt(ready_at - began, limit_s):
+        if freezes.is_in_doubt(ready_at - began, self._limit_s()):
             await passes.run()
             took_s = trio.current_time() - ready_at
-            freezes.has_fitted = took_s < limit_s
+            freezes.has_fitted = took_s < self._limit_s()
             if not freezes.has_fitted:
                 self._refused_s = took_s
             return False
@@ -162,6 +161,14 @@ class Pass:
             await passes.run()
         freezes.has_fitted = True
         return True
+
+    def _replicas(self) -> list[VolumeReplica]:
+        """Return the replicas as they are now, since their limit may be raised during a pass."""
+        get = partial(self._snapshot().get, VolumeReplica, self._batch.namespace)
+        return [get(replica.key.name) or replica for replica in self._batch.replicas]
+
+    def _limit_s(self) -> float:
+        return freeze_limit.seconds(self._replicas()) if self._freezes else inf
 
     def _describe(self) -> dict[str, Any]:
         """Return the RestorePointSpec of the batch as it is now. Each copy has its own time."""

@@ -138,6 +138,9 @@ class _Job:
         """Return the shortest interval of its replicas."""
         return min(member.replica.spec.interval_s() for member in self.batch.members)
 
+    def limit_s(self) -> float:
+        return freeze_limit.seconds(self.batch.replicas)
+
     def next_pass_at(self, now: float, asked_at: float) -> float:
         """Return when the next pass is due. One that began before `asked_at` does not count."""
         if self.began < asked_at:
@@ -180,6 +183,9 @@ class Sender:
                 continue
             age_s = max(_age_s(m.replica, m.volume, batch.node) for m in batch.members)
             job = self._jobs.get(batch.identity()) or _Job(batch, now - age_s)
+            if job.failures and freeze_limit.seconds(batch.replicas) > job.limit_s():
+                job.failures = 0  # The problem may be mended, which a slow pass takes long to show.
+                nursery.start_soon(self._report_failure, job, None, None)
             job.batch = batch
             jobs[batch.identity()] = job
             due = job.next_pass_at(now, self._asked_at.get(batch.namespace, -inf))
@@ -323,7 +329,7 @@ class Sender:
     async def _freeze(self, job: _Job) -> AsyncIterator[None]:
         """Freeze the containers of the job's volumes, and record for how long."""
         batch = job.batch
-        limit_s = freeze_limit.seconds(batch.replicas)
+        limit_s = job.limit_s()
         if batch.is_point:
             frozen = self._copies.freeze_together(batch.volumes, limit_s)
         else:
@@ -355,20 +361,22 @@ class Sender:
                 changes.append((member.replica, fields | costs.status(now)))
             await report(context, changes)
         except EdgekError as error:
-            await self._failed(job, attempt.failed, error)
+            await self._report_failure(job, attempt.failed, error)
             return ()
         self._new.difference_update(member.uid for member in batch.members)
         return copies
 
-    async def _failed(self, job: _Job, culprit: Member | None, error: EdgekError) -> None:
+    async def _report_failure(
+        self, job: _Job, culprit: Member | None, error: EdgekError | None
+    ) -> None:
         """Log a failed pass, and put its error into the status of the replica that caused it, or
-        else of all."""
-        problem = f"the last pass failed: {error.message}"
+        else of all. Without an error, the last one is taken back."""
+        problem = f"the last pass failed: {error.message}" if error else None
         changes = []
         for member in job.batch.members:
             replica = member.replica
             is_blamed = culprit is None or culprit.uid == member.uid
-            if is_blamed and problem != replica.status.problem:
+            if error and is_blamed and problem != replica.status.problem:
                 log.warning("replicas.pass_failed replica=%s error=%s", replica.key, error)
             costs = job.costs[member.uid].status(trio.current_time())
             changes.append((replica, {"problem": problem if is_blamed else None, **costs}))

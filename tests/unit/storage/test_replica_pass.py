@@ -29,6 +29,7 @@ class Project:
         self.switched = []
         self.sent = []
         self.limit = FREEZE_LIMIT
+        self.stored = Index()
 
     async def write(self):
         while True:
@@ -75,7 +76,8 @@ class Project:
             )
             for meta in metas
         )
-        return await Pass(Batch("far", members, True), self, Index, self.freeze, freezes).run()
+        batch = Batch("far", members, True)
+        return await Pass(batch, self, lambda: self.stored, self.freeze, freezes).run()
 
 
 @pytest.fixture(autouse=True)
@@ -124,3 +126,18 @@ async def test_an_overrun_is_not_repeated_and_passes_resume_when_they_fit(autoju
     project.sent.clear()
     await project.renew(freezes)
     assert (project.freezes, len(project.switched), project.sent) == (4, 3, ["uploads"])
+
+
+async def test_a_limit_that_is_raised_during_a_pass_counts_for_it(autojump_clock, nursery):
+    project = Project({"uploads": 145})
+
+    async def raise_limit():
+        await trio.sleep(100)
+        project.limit = Duration.parse("30s")
+        meta = ObjectMeta(namespace="blog", name="uploads")
+        spec = VolumeReplicaSpec(freeze_limit=project.limit)
+        project.stored.put(VolumeReplica(metadata=meta, spec=spec))
+
+    nursery.start_soon(raise_limit)
+    await project.renew(FreezeHistory())
+    assert (project.freezes, project.switched) == (1, [["uploads"]])

@@ -7,11 +7,13 @@ import trio
 from attrs import evolve
 
 from edgek.api.codec import structure_lenient
+from edgek.api.duration import Duration
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.replication.copies import Copies
 from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.claims import known_copies
+from edgek.controllers.runtime.writes import edit
 from edgek.status.behaviours import registry
 from edgek.status.behaviours.volumereplica import VOLUME_REPLICA
 from edgek.storage.replicas import task  # noqa: F401  (An import would let virtual time pass.)
@@ -86,6 +88,25 @@ async def test_a_failed_pass_keeps_the_copy_and_is_repeated(node, autojump_clock
         copies.failure = ""
         await rig.until(lambda: not status(rig).problem)
         assert copies.sent[2] - copies.sent[1] < 60
+
+
+async def test_a_raised_limit_takes_the_failure_back_before_a_slow_pass_ends(
+    node, autojump_clock, copies, monkeypatch
+):
+    async def never_ends(*_, **__):
+        await trio.sleep_forever()
+
+    async with node() as rig:
+        copies.failure = "the freeze ran out"
+        await replicated(rig)
+        await rig.until(lambda: status(rig).problem)
+        monkeypatch.setattr(copies, "send", never_ends)
+        await trio.sleep(120)
+        assert status(rig).problem
+        replica = structure_lenient(rig.store.get(KEY))
+        spec = evolve(replica.spec, freeze_limit=Duration.parse("2m"))
+        rig.store.commit_now(edit(replica, evolve(replica, spec=spec)))
+        await rig.until(lambda: not status(rig).problem)
 
 
 @pytest.mark.parametrize("word", ["peer", "person", "deletion"])
