@@ -23,12 +23,18 @@ def follow(host: Host, step: Step, folder: str = "/root") -> str:
     return done.stdout
 
 
-def on_a_terminal(host: Host, step: Step, timeout_s: float = TIMEOUT_S) -> None:
+def try_on_a_terminal(host: Host, step: Step, timeout_s: float) -> subprocess.CompletedProcess[str]:
     """Type a step as pi, in the folder where the last one ended, and answer yes to questions."""
     line = f'cd "$(cat ~/.folder 2> /dev/null)"; {step.command} && pwd > ~/.folder'
     terminal = f"script -qec {shlex.quote(line)} /dev/null"
     keys = "" if step.shown else "y\n" * 3
     done = host.attempt(f"runuser -l pi -c {shlex.quote(terminal)}", keys, timeout_s)
     print(f"$ {step.command}\n{done.stdout}")
+    return done
+
+
+def on_a_terminal(host: Host, step: Step, timeout_s: float = TIMEOUT_S) -> None:
+    """As `try_on_a_terminal`, for a step that has to succeed."""
+    done = try_on_a_terminal(host, step, timeout_s)
     assert done.returncode == 0, step.line
     assert not step.shown or done.stdout.splitlines() == step.shown

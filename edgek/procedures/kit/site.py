@@ -21,6 +21,8 @@ from edgek.procedures.kit.kits import PASSWORD
 SECRETS = "kube-system"
 POLICY = "all"  # the name of the ReplicaPolicy
 _SCHEDULE = "offsite"  # the name of the first BackupSchedule, and of its Secret
+# A freeze is only as long as it must be, and once a night, a long one is better than no backup.
+FREEZE_LIMIT = "5m"
 _RUN = "edgek.dev/run"
 
 
@@ -150,7 +152,7 @@ def start_backup(client: Client, place: Slot) -> None:
     """Create the schedule, or have it begin a run unless one is under way."""
     if place.schedule is None:
         spec = {"repository": place.address, "secretRef": {"name": place.secret_name}}
-        spec["timeZone"] = local_time.zone_name()
+        spec |= {"timeZone": local_time.zone_name(), "freezeLimit": FREEZE_LIMIT}
         create(client, _native_doc("BackupSchedule", place.name, spec))
         return
     is_running = place.schedule.get("status", {}).get("phase") == "Running"

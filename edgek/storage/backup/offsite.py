@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import AsyncIterator, Iterable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from edgek.errors import NotFound, Unavailable
 from edgek.host.mounts.protected import Protected
 from edgek.storage.backup import images, projects
 from edgek.storage.backup.context import Context, Job, Progress, ProjectJob
+from edgek.storage.copies.freeze import longer_freeze
 from edgek.storage.layout import checks
 from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.offsite import layout, remarks, sender
@@ -80,7 +81,8 @@ async def send(context: Context, job: Job, show: Show = _no_progress) -> str:
     work = _Work(context, schedule, job.tags, lambda _, *size: show(*size), had_files=job.filled)
     freeze = partial(local.copies.freeze, part.volume, limit_s)
     async with _volume_locks([job.volume]):
-        await Sender(local, [part], work.run, freeze, limit_s).send(keeps_drafts=False)
+        with _advising_limit(schedule):
+            await Sender(local, [part], work.run, freeze, limit_s).send(keeps_drafts=False)
     return part.snapshot
 
 
@@ -96,8 +98,20 @@ async def send_project(context: Context, job: ProjectJob, show: Progress) -> dic
     freeze = partial(local.freeze_project, job.project, limit_s)
     check = partial(projects.check, job.project, job.versions, context.cache.snapshot)
     async with _volume_locks(job.parents):
-        await Sender(local, parts, work.run, freeze, limit_s, check).send(keeps_drafts=True)
+        with _advising_limit(schedule):
+            await Sender(local, parts, work.run, freeze, limit_s, check).send(keeps_drafts=True)
     return {part.volume.key.name: part.snapshot for part in parts}
+
+
+@contextmanager
+def _advising_limit(schedule: BackupSchedule) -> Iterator[None]:
+    """Give the error of a freeze that is too long the command that allows it."""
+    try:
+        yield
+    except Unavailable as error:
+        if needed_s := error.facts.get("freeze_s"):
+            error.hint = longer_freeze(schedule.key, float(needed_s))
+        raise
 
 
 @asynccontextmanager

@@ -347,7 +347,6 @@ def _too_long_to_list(part: Part, limit_s: float) -> EdgekError:
     """Return the error for a volume whose freeze would reach the limit."""
     error = Unavailable(
         f"its files cannot be watched, and listing them takes over {part.walk_s} s, but its "
-        f"containers may be frozen for only {limit_s:g} s; they were not frozen",
-        hint=f"set spec.freezeLimit of the BackupSchedule to {min(600, 3 * part.walk_s)}s",
+        f"containers may be frozen for only {limit_s:g} s; they were not frozen"
     )
-    return error.with_facts(volume=part.volume.key.name)
+    return error.with_facts(volume=part.volume.key.name, freeze_s=str(part.walk_s))

@@ -7,13 +7,12 @@ pass, and after an overrun until they fit again.
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from math import ceil
 
-from edgek.api.advice import command
-from edgek.api.kinds.volumereplica import FREEZE_LIMIT, FREEZE_LIMIT_MAX, VolumeReplica
+from edgek.api.kinds.volumereplica import FREEZE_LIMIT, VolumeReplica
 from edgek.errors import Unavailable
+from edgek.storage.copies.freeze import longer_freeze
 
 
 class FreezeHistory:
@@ -36,12 +35,7 @@ def refusal(replicas: Sequence[VolumeReplica], needed_s: float, unwatched: str) 
     """Return the error for a pass that does not fit. A status has no hint, so its message has the
     remedy. `unwatched` is any reason why a volume's files cannot be watched."""
     cause = f"; the files cannot be watched, because {unwatched}" if unwatched else ""
-    remedy = "no limit is that long, so put the volume on a faster disk or on one with reflinks"
-    if needed_s < FREEZE_LIMIT_MAX.seconds:
-        advised_s = ceil(min(2 * needed_s, FREEZE_LIMIT_MAX.seconds))
-        patch = json.dumps({"spec": {"freezeLimit": f"{advised_s}s"}})
-        raising = command("patch", replicas[0].key, "--type=merge", "-p", patch)
-        remedy = f"to allow it, as an administrator run `{raising}`"
+    remedy = longer_freeze(replicas[0].key, needed_s)
     return Unavailable(
         f"finding and copying the last changes takes {ceil(needed_s)} s, which is more than the "
         f"freezeLimit of {seconds(replicas):g} s, so nothing was frozen{cause}; {remedy}"

@@ -4,6 +4,7 @@ import base64
 import hashlib
 import json
 import os
+import shlex
 import subprocess
 import sys
 import time
@@ -16,6 +17,7 @@ from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from edgek.api import released_texts
+from edgek.api.duration import Duration
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.machinery import times
@@ -273,10 +275,14 @@ async def test_a_volume_that_cannot_be_listed_within_the_limit_is_not_frozen(nod
         return answer | {"differs": True, "walk_s": 40}
 
     parts, freeze = [Part(node.rig.volume(), "")], partial(node.freeze, None, 600)
-    with pytest.raises(Unavailable, match="freezeLimit of the BackupSchedule to 120s"):
+    (schedule,) = node.context.cache.snapshot.list(BackupSchedule)
+    with pytest.raises(Unavailable) as refusal, offsite._advising_limit(schedule):
         await Sender(node.volumes, parts, work, freeze, 30).send(keeps_drafts=True)
     assert node.freezes == 0
-    await Sender(node.volumes, parts, work, freeze, 120).send(keeps_drafts=True)
+    *words, patch = shlex.split(refusal.value.hint.split("`")[1])
+    assert words[:3] == ["edgek", "patch", f"backupschedule/{schedule.key.name}"]
+    limit = Duration.parse(json.loads(patch)["spec"]["freezeLimit"])
+    await Sender(node.volumes, parts, work, freeze, limit.seconds).send(keeps_drafts=True)
     assert node.freezes == 1
 
 
