@@ -72,8 +72,9 @@ class StatusWriter:
 
     async def _commit(self, status: PodStatus) -> None:
         # An evicted pod's status is not synced, because the disk may be full.
-        durable = status.phase in ("Succeeded", "Failed") and status.reason != EVICTED
-        durable = durable or bool((copy := get_condition(status.conditions, COPIED)) and copy.facts)
+        has_ended = status.phase in ("Succeeded", "Failed") and status.reason != EVICTED
+        copied = get_condition(status.conditions, COPIED)
+        durable = has_ended or bool(copied and copied.facts)
         put = PutStatus(self._key, unstructure_part(status), uid=self._uid, durable=durable)
         try:
             await self._store.commit([put])
