@@ -4,12 +4,13 @@ The agent aborts itself when one step of a task has computed or slept for about 
 the processor or a busy disk is no hang, and a restart would need more of both. The manager cannot
 tell these apart, so its own watchdog has a far longer limit, for a process that cannot act at all.
 
-Sources: sd_watchdog_enabled(3), setitimer(2), proc_pid_stat(5).
+Sources: sd_watchdog_enabled(3), setitimer(2), getrusage(2), proc_pid_stat(5).
 """
 
 from __future__ import annotations
 
 import os
+import resource
 import signal
 import time
 from contextlib import suppress
@@ -29,24 +30,34 @@ WORKING_SHARE = 0.01  # of the processor; a thread that gets less is asleep, and
 
 class _Alarm:
     """Interrupts the loop's thread at each tick, once the loop has stopped turning. A wait for a
-    disk cannot be interrupted, so it counts as one tick at most, however long it is."""
+    disk cannot be interrupted, so this thread's own waits show only in the process's counters."""
 
     def __init__(self) -> None:
         self._began_s = 0.0  # This and the next are the thread's processor time.
         self._rang_s = 0.0
         self._slept_s = 0.0
+        self._disk_uses = 0
 
     def postpone(self) -> None:
         self._began_s = self._rang_s = time.thread_time()
         self._slept_s = INTERVAL_S
+        self._disk_uses = _disk_uses()
         signal.setitimer(signal.ITIMER_REAL, INTERVAL_S + TICK_S, TICK_S)
 
     def ring(self, *_: object) -> None:
         is_working = time.thread_time() - self._rang_s > WORKING_SHARE * TICK_S
-        self._slept_s = 0.0 if is_working or _waits_for_disk() else self._slept_s + TICK_S
+        is_on_disk = _disk_uses() > self._disk_uses or _waits_for_disk()
+        self._slept_s = 0.0 if is_working or is_on_disk else self._slept_s + TICK_S
+        self._disk_uses = _disk_uses()
         self._rang_s = time.thread_time()
         if max(self._slept_s, self._rang_s - self._began_s) >= HANG_S:
             os.abort()  # faulthandler writes the stacks.
+
+
+def _disk_uses() -> int:
+    """Return a count that rises whenever the process reads from a disk or writes to one."""
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    return usage.ru_majflt + usage.ru_inblock + usage.ru_oublock
 
 
 def _waits_for_disk() -> bool:

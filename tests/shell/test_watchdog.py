@@ -11,8 +11,9 @@ import trio
 
 from edgek.util.watchdog import run_watchdog
 
-AGENT = """
-import os, signal, threading, time, trio
+NO_DISK = 77
+AGENT = f"""
+import os, resource, signal, threading, time, trio
 from edgek.util import watchdog
 from edgek.util.systemd import Notifier
 
@@ -21,7 +22,19 @@ watchdog.HANG_S, watchdog.INTERVAL_S, watchdog.TICK_S = 0.4, 0.2, 0.05
 def wait_uninterruptibly():
     "The parent of a vfork is in the state of a wait for a disk, until its child has opened this."
     actions = [(os.POSIX_SPAWN_OPEN, 0, "pipe", os.O_RDONLY, 0)]
-    os.posix_spawn("/bin/true", ["true"], {}, file_actions=actions)
+    os.posix_spawn("/bin/true", ["true"], {{}}, file_actions=actions)
+
+def read_slowly():
+    "Each read is too short for a tick to see it, and they follow each other as on a busy disk."
+    file = os.open("cold", os.O_CREAT | os.O_RDWR | os.O_SYNC)
+    os.write(file, bytes(4096))
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_inblock
+    for _ in range(15):
+        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+        os.pread(file, 1, 0)
+        if resource.getrusage(resource.RUSAGE_SELF).ru_inblock == before:
+            os._exit({NO_DISK})
+        time.sleep(0.1)
 
 def starve():
     "Give the processor away for nine tenths of the time."
@@ -52,12 +65,16 @@ trio.run(main)
         ("threading.Event().wait()", -signal.SIGABRT),
         ("os.read(os.pipe()[0], 1)", -signal.SIGABRT),
         ("wait_uninterruptibly()", 0),
+        ("read_slowly()", 0),
         ("starve()", 0),
     ],
 )
 def test_only_a_step_that_computes_or_sleeps_is_a_hang(step, code, tmp_path):
     agent = [sys.executable, "-c", AGENT.replace("STEP", step)]
-    assert subprocess.run(agent, cwd=tmp_path, timeout=100, check=False).returncode == code
+    ended = subprocess.run(agent, cwd=tmp_path, timeout=100, check=False).returncode
+    if ended == NO_DISK:
+        pytest.skip("the kernel counts no reads of the temporary folder")
+    assert ended == code
 
 
 @pytest.mark.parametrize(("steps", "step_s", "is_aborted"), [(20, 1, False), (1, 20, True)])
