@@ -75,6 +75,7 @@ class Peer:
     indirect: bool = False  # alive, but it answers only probes that another member relays
     stalls: bool = False  # stalls of some link were expected when it entered its state
     stalled: bool = False  # It would be dead by now, were its link not known to stall.
+    busy: bool = False  # It is suspected, but its host accepts connections.
     link_fault: LinkFault | None = None
     link_doubtful: bool = False  # Its link has a fault, or the first signs of one.
 
@@ -110,10 +111,10 @@ class View:
         """The nodes that packets may be sent to. While no peer answers, all peers are excluded,
         because requests to them would time out until each is declared dead. One answer ends that.
         Nodes that are reachable only indirectly are excluded too: gossip and replication can pass
-        through a third host, but pod traffic cannot. So are those whose link has stalled."""
-        if self.alone:
-            return frozenset((self.me,))
-        return self.live - {p.name for p in self.peers.values() if p.indirect or p.stalled}
+        through a third host, but pod traffic cannot. So are those whose link has stalled. The pods
+        of a busy node answer without its agent."""
+        silent = (p for p in self.others() if self.alone or p.indirect or p.stalled)
+        return self.live - {p.name for p in silent if not p.busy}
 
     def bad_links(self) -> dict[str, BadLink]:
         """The bad links by node. If most of several peers seem to have one, it is this node's."""

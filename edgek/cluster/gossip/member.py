@@ -58,6 +58,11 @@ class Member:
         return self.live and self.back_by_s is None
 
     @property
+    def is_busy(self) -> bool:
+        """Whether its host has accepted a connection since it became suspected."""
+        return self.suspicion is not None and self.suspicion.accepted_s < float("inf")
+
+    @property
     def indirect(self) -> bool:
         """Whether it answers only indirect probes."""
         return self.detours >= DETOURS_MAX

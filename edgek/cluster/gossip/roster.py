@@ -292,10 +292,11 @@ class Roster:
         """Gives a suspected member time, because its host has accepted a connection."""
         for member in self.members.values():
             suspicion = member.suspicion
-            if suspicion and member.address == address and now < suspicion.accepted_s:
+            if suspicion and member.address == address and not member.is_busy:
                 suspicion.accepted_s = now
                 suspicion.min_s = max(suspicion.min_s, self.settings.busy_s)
                 self._timers.set(("suspect", member.node_id), max(now, suspicion.ends_s))
+                self.events.append(Changed(live=False))
 
     def note_path(self, member: Member, *, direct: bool) -> None:
         """Records whether the member answered us directly or through a helper."""
@@ -534,6 +535,7 @@ class Roster:
             indirect=member is not None and member.indirect,
             stalls=member is not None and self._own_link.stalls.expected(member.since_s),
             stalled=member is not None and member.stalled,
+            busy=member is not None and member.is_busy,
             link_fault=None if member is None else member.link.fault,
             link_doubtful=member is not None and member.link.is_doubtful,
         )

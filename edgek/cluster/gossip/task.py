@@ -298,6 +298,7 @@ class Gossip:
     async def _call(self, call: Call) -> None:
         def connected() -> None:
             self._core.connected(call.address, trio.current_time())
+            self._flush()
 
         error = "no answer in time"
         answer: bytes | None = None

@@ -117,7 +117,8 @@ class Costs:
         total = sum(self._hours.values(), Counter[str]())
         freeze_ms = max((costs["freeze_ms"] for costs in self._hours.values()), default=0)
         per_day = total["bytes"] * 86_400_000 // total["ms"] if total["ms"] else None
-        longest = Duration.parse(f"{freeze_ms}ms") if freeze_ms else None
+        text = f"{freeze_ms}ms" if freeze_ms < 10_000 else f"{ceil(freeze_ms / 1000)}s"
+        longest = Duration.parse(text) if freeze_ms else None
         return {"written_bytes_per_day": per_day, "longest_freeze": longest}
 
 

@@ -100,6 +100,20 @@ def test_an_agent_that_waits_for_its_disk_is_no_death_and_no_bad_link(seed, size
     assert power_cut(world, host) < LAN.stall_s
 
 
+@pytest.mark.parametrize("size", [2, 3])
+def test_the_pods_of_a_busy_agent_get_requests_also_after_its_link_has_stalled(seed, size):
+    world = GossipWorld(seed)
+    first, *_, host = world.cluster(size)
+    stall(world, host, 5.0, calm_s=30)
+    world.hold_up(host, 20)
+    world.net.run(10)
+    assert host.name in first.core.view().answering
+    world.net.run(30)
+    world.kill(host)
+    world.net.run(10)
+    assert host.name not in first.core.view().answering
+
+
 @pytest.mark.parametrize("size", [2, 5])
 def test_an_agent_that_never_answers_again_is_dead_although_its_host_accepts(seed, size):
     world = GossipWorld(seed)

@@ -77,6 +77,12 @@ def test_costs_are_forgotten_after_a_day():
     assert costs.status(29 * 3600) == {"written_bytes_per_day": 2400, "longest_freeze": None}
 
 
+def test_a_long_freeze_is_told_in_seconds():
+    costs = Costs()
+    costs.froze(29.555, 0)
+    assert str(costs.status(0)["longest_freeze"]) == "30s"
+
+
 async def test_a_failed_pass_keeps_the_copy_and_is_repeated(node, autojump_clock, copies):
     async with node() as rig:
         await replicated(rig)
