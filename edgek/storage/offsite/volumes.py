@@ -45,6 +45,7 @@ log = logging.getLogger(__name__)
 PASSES_AHEAD_MAX = 3
 LITTLE_BYTES = 128 << 20  # If more has changed during a long pass, restic makes another.
 WORKERS_MAX = 2  # at a time, since restic needs much memory
+DIRECT_S = 30.0  # A higher limit allows a longer freeze, but is no reason to choose one.
 STALE_S = 5.0  # If copying ahead takes longer, it is done once more.
 ASIDE, COPY, DIRECT = "aside", "copy", "direct"
 
@@ -174,7 +175,7 @@ class Sender:
 
     def _share_s(self) -> float:
         """Return how much of the freeze one part may take, since not all are read at once."""
-        return self._limit_s * min(1.0, WORKERS_MAX / len(self._parts))
+        return min(self._limit_s, DIRECT_S) * min(1.0, WORKERS_MAX / len(self._parts))
 
     async def _pass(self, part: Part, *, is_frozen: bool = False) -> Any:
         """Have restic read a volume once, and return the worker's answer."""
