@@ -48,7 +48,7 @@ COMMAND = Path("/usr/local/bin/edgek")
 PACKAGED_COMMAND = Path("/usr/bin/edgek")  # a link that the Debian package has
 SHARE = PREFIX / "share"
 _SUPERVISED = supervised.Host(state_dir=STATE, run_dir=RUN, manifests_dir=MANIFESTS)
-# How long a new agent must keep running. It is longer than the watchdog's time, and by then the
+# How long a new agent must keep running. By then one that hangs has ended itself, and the
 # Node's conditions are no longer those of the previous agent.
 STEADY_S = 10.0
 
