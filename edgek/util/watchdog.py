@@ -46,8 +46,9 @@ class _Alarm:
 
     def ring(self, *_: object) -> None:
         is_working = time.thread_time() - self._rang_s > WORKING_SHARE * TICK_S
-        is_on_disk = _disk_uses() > self._disk_uses or _waits_for_disk()
-        if not (is_working or is_on_disk):
+        if _disk_uses() > self._disk_uses or _waits_for_disk():
+            self._slept_s = 0.0
+        elif not is_working:
             self._slept_s += TICK_S
         self._disk_uses = _disk_uses()
         self._rang_s = time.thread_time()
