@@ -108,13 +108,14 @@ def _driver() -> str:
 
 
 def _ask_podman(question: str, timeout_s: int) -> str:
-    """If the service fails at its start, systemd starts it over and over, and the caller waits."""
+    """If the service fails at its start, systemd starts it over and over while the caller waits.
+    If it fails quickly enough, systemd gives up and closes the socket."""
     try:
         return _as_user("podman", "--remote", question, "--format=json", timeout_s=timeout_s)
-    except subprocess.TimeoutExpired:
+    except (subprocess.TimeoutExpired, InstallError):
         raise InstallError(
-            f"Podman did not answer in {timeout_s} seconds. No image was lost, but the pods may be "
-            "stopped. To see the cause, run: sudo journalctl -t podman -n 20"
+            "Podman did not answer. No image was lost, but the pods may be stopped. To see the "
+            "cause, run: sudo journalctl -t podman -n 20"
         ) from None
 
 
