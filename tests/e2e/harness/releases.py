@@ -165,8 +165,9 @@ def served(node: Node, routes: str = ROUTES) -> set[str]:
 
 
 def copied(node: Node, replica: str) -> bool:
-    status = node.json("get", "volumereplica", replica).get("status", {})
-    return bool(status.get("copy"))
+    """The replica may have been applied on another host, and not have arrived yet."""
+    listed = node.json("get", "volumereplicas")["items"]
+    return any(r["metadata"]["name"] == replica and r.get("status", {}).get("copy") for r in listed)
 
 
 def has_run(node: Node, request: str | None) -> bool:
