@@ -91,7 +91,7 @@ def versions(images: Iterable[Image]) -> str:
 
 def outcome_lines(project: str, point: Point) -> list[str]:
     """Say which version and which time a restore gives, and warn of a point that is not good."""
-    data = f"its data of {local_time.show(point['takenAt'])}"
+    data = f"its data of {local_time.show(point['takenAt'])}{exception(point)}"
     images = versions(point["versions"])
     lines = [
         f"{project} will have {images} with {data}." if images else f"{project} will have {data}."
@@ -119,6 +119,11 @@ def change_line(change: Change) -> str:
 def lacked(point: Point) -> str:
     """Return what a point lacks. A local one names its folders as the Compose file does."""
     return ", ".join(point.get("lacksAsInFile") or point["lacks"])
+
+
+def exception(point: Point) -> str:
+    """Return the clause that limits what a sentence says about a point's data, or ""."""
+    return f", except for {lacked(point)}" if point["lacks"] else ""
 
 
 def cautions(point: Point) -> list[str]:

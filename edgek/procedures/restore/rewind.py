@@ -86,7 +86,7 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
         begun = _begin(client, plan, console)
         request, files = begun["request"], begun.get("files")
     if files and not answer.get("files"):
-        say_lines(console, [_forecast(files)])
+        say_lines(console, [_forecast(files, answer["point"])])
     deadline = Deadline(timeout_s)
     hint = f"to follow it, run this again; to give it up: {_command(project, '--cancel')}"
     state = projects.follow_request(client, project, request, console, hint, deadline)
@@ -168,7 +168,7 @@ def _plan_lines(plan: RewindPlan, *, discards: bool) -> Iterator[str]:
         place = claim["folder"] or f"volume {claim['name']}"
         yield f"  {place}: everything written since then is rewound"
     if files := plan.get("files"):
-        yield f"  {_forecast(files)}"
+        yield f"  {_forecast(files, point)}"
     yield from (f"  {points.change_line(change)}" for change in plan["changes"])
     if all(points.versions(c["from"]) == points.versions(c["to"]) for c in plan["changes"]):
         yield "  no version changes"
@@ -202,11 +202,9 @@ def _replacement_lines(stuck: StuckRestore, *, discards: bool) -> Iterator[str]:
         yield "--discard-present has no effect: that point stays, and no room is freed."
 
 
-def _forecast(files: FileChanges) -> str:
-    return (
-        _counts(files, "will come back", "will change", "will go")
-        or "No file differs from that point."
-    )
+def _forecast(files: FileChanges, point: Point) -> str:
+    unchanged = "No file will change." if point["lacks"] else "No file differs from that point."
+    return _counts(files, "will come back", "will change", "will go") or unchanged
 
 
 def _counts(files: FileChanges, *verbs: str) -> str:
@@ -223,10 +221,13 @@ def _counts(files: FileChanges, *verbs: str) -> str:
 def _outcome_lines(result: Result) -> Iterator[str]:
     project = result["project"]
     time = local_time.show(result["point"]["takenAt"])
+    back = f"{project} is back at {time}{points.exception(result['point'])}."
     if "files" not in result:
-        yield f"{project} is back at {time}."
+        yield back
     elif counts := _counts(result["files"], "came back", "changed", "went"):
-        yield f"{project} is back at {time}. {counts}"
+        yield f"{back} {counts}"
+    elif result["point"]["lacks"]:
+        yield f"{back} No file has changed."
     else:
         if result["changesVersions"]:
             yield f"{project} has its versions and settings of {time} again."

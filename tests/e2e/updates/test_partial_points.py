@@ -183,9 +183,27 @@ def test_a_library_that_does_not_fit_is_left_out_and_a_restore_spares_it(pair, n
     project.passes("one", "two")
     assert project.points()[0]["claims"][0]["leftOut"] == ["library"]
     renamed = film.rename(film.with_name("renamed"))
-    pair[0].edgek("project", "restore", name, "--before-update", "--yes")
+    said = pair[0].edgek("project", "restore", name, "--before-update", "--yes")
+    assert re.search(rf"{name} is back at .*, except for \./data/library\.", said)
     until(lambda: project.log() == ["one"], pair[0].seen, 120)
     assert renamed.stat().st_size == DISK_MIB << 20
+
+
+def test_the_undo_of_an_update_without_a_copy_says_that_the_data_is_not_back(pair):
+    host = pair[0]
+    project = Project(host, "unsaved")
+    project.fill("film")
+    project.edit("app:two")
+    up = host.run("edgek", "compose", "-f", project.folder / "compose.yaml", "up", "-d", "--wait")
+    assert "that does not bring back ./data" in up.stderr.partition("To go back")[2]
+    project.passes("one", "two")
+
+    said = host.edgek("project", "restore", "unsaved", "--before-update", "--yes")
+
+    assert re.search(r"will have app:one.* with its data of .*, except for \./data\.", said)
+    assert re.search(r"unsaved is back at .*, except for \./data\.", said)
+    assert "No file differs" not in said
+    until(lambda: project.log() == ["one", "two", "one"], host.seen, 120)
 
 
 def test_under_a_policy_a_lack_of_room_waits_for_an_answer_or_for_room(pair):

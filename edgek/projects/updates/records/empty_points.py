@@ -1,4 +1,4 @@
-"""The command that restores a point, and the warning if a claim was empty then. It is pure."""
+"""The command that restores a point, and the warning if it lacks data. It is pure."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.steps import Command, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects import wording
+from edgek.projects.updates.attempts import coverage
 
 
 def restore_command(namespace: str, name: str) -> Command:
@@ -14,8 +15,19 @@ def restore_command(namespace: str, name: str) -> Command:
 
 
 def restore_warning(namespace: str, name: str, snapshot: Snapshot) -> str:
-    """Return a warning about the claims that a restore of this point would empty, or ""."""
+    """Return a warning about the claims that a restore of this point would empty, and about those
+    that it should have and lacks, or ""."""
+
+    def titles(claims: list[str]) -> str:
+        return ", ".join(wording.place_name(namespace, claim, snapshot) for claim in claims)
+
     point = snapshot.get(RestorePoint, namespace, name)
-    empty = [claim.name for claim in point.spec.claims if claim.size_bytes == 0] if point else []
-    names = ", ".join(wording.place_name(namespace, claim, snapshot) for claim in empty)
-    return f" (that empties {names}, which had no data then)" if empty else ""
+    if point is None:
+        return ""
+    warning = ""
+    if empty := [claim.name for claim in point.spec.claims if claim.size_bytes == 0]:
+        warning += f" (that empties {titles(empty)}, which had no data then)"
+    wanted = coverage.of(namespace, snapshot).claims if point.spec.lacks else ()
+    if lacking := [claim.name for claim in wanted if claim.name in point.spec.lacks]:
+        warning += f" (that does not bring back {titles(lacking)}, which was not saved)"
+    return warning
