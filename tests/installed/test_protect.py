@@ -1,8 +1,9 @@
-"""`edgek protect` and `edgek restore --kit` with real grants, sudo and sshd. It is one story."""
+"""`edgek protect` and `edgek restore --kit` with real grants, sudo and sshd. They run in order."""
 
 from __future__ import annotations
 
 import json
+import re
 import shlex
 import shutil
 
@@ -166,3 +167,29 @@ def test_a_folder_that_survives_the_system_is_kept_with_its_edited_files(hosts):
     assert {"later", "TITLE=three"} <= {*said.split()}
     until(lambda: len({p["cluster"] for p in points(attic)}) == 3, "the next backup", PATIENCE_S)
     say(attic, "edgek protect --to /srv/backups --kit new.txt --yes")
+
+
+def test_the_printed_steps_share_a_local_repository_with_a_second_host(boot):
+    shed, porch = boot("shed", ssh=True), boot("porch", ssh=True)
+    for host in (shed, porch):
+        host.run("useradd -m pi; echo 'pi ALL=(ALL) NOPASSWD: ALL' > /etc/sudoers.d/pi")
+        shutil.copy(shutil.which("restic"), host.path("/usr/bin/restic"))
+        install(host)
+    shed.run(as_pi("mkdir -m 700 .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519"))
+    shed.run(as_pi("cp .ssh/id_ed25519.pub .ssh/authorized_keys"))
+    say(shed, "sudo edgek protect --to /mnt/backups --yes")
+    (earlier,) = points(shed)
+
+    joined = porch.run("edgek join -", shed.run("edgek token create"))
+    assert "porch cannot use the repository /mnt/backups" in joined
+    (asking,) = re.findall(r"run: (sudo edgek protect .*)", joined)
+    refusal = say(porch, asking, 1)
+    assert "if the disk is on shed" in refusal
+    for command in re.findall(r"^    (sudo .*)", refusal, re.MULTILINE):
+        say(shed, command)
+    (option,) = re.findall(r"repeat this command with: (.*)", refusal)
+    say(shed, f"sudo edgek protect {option} --yes")
+
+    assert earlier["id"] in {point["id"] for point in points(porch)}
+    assert len(points(porch)) == 2
+    assert len(shed.get("backupschedules")["items"]) == 1

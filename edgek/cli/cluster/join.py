@@ -17,6 +17,7 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
 from edgek.client import cluster
+from edgek.client.console import say_lines
 from edgek.client.failure import UNREACHABLE, Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -49,6 +50,8 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
     The agent restarts as a member of that cluster, and keeps its old store as store.before-join. If
     this host has objects, choose --import or --discard.
     """
+    from edgek.procedures.protect.replicas import backup_warnings
+
     if take and discard:
         raise click.UsageError("--import and --discard cannot be used together")
     if token == "-":
@@ -82,6 +85,7 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
     with suppress(Failure), closing(Client()) as client:  # The host has joined in any case.
         for path in cluster.probe_paths(client, max(1.0, deadline.left_s)).values():
             output.write("\n".join(path["message"]) + "\n")
+        say_lines(Terminal(), backup_warnings(client))
 
 
 def _warn_of_restore_points(client: Client) -> None:

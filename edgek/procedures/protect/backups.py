@@ -195,11 +195,16 @@ class Backups:
         user = person.login().pw_name
         host = next(each["address"] or node for each in self._hosts if each["name"] == node)
         over_sftp = shlex.quote(f"sftp:{user}@{host}:{self.address}")
+        owner_and_path = shlex.join([user, self.address])
+        commands = [f"sudo install -d -o {owner_and_path}"]
+        if self.slot.schedule:  # Its backups stay, and the new schedule opens them.
+            ending = f"sudo edgek delete backupschedule {self.slot.name}"
+            commands = [ending, f"sudo chown -R {owner_and_path}"]
+        shown = "".join(f"    {command}\n" for command in commands)
         return Failure(
             f"the hosts do not see the same {self.address}. Each host sends its own data, also "
             "after a failover, so all must reach the repository",
-            f"if the disk is on {node}, let them reach it over SFTP. Run there:\n"
-            f"    sudo install -d -o {shlex.quote(user)} {shlex.quote(self.address)}\n"
+            f"if the disk is on {node}, let them reach it over SFTP. Run there:\n{shown}"
             f"  and repeat this command with: --to {over_sftp}\n"
             f"  While {node} is dead, there are then no backups. A NAS or S3 avoids that.",
         )
@@ -257,7 +262,7 @@ class Backups:
     def _with_password(self) -> Probe:
         """Try the known passwords, and then ask for that of a repository that exists."""
         answer = self._probe(self._nodes[0])
-        others = self._passwords[1:]
+        others = [*kit_file.other_passwords(self.kit_path, self.address), *self._passwords[1:]]
         for _ in range(PASSWORD_TRIES + len(others)):
             if answer["state"] != states.PASSWORD:
                 return answer

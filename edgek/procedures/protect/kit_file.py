@@ -42,6 +42,13 @@ def secrets_for(path: Path, address: str) -> list[Mapping[str, str]]:
     return [kit.secret for kit in found if kit and kit.repository == address]
 
 
+def other_passwords(path: Path, address: str) -> set[str]:
+    """Return the passwords in the folder's kits for other addresses. A repository keeps its
+    password when it is moved, or reached in another way."""
+    found = [kit_at(path), *_kits_beside(path).values()]
+    return {kit.secret[PASSWORD] for kit in found if kit and kit.repository != address}
+
+
 def check(client: Client, path: Path, kit: Kit) -> list[str]:
     """Return the warnings about the kit's place. Raises Failure if it cannot be written there."""
     hint = "name another file with --kit"

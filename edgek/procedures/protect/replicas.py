@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
@@ -77,7 +78,7 @@ def plan(client: Client, places: Sequence[DataPlace]) -> tuple[list[str], bool]:
 
 
 def backup_warnings(client: Client) -> list[str]:
-    """Warn of each host that could take a project over, but could not back it up."""
+    """Warn of each host that could get a project, but could not back it up."""
     schedules = site.every(client, "BackupSchedule")
     active = (each for each in schedules if not each["spec"].get("suspend"))
     repositories = filter(None, (each.get("status", {}).get("repository") for each in active))
@@ -86,16 +87,13 @@ def backup_warnings(client: Client) -> list[str]:
     for address, host in product(repositories, hosts):
         with suppress(Failure):  # The replicas do not depend on this answer.
             answer = backups.probe(client, host, address, {})
-            if answer["state"] == states.NO_PROGRAM:
-                step = f"Run there: {answer['message']}"
-            elif "disk" in answer and not answer["disk"].get("isReadable", True):
-                step = "Add one that every host reaches: edgek protect --to sftp:USER@HOST:PATH"
-            else:
-                continue
-            lines.append(
-                f"Warning: {host} cannot use the repository {address}, so those backups stop "
-                f"after a failover to it. {step}"
-            )
+            is_unreadable = "disk" in answer and not answer["disk"].get("isReadable", True)
+            if is_unreadable or answer["state"] == states.NO_PROGRAM:
+                lines.append(
+                    f"Warning: {host} cannot use the repository {address}, so a project that "
+                    "starts on it or fails over to it gets no backups. To learn what it lacks, "
+                    f"run: sudo edgek protect --to {shlex.quote(address)}"
+                )
     return lines
 
 
