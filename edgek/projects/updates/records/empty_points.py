@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.steps import Command, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects import wording
-from edgek.projects.updates.attempts import coverage
 
 
 def restore_command(namespace: str, name: str) -> Command:
@@ -15,8 +15,8 @@ def restore_command(namespace: str, name: str) -> Command:
 
 
 def restore_warning(namespace: str, name: str, snapshot: Snapshot) -> str:
-    """Return a warning about the claims that a restore of this point would empty, and about those
-    that it should have and lacks, or ""."""
+    """Return a warning about the claims that a restore of this point would empty or not bring
+    back, or ""."""
 
     def titles(claims: list[str]) -> str:
         return ", ".join(wording.place_name(namespace, claim, snapshot) for claim in claims)
@@ -27,7 +27,7 @@ def restore_warning(namespace: str, name: str, snapshot: Snapshot) -> str:
     warning = ""
     if empty := [claim.name for claim in point.spec.claims if claim.size_bytes == 0]:
         warning += f" (that empties {titles(empty)}, which had no data then)"
-    wanted = coverage.of(namespace, snapshot).claims if point.spec.lacks else ()
-    if lacking := [claim.name for claim in wanted if claim.name in point.spec.lacks]:
+    lacking = [it for it in point.spec.lacks if snapshot.get(PersistentVolumeClaim, namespace, it)]
+    if lacking:
         warning += f" (that does not bring back {titles(lacking)}, which was not saved)"
     return warning
