@@ -296,10 +296,10 @@ def flag(batch: Batch, w: Flag) -> Written:
     stamps = {WriteStamp(*m) for m in w.stamps}
     if live is None or live.record.uid != w.uid or stamps <= live.record.suspects:
         return _adopted(batch, changed=False)
-    dotted = live.dotted
-    flagged = suspect(dotted, stamps)
-    batch.note(key_bytes, Record(dotted.uid, dotted.n, dotted.born, {}, {}, frozenset(stamps)))
-    restage(batch, w.key, key_bytes, live, flagged)
+    restage(batch, w.key, key_bytes, live, suspect(live.dotted, stamps))
+    # A flag that arrived without its write could be pruned before that write returns from an
+    # ended incarnation.
+    log_whole(batch, key_bytes, w.uid)
     return _adopted(batch, changed=True)
 
 

@@ -20,6 +20,8 @@ from tests.support.cluster.replicas import dump
 KEYS = [ObjectKey("Deployment", "default", name) for name in ("a", "a", "a", "b")]
 OWNER = {"kind": "Deployment", "name": "x", "uid": "u", "controller": True}
 HISTORIES, STEPS = 10, 60  # for each seed
+# With this seed, a host hears of a skewed clock before a write by that clock outlives a deletion.
+FLAG_BEFORE_ITS_WRITE = 4121052
 
 
 class Hosts:
@@ -131,7 +133,7 @@ def objects(store):
     return [item for item in dump(store) if not item[2].startswith("Tombstone(")]
 
 
-@pytest.mark.parametrize("seed", seeds(10))
+@pytest.mark.parametrize("seed", [*seeds(10), FLAG_BEFORE_ITS_WRITE])
 def test_any_order_of_delivery_gives_one_result(seed, monkeypatch):
     monkeypatch.setattr(history, "TOMBSTONES_KEPT", 0)
     for number in range(HISTORIES):
