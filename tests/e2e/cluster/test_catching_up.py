@@ -33,6 +33,16 @@ def create_pod(by: Node, name: str, on: Node) -> str:
     return by.json("get", "pod", name)["metadata"]["uid"]
 
 
+def join_without_probe(node: Node, token: str) -> None:
+    """Return once the host has joined. The command's probe would wait for the whole backlog."""
+    argv = [*node.prefix, "edgek", "join", "-", "--discard"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as join:
+        join.stdin.write(token)
+        join.stdin.close()
+        assert join.stdout.readline().startswith("joined cluster")
+        join.terminate()
+
+
 def test_a_replacement_does_not_run_a_deleted_pod(two: tuple[Node, ...]) -> None:
     first, second = two
     files = second.state_dir / "pods" / create_pod(first, "deleted", second)
@@ -46,7 +56,7 @@ def test_a_replacement_does_not_run_a_deleted_pod(two: tuple[Node, ...]) -> None
     until(lambda: "was removed" in second.edgek("status", check=False), "it learns of its removal")
     subprocess.run(["ip", "netns", "exec", first.netns, *SLOW.split()], check=True)
     second.take_away()
-    second.edgek("join", "-", "--discard", input=first.edgek("token", "create").strip())
+    join_without_probe(second, first.edgek("token", "create").strip())
 
     def shows(kind: str, name: str) -> bool:
         assert not files.exists(), "the deleted pod runs again"
