@@ -123,7 +123,7 @@ def lacked(point: Point) -> str:
 
 def exception(point: Point) -> str:
     """Return the clause that limits what a sentence says about a point's data, or ""."""
-    return f", except for {lacked(point)}" if point["lacks"] else ""
+    return f", except for {lacked(point)}" if point.get("lacks") else ""
 
 
 def cautions(point: Point) -> list[str]:

@@ -203,7 +203,8 @@ def _replacement_lines(stuck: StuckRestore, *, discards: bool) -> Iterator[str]:
 
 
 def _forecast(files: FileChanges, point: Point) -> str:
-    unchanged = "No file will change." if point["lacks"] else "No file differs from that point."
+    is_partial = point.get("lacks")
+    unchanged = "No file will change." if is_partial else "No file differs from that point."
     return _counts(files, "will come back", "will change", "will go") or unchanged
 
 
@@ -226,7 +227,7 @@ def _outcome_lines(result: Result) -> Iterator[str]:
         yield back
     elif counts := _counts(result["files"], "came back", "changed", "went"):
         yield f"{back} {counts}"
-    elif result["point"]["lacks"]:
+    elif result["point"].get("lacks"):
         yield f"{back} No file has changed."
     else:
         if result["changesVersions"]:
