@@ -200,7 +200,8 @@ async def test_own_words_change_everywhere():
 
 
 async def test_a_removed_node_is_not_spoken_to():
-    async with nodes(3) as ((a, b, c), _):
+    # The others' hosts still accept its connections, so it first takes their agents for busy.
+    async with nodes(3, settings=evolve(FAST, busy_s=2.0)) as ((a, b, c), _):
         for node in (a, b):
             node.gossip.refuse([peer(3).node_id])
         await a.sees("n1", "n2")
