@@ -15,5 +15,5 @@ docs/dev/architecture.md has the packages and the rules of the code. Data flows 
 
 import os
 
-__version__ = "2026.12.6"
+__version__ = "2027.1.0"
 LOCATION = os.path.dirname(os.path.dirname(__file__))  # what a child process needs in `sys.path`

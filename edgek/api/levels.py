@@ -23,7 +23,7 @@ from edgek.api.podspec import hooks, options, sysctls
 from edgek.api.registry import KINDS
 from edgek.api.stored.decisions import ACCEPT, EXTEND
 
-LEVEL = 7  # of this agent
+LEVEL = 8  # of this agent
 ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
 
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an

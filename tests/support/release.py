@@ -17,9 +17,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-# 2026.12.0 to 2026.12.5, by their feature levels
-COMMITS = "53b5fe1", "66ab367", "80deffb", "f31e0e0", "320f7daa", "784faac8"
-LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6 = COMMITS
+# 2026.12.0 to 2026.12.6, by their feature levels
+COMMITS = "53b5fe1", "66ab367", "80deffb", "f31e0e0", "320f7daa", "784faac8", "ccbb7f917"
+LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7 = COMMITS
 LAST = COMMITS[-1]  # A test names a level only if it is about what that release has or lacks.
 ROOT = Path(__file__).parents[2]
 
