@@ -282,7 +282,7 @@ def test_upgrade_takes_this_host_last_and_skips_what_is_not_older(site, node):
     site.host("pi", OLD, {"name": "attic", "address": "pi"})
     site.host("attic", OLD)  # Another machine has the member's name.
     site.host("alias", OLD, {"name": "shed", "address": "nowhere"})
-    site.host("newer", "2026.12.10", {})
+    site.host("newer", "2099.1.0", {})
     assert "edgek node upgrade pi@nowhere" in node("upgrade", code=1)
     assert "no member is installed" in node("upgrade", "attic", code=1)
     assert site.lines("installs") == []
@@ -294,13 +294,13 @@ def test_upgrade_takes_this_host_last_and_skips_what_is_not_older(site, node):
 def test_upgrade_needs_every_file_before_it_begins(site, node):
     site.host("attic", OLD, {})
     site.host("shed", OLD, {}, machine="aarch64")
-    file = site.build("2027.1.0", folder="downloads")
-    assert "needs edgek-2027.1.0-arm64" in node("upgrade", "--file", file, code=1)
+    file = site.build("2099.10.0", folder="downloads")
+    assert "needs edgek-2099.10.0-arm64" in node("upgrade", "--file", file, code=1)
     assert "is no file edgek-" in node("upgrade", "--file", "init", code=1)
     assert site.lines("installs") == []
-    site.build("2027.1.0", "arm64", "downloads")
-    site.build("2026.12.9", "arm64", "downloads")
-    assert "Every member has edgek 2027.1.0" in node("upgrade", "--file", file.parent)
+    site.build("2099.10.0", "arm64", "downloads")
+    site.build("2099.9.0", "arm64", "downloads")
+    assert "Every member has edgek 2099.10.0" in node("upgrade", "--file", file.parent)
 
 
 def test_upgrade_stops_at_a_cause_that_nobody_accepted(site, node):
