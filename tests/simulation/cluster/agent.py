@@ -170,6 +170,7 @@ class Agent:
         self.world, self.machine = world, machine
         self.name, self.place = machine.name, machine.place
         self.gone = False
+        self.started_s = world.net.now
         self.waking: AbstractContextManager[None] = nullcontext()  # see `storage.tasks.Tasks`
         self.shunned: frozenset[str] = frozenset()
         self._turning = False
@@ -465,6 +466,7 @@ class Agent:
         """Raises what the store raises."""
         written = self.store.commit_now(writes)
         if any(w.changed for w in written):
+            self.world.availability.committed(self, writes, who)
             for write in writes:
                 self.world.note(f"{self.name} {who}: {describe(write)}")
                 self.world.ledger.committed(self, write)

@@ -63,6 +63,7 @@ class Container:
     pod: Pod
     mounts: tuple[Mount, ...] = ()
     ready: bool = False
+    since: float = 0.0  # when it became ready
     identity: str = ""  # whose lease it runs under
     until: float = math.inf  # when its machine's fencer kills it
 
@@ -281,7 +282,7 @@ class Pods:
     def _pass_probe(self, pod: Pod) -> None:
         box = self.held.get(pod.metadata.uid or "")
         if box is not None:
-            box.ready = True
+            box.ready, box.since = True, self.agent.now
             self._publish(pod, ready=True)
 
     def _end(self, pod: Pod) -> None:

@@ -10,6 +10,7 @@ Checked throughout
     twice        of a fenced Deployment no more pods run than it has seats, on all hosts together
     limit        no queue is over its limit
     bug          no reconcile raises, no document is unreadable, nobody meets a clone of himself
+    available    no controller deletes a ready pod that its workload needs (`availability.py`)
     and what `ledger.py` lists for StatefulSets, Jobs and volumes, and
     `storage/data.py` for the data in those
 After each storm, when the weather has cleared and all are back
@@ -50,6 +51,7 @@ from edgek.network import blocks
 from edgek.storage.local import trash
 from tests.simulation.cluster import released
 from tests.simulation.cluster.agent import PORT, START, Agent, Machine
+from tests.simulation.cluster.availability import Availability
 from tests.simulation.cluster.job_queue import JobQueue
 from tests.simulation.cluster.leases import Leases
 from tests.simulation.cluster.ledger import Ledger
@@ -115,6 +117,7 @@ class ClusterWorld:
         self.part_time: PartTime | None = None  # Others have these.
         self.people = People(self)
         self.leases = Leases(self)
+        self.availability = Availability(self)
         self.ledger = self.LEDGER(self)
         self.data = self.DATA(self)
         self.operators = Operators(self) if stateful else None
@@ -222,6 +225,7 @@ class ClusterWorld:
         if power:
             self.net.down.add(machine.place)
             self.cut_off_jobs(machine)
+            self.availability.loses_power(machine)
             machine.containers.clear()
             machine.disk = agent.store.disk
             agent.links.go_dark()

@@ -1,0 +1,51 @@
+"""Boots, restarts, drains and rollouts in fair weather, under the check of `availability.py`."""
+
+import pytest
+
+from tests.simulation.cluster import trials
+from tests.simulation.cluster.days import Days, cordon
+from tests.simulation.cluster.world import small_limits
+from tests.simulation.seeds import seeds
+from tests.support.benches.controllerkit import deployment_yaml
+
+APPS = tuple("abcdef")  # So many that each host owns one.
+
+
+@pytest.fixture
+def world(seed):
+    with small_limits():
+        yield trials._fair(seed)
+
+
+def ready_on(machine):
+    return {box.key.name for box in machine.containers.values() if box.ready}
+
+
+@pytest.mark.parametrize("seed", seeds(10))
+def test_a_host_that_boots_while_another_is_off_deletes_no_healthy_pod(world):
+    server, bench, dead = world.machines.values()
+    for name in (server.name, bench.name):
+        cordon(server.agent, name, True)
+    for app in APPS:
+        trials._apply(server.agent, deployment_yaml(app, replicas=1))
+    world.calm()
+    cordon(server.agent, server.name, False)
+    world.stop(dead, power=True)
+    world.net.run(20.0)
+    serving = ready_on(server)
+    assert len(serving) == len(APPS)
+
+    world.stop(bench, power=True)
+    world.net.run(6.0)
+    world.start(bench)
+    world.net.run(30.0)
+
+    assert ready_on(server) == serving
+
+
+@pytest.mark.parametrize("seed", seeds(40))
+def test_ordinary_days_cost_no_request(seed):
+    with small_limits():
+        days = Days(seed)
+        days.live()
+    assert days.requests > 1000
