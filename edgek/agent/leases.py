@@ -42,6 +42,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.cache import Cache
+from edgek.cluster.majority import is_majority
 from edgek.cluster.membership import Membership, View
 from edgek.cluster.security.pending import FENCING_FILE
 from edgek.cluster.security.trust import Trust
@@ -267,7 +268,7 @@ class Leases:
         others = members.intersection(p.node_id for p in self._membership.view.others())
         if fencing is None or self._trust.node_id not in members:
             return
-        if 2 * (len(others) + 1) <= len(members):
+        if not is_majority(len(others) + 1, len(members)):
             return
         if others and self._is_stuck(fencing, members):
             fencing.meet(others)

@@ -76,6 +76,7 @@ class Peer:
     stalls: bool = False  # stalls of some link were expected when it entered its state
     stalled: bool = False  # It would be dead by now, were its link not known to stall.
     busy: bool = False  # It is suspected, but its host accepts connections.
+    hearsay: bool = False  # This agent knows of it only from others, and has had no answer yet.
     link_fault: LinkFault | None = None
     link_doubtful: bool = False  # Its link has a fault, or the first signs of one.
 

@@ -31,7 +31,7 @@ from edgek.api.policies import PodDisruptionBudget, PodDisruptionBudgetStatus
 from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
 from edgek.api.workload import Workload
-from edgek.cluster.cache.node_liveness import away_since
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.runtime.types import DONE, Controller, Result, in_namespace, through_pods
 from edgek.controllers.runtime.writes import put_status
@@ -69,7 +69,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
 def count(pdb: PodDisruptionBudget, snapshot: Snapshot, disrupted: dict[str, datetime]) -> Counts:
     pods = [p for p in selected(pdb, snapshot) if podstate.is_active(p)]
     expected = _expected(pods, snapshot)
-    healthy = sum(is_healthy(p, snapshot) and p.metadata.name not in disrupted for p in pods)
+    healthy = sum(hosts.is_serving(p, snapshot) and p.metadata.name not in disrupted for p in pods)
     return Counts(expected, healthy, _desired(pdb, expected, len(pods)))
 
 
@@ -78,10 +78,6 @@ def selected(pdb: PodDisruptionBudget, snapshot: Snapshot) -> tuple[Pod, ...]:
     if pdb.spec.selector is None:
         return ()
     return snapshot.list(Pod, pdb.metadata.namespace or "", pdb.spec.selector)
-
-
-def is_healthy(pod: Pod, snapshot: Snapshot) -> bool:
-    return podstate.is_ready(pod) and away_since(pod, snapshot.presence) is None
 
 
 def budgets_of(pod: Pod, snapshot: Snapshot) -> list[PodDisruptionBudget]:
@@ -127,7 +123,7 @@ def may_evict(
     pdb = spent.get(budgets[0].key, budgets[0])
     disrupted = _disrupted(pdb, snapshot, now)
     counts = count(pdb, snapshot, disrupted)
-    if not is_healthy(pod, snapshot):
+    if not hosts.is_serving(pod, snapshot):
         enough = counts.desired > 0 and counts.healthy >= counts.desired
         if pdb.spec.unhealthy_pod_eviction_policy == ALWAYS_ALLOW or enough:
             return EvictionVerdict()

@@ -34,6 +34,7 @@ from edgek.api.stored import digests, restarts
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import GOOD_IMAGES, WORKLOADS, Workload
 from edgek.cluster import accounts
+from edgek.cluster.cache import hosts
 from edgek.controllers import start_errors
 from edgek.controllers.findings import top_workload
 from edgek.errors import (
@@ -278,7 +279,7 @@ class ActionRunner:
         top = top_workload(pod, snapshot)
         if not isinstance(top, Workload) or self._state.observed.containers:
             return
-        if (snapshot.presence.back or snapshot.presence.starting) and update_of(top):
+        if hosts.may_lack_news(snapshot) and update_of(top):
             from edgek.projects.updates.records import saved_config
 
             if saved_config.may_lack_copies(pod, top, snapshot):

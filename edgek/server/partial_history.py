@@ -22,9 +22,9 @@ from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import Object
 from edgek.api.podspec.spec import PodSpec
 from edgek.api.workload import WORKLOADS, Workload
+from edgek.cluster.cache.hosts import members
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.replication.backlog import Behind
-from edgek.controllers.claims.replicas import members
 from edgek.errors import Conflict
 from edgek.projects import stopping
 

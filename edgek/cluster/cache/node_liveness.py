@@ -4,13 +4,16 @@ These pure functions convert gossip's `View` (monotonic time) into what controll
 (wall-clock time). The result is neither stored nor replicated, because each side of a partition
 correctly sees the other as unreachable.
 
-A node is unreachable if the view or a Member object lists it but the view does not show it as live.
-For START_GRACE_S after startup, this applies only to nodes that the agent has already heard of. A
-node that returns counts as *back* for BACK_S. Its stored statuses are stale, so nothing is removed
-elsewhere because of them until its agent has had time to update them.
+A node is *away* if the view or a Member object lists it but the view does not show it as live. For
+START_GRACE_S after startup, a node that has not answered this agent is *unknown* instead, also if
+others say that it lives. Only its death in that time makes it away, so that fencing is not delayed.
+A node that returns counts as *back* for BACK_S. Its stored statuses are stale, so nothing is
+removed elsewhere because of them until its agent has had time to update them.
 
 A node is *off* while it is unreachable and a person has said that it is switched off
 (`api/stored/failovers.py`). It then counts towards no majority, and gets no time at the start.
+
+`hosts.py` turns this into one state for each host, and has the majorities.
 
 Source: Kubernetes' node lifecycle controller (NodeStatusUnknown, the unreachable taint).
 """
@@ -25,6 +28,7 @@ from edgek.api.kinds.node import ANNOUNCING
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
+from edgek.cluster.majority import is_minority
 from edgek.cluster.membership import BadLink, State, View
 from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.store.api import Document
@@ -47,6 +51,7 @@ _RESTARTING: Mapping[str, Any] = {
 }
 AWAY_REASON = "NodeStatusUnknown"  # Kubernetes' reason for an unreachable node
 BACK_REASON = "NodeReturned"
+UNKNOWN_REASON = "NodeNotHeardYet"
 
 
 @frozen
@@ -72,12 +77,18 @@ class Back:
 
 
 @frozen
+class Suspect:
+    since: float = field(eq=False)  # seconds since the epoch
+    is_busy: bool = False  # Its host accepts connections, so only its agent is silent.
+
+
+@frozen
 class NodeLiveness:
     away: Mapping[str, Away] = field(factory=dict)  # by node name
     back: Mapping[str, Back] = field(factory=dict)  # returned less than BACK_S ago
     cut_off: Away | None = None  # set while this node sees less than half of the members
     restarting: frozenset[str] = frozenset()  # live nodes whose agents are restarting
-    unheard: bool = False  # this agent has not reached a majority since it started
+    unheard: bool = False  # this agent has not reached half of the members since it started
     starting: str = ""  # this node, while its agent has run for less than BACK_S among others
     # When a member last became reachable or unreachable, or else when this agent started.
     changed: float = field(default=0.0, eq=False)
@@ -90,15 +101,23 @@ class NodeLiveness:
     awaited: frozenset[str] = frozenset()  # likewise, the ids of the members that it waits for
     started: float = field(default=0.0, eq=False)  # when this agent started
     off: frozenset[str] = frozenset()  # those of `away` that a person has said to be switched off
+    unknown: frozenset[str] = frozenset()  # They have not answered this newly started agent.
+    suspect: Mapping[str, Suspect] = field(factory=dict)  # live nodes that have missed probes
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
         """Return the seconds until the reachable members have been the same for `wait_s`."""
         return times.left_s(self.changed, wait_s, now)
 
+    def unsure(self) -> set[str]:
+        """Return the nodes whose stored statuses may be stale for the next few seconds.
+
+        Those have just returned or are unknown. This one is among them if its agent just started.
+        """
+        return {*self.back, *self.unknown, self.starting} - {""}
+
     def differing(self, other: NodeLiveness) -> frozenset[str]:
         """Names of nodes that look different in the two."""
-        here, there = {*self.away, *self.back}, {*other.away, *other.back}
-        names = here | there | self.restarting | other.restarting
+        names = self._unusual() | other._unusual()
         return frozenset(n for n in names if self._of(n) != other._of(n))
 
     def is_other_for_pods(self, other: NodeLiveness) -> bool:
@@ -106,8 +125,12 @@ class NodeLiveness:
         was = (other.cut_off is None, other.unheard, other.behind, other.removed)
         return (self.cut_off is None, self.unheard, self.behind, self.removed) != was
 
-    def _of(self, name: str) -> tuple[Away | None, Back | None, bool, bool]:
-        return self.away.get(name), self.back.get(name), name in self.restarting, name in self.off
+    def _unusual(self) -> set[str]:
+        return {*self.away, *self.back, *self.restarting, *self.unknown, *self.suspect}
+
+    def _of(self, name: str) -> tuple[object, ...]:
+        marks = name in self.restarting, name in self.off, name in self.unknown
+        return self.away.get(name), self.back.get(name), self.suspect.get(name), *marks
 
 
 EVERYBODY = NodeLiveness()
@@ -122,12 +145,12 @@ class LivenessTracker:
         self._started = started
         self._grace_until = started + START_GRACE_S
         self._starting_until = started + BACK_S
-        self._heard: frozenset[str] = frozenset()
+        self._once_live: frozenset[str] = frozenset()
         self._live, self._changed = frozenset((me,)), started
         self._away: dict[str, Away] = {}
         self._back: dict[str, tuple[float, Back]] = {}  # name -> (until, back)
         self._cut_off: Away | None = None
-        self._heard_most = False
+        self._heard_half = False
         self._offset_s: float | None = None  # of the wall clock from the monotonic one
         self._clock_set = 0.0
         self._due: float | None = None
@@ -143,61 +166,74 @@ class LivenessTracker:
     ) -> NodeLiveness:
         """`members`: names of Member objects. `wall`, `mono`: now, on the two clocks."""
         self._follow_clock(wall, mono)
-        self._heard |= view.live
+        self._once_live |= view.live
         if view.live != self._live:
             self._live, self._changed = view.live, mono
         names = ({*view.peers, *members}) - {self._me}
-        for name in names & view.live:
-            gone = self._away.pop(name, None)
-            if gone is not None:
-                self._back[name] = (mono + BACK_S, Back(wall, gone.for_s(wall)))
-        missed = names - view.live
-        off = said_off & missed
-        unheard = set() if mono >= self._grace_until else missed - self._heard - off
-        for name in missed - unheard:
-            peer = view.peers.get(name)
-            left = peer is not None and peer.state is State.LEFT
-            # At first, gossip may pass on that a member lives which has long been dead.
-            is_unseen = name not in self._heard or mono <= self._grace_until + START_GRACE_S
-            known = self._away.get(name) or Away(wall, is_unseen=is_unseen)
-            self._away[name] = evolve(known, left=left)
-        self._away = {n: a for n, a in self._away.items() if n in missed}
-        self._back = {n: b for n, b in self._back.items() if n in view.live and b[0] > mono}
-        # Nodes that left do not count towards a majority. Nodes not yet contacted do.
-        expected = [n for n in names - off if n not in self._away or not self._away[n].left]
-        # Gossip detects isolation before it declares each member dead.
-        answering = frozenset() if view.alone else view.live
-        self._heard_most |= 2 * (sum(n in answering for n in expected) + 1) > len(expected)
-        reached = sum(n in answering or n in unheard for n in expected)
-        if 2 * (reached + 1) < len(expected) + 1:
-            self._cut_off = self._cut_off or Away(wall)
-        else:
-            self._cut_off = None
+        off = said_off & (names - view.live)
+        unknown = self._unknown(view, names - off, mono)
+        self._follow_absences(view, names - unknown, wall, mono)
+        self._follow_isolation(view, names - off, unknown, wall)
         starting = bool(names) and mono < self._starting_until
         dues = [until for until, _ in self._back.values()]
-        dues += [self._grace_until] if unheard else []
+        dues += [self._grace_until] if unknown else []
         dues += [self._starting_until] if starting else []
         self._due = min(dues, default=None)
-        back = {n: back for n, (_, back) in self._back.items()}
-        restarting = frozenset(p.name for p in view.others() if p.restarting)
-        me = self._me if starting else ""
-        unheard_of, changed = not self._heard_most, wall - (mono - self._changed)
-        away, removed = dict(self._away), bool(view.removed_by)
+        suspects = (p for p in view.others() if p.state is State.SUSPECT and p.name in view.live)
         return NodeLiveness(
-            away,
-            back,
-            self._cut_off,
-            restarting,
-            unheard_of,
-            me,
-            changed,
-            removed,
-            self._clock_set,
-            any(p.stalls for p in view.others()),
+            away=dict(self._away),
+            back={name: back for name, (_, back) in self._back.items()},
+            cut_off=self._cut_off,
+            restarting=frozenset(p.name for p in view.others() if p.restarting),
+            unheard=not self._heard_half,
+            starting=self._me if starting else "",
+            changed=wall - (mono - self._changed),
+            removed=bool(view.removed_by),
+            clock_set=self._clock_set,
+            stalls=any(p.stalls for p in view.others()),
             bad_links=view.bad_links(),
             started=wall - (mono - self._started),
             off=off,
+            unknown=unknown,
+            suspect={p.name: Suspect(wall - (mono - p.since_s), p.busy) for p in suspects},
         )
+
+    def _unknown(self, view: View, names: set[str], mono: float) -> frozenset[str]:
+        if mono >= self._grace_until:
+            return frozenset()
+        hearsay = {p.name for p in view.others() if p.hearsay and p.name in view.live}
+        return frozenset(hearsay | (names - self._once_live))
+
+    def _follow_absences(self, view: View, known: set[str], wall: float, mono: float) -> None:
+        for name in self._away.keys() & view.live:
+            gone = self._away.pop(name)
+            self._back[name] = (mono + BACK_S, Back(wall, gone.for_s(wall)))
+        missed = known - view.live
+        for name in missed:
+            peer = view.peers.get(name)
+            left = peer is not None and peer.state is State.LEFT
+            # At first, gossip may pass on that a member lives which has long been dead.
+            is_unseen = name not in self._once_live or mono <= self._grace_until + START_GRACE_S
+            gone = self._away.get(name) or Away(wall, is_unseen=is_unseen)
+            self._away[name] = evolve(gone, left=left)
+        self._away = {n: a for n, a in self._away.items() if n in missed}
+        self._back = {n: b for n, b in self._back.items() if n in view.live and b[0] > mono}
+
+    def _follow_isolation(
+        self, view: View, names: set[str], unknown: frozenset[str], wall: float
+    ) -> None:
+        """Nodes that left do not count. Unknown ones neither cut this node off nor reassure it."""
+        expected = {n for n in names if n not in self._away or not self._away[n].left}
+        # Gossip detects isolation before it declares each member dead.
+        answering = frozenset() if view.alone else view.live & expected
+        total = len(expected) + 1
+        if not is_minority(len(answering - unknown) + 1, total):
+            self._heard_half = True
+        silent = (unknown & expected) - view.live
+        if is_minority(len(answering | silent) + 1, total):
+            self._cut_off = self._cut_off or Away(wall)
+        else:
+            self._cut_off = None
 
     def due(self) -> float | None:
         """Return when `look` must be called again even if nothing changes, or None."""
@@ -232,7 +268,8 @@ def present_node(doc: Document, presence: NodeLiveness) -> Document:
     name = doc["metadata"]["name"]
     away, back = presence.away.get(name), presence.back.get(name)
     restarting = name in presence.restarting
-    if away is None and back is None and not restarting:
+    is_unknown = name in presence.unknown
+    if away is None and back is None and not restarting and not is_unknown:
         return doc
     status = doc.get("status") or {}
     conditions = status.get("conditions") or ()
@@ -241,6 +278,8 @@ def present_node(doc: Document, presence: NodeLiveness) -> Document:
         shown = [_unknown(c, away) for c in conditions if c["type"] != "Ready"]
         ready = next((c for c in conditions if c["type"] == "Ready"), {"type": "Ready"})
         shown.append(_unknown(ready, away))
+    elif is_unknown:
+        shown = [_not_heard(c) for c in conditions]
     else:
         shown = [c if back is None else _returned(c, back) for c in conditions]
     if restarting:
@@ -278,6 +317,13 @@ def _unknown(condition: Mapping[str, Any], away: Away) -> dict[str, Any]:
     }
 
 
+def _not_heard(condition: Mapping[str, Any]) -> Mapping[str, Any]:
+    if condition["type"] != "Ready" or condition["status"] != "True":
+        return condition
+    message = "as last known; it has not answered since this host's agent started"
+    return {**condition, "reason": UNKNOWN_REASON, "message": message}
+
+
 def _returned(condition: Mapping[str, Any], back: Back) -> Mapping[str, Any]:
     if condition["type"] != "Ready" or condition["status"] != "True":
         return condition
@@ -306,22 +352,22 @@ def is_back(pod: Pod, presence: NodeLiveness) -> bool:
 
 
 def is_unsure(pod: Pod, presence: NodeLiveness) -> bool:
-    """Return whether the pod's stored status may be stale.
+    """Return whether the pod's stored status may be stale for the next few seconds."""
+    return pod.spec.node_name in presence.unsure()
 
-    It may be if its node has just returned, or if it is a local pod and this agent has just
-    started.
-    """
-    return is_back(pod, presence) or (
-        bool(presence.starting) and pod.spec.node_name == presence.starting
-    )
+
+def is_unknown(node: Node) -> bool:
+    """Return whether the Node is presented as one that has not answered this agent yet."""
+    ready = get_condition(node.status.conditions, "Ready")
+    return ready is not None and ready.reason == UNKNOWN_REASON
 
 
 def concerns(node: Node, presence: NodeLiveness) -> bool:
-    """Return whether this Node state (unreachable or just back) requires rechecking its pods.
+    """Return whether this Node state (unreachable, unknown, just back) requires checking its pods.
 
     Controllers receive the previous state too, so they also notice when such a state ends.
     """
     if node.metadata.name in presence.away or node.metadata.name in presence.back:
         return True
     ready = get_condition(node.status.conditions, "Ready")
-    return ready is not None and ready.reason in (AWAY_REASON, BACK_REASON)
+    return ready is not None and ready.reason in (AWAY_REASON, BACK_REASON, UNKNOWN_REASON)

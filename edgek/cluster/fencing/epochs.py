@@ -30,6 +30,7 @@ from typing import NamedTuple
 import attrs
 
 from edgek.cluster.fencing.times import LEASE_S_DEFAULT, LEASE_S_MAX, LEASE_S_MIN, LeaseDurations
+from edgek.cluster.majority import is_majority
 from edgek.util.classes import field, frozen
 
 VOTERS_MAX = 7  # each renewal contacts all of them; seven tolerate three failures
@@ -94,7 +95,7 @@ NONE = Epoch()
 
 
 def majority(voters: tuple[str, ...], among: Set[str]) -> bool:
-    return bool(voters) and 2 * len(among & set(voters)) > len(voters)
+    return is_majority(len(among & set(voters)), len(voters))
 
 
 def first(voters: Iterable[str], lease_s: float = LEASE_S_DEFAULT) -> Epoch:

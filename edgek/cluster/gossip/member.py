@@ -36,6 +36,7 @@ class Member:
     reached: Address | None = None  # where it answers, if not at the address it names
     missed: int = 0  # probes in a row that it answered from there only
     via: str = ""  # node id of the helper that last reached it for us
+    has_answered: bool = False  # to this process, directly or through a helper
     detours: int = 0  # probes answered through helpers since its last direct answer
     failed_s: float = float("-inf")  # when a probe of ours last ended without any answer
     view_sent_s: float = float("-inf")  # when we last sent it our view of it

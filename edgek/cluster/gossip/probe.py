@@ -36,6 +36,7 @@ RELAYS_MAX = 256  # pings for others in flight; then their requests are not answ
 # A repeated ping flips this bit of the sequence number, so that its ack is not taken for that of
 # the first, by which the link is measured.
 REPEATED = 1 << 31
+GREETING = 0  # the sequence number of a ping that is no probe, so that its loss proves nothing
 SEND_VIEW_INTERVAL_S = 1.0  # a member held dead that still sends packets is told so, this often
 NACK_SHARE = 0.8  # of the probe timeout: the Nack must arrive before the asker gives up
 
@@ -78,7 +79,13 @@ class Prober:
     # --- asking ----------------------------------------------------------------------------------
 
     def add(self, node_id: str, now: float) -> None:
-        """Adds a member at a random position, so that not all probe it at once (SWIM §4.3)."""
+        """Adds a member at a random position, so that not all probe it at once (SWIM §4.3).
+
+        One that has never answered is pinged now, because its turn may be many seconds away.
+        """
+        member = self._roster.members.get(node_id)
+        if member is not None and not member.has_answered:
+            self._outbox.send(member.address, Ping(GREETING, node_id, member.claim))
         if node_id not in self._ring:
             self._ring.insert(self._rng.randint(0, len(self._ring)), node_id)
         if ("tick", "") not in self._timers:

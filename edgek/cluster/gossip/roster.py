@@ -300,9 +300,10 @@ class Roster:
 
     def note_path(self, member: Member, *, direct: bool) -> None:
         """Records whether the member answered us directly or through a helper."""
-        before = member.indirect
+        before = member.indirect, member.has_answered
         member.detours = 0 if direct else member.detours + 1
-        if member.indirect != before:
+        member.has_answered = True
+        if (member.indirect, member.has_answered) != before:
             self.events.append(Changed(live=False))
 
     def refuse(self, node_ids: frozenset[str], now: float) -> None:
@@ -536,6 +537,7 @@ class Roster:
             stalls=member is not None and self._own_link.stalls.expected(member.since_s),
             stalled=member is not None and member.stalled,
             busy=member is not None and member.is_busy,
+            hearsay=member is not None and not member.has_answered,
             link_fault=None if member is None else member.link.fault,
             link_doubtful=member is not None and member.link.is_doubtful,
         )

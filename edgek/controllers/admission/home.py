@@ -9,6 +9,7 @@ from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.stored.home import HOME, HOME_KEYS, HOME_PINNED
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.cache.part_time import pinning, preferred_home
 from edgek.controllers.admission.request import Denied, Request
@@ -29,13 +30,10 @@ def choose(
     witness, and for a manifest file, which many hosts may have. A host among `part_time` is the
     home node only if no other can be.
     """
-    names = {m.metadata.name for m in members if m.metadata.deletion_timestamp is None}
-    names -= presence.off
-    away = names.intersection(presence.away)
     home = (preferred_home(members, frozenset(), presence) if oldest_node else "") or me
     if home in part_time:
         home = preferred_home(members, part_time, presence) or home
-    minority = 2 * len(away) > len(names) or presence.cut_off is not None or presence.unheard
+    minority = hosts.has_lost_majority(members, presence) or hosts.is_isolated(presence)
     is_pinned = minority or home in pinning(members, part_time, presence)
     return {HOME: home, HOME_PINNED: home} if is_pinned else {HOME: home}
 

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from edgek.api.advice import command
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import NODE, RESTORED_WITHOUT_DATA, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BIND_COMPLETED, PersistentVolumeClaim
-from edgek.api.meta import ObjectKey
 from edgek.api.stored.home import HOME
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.known_copies import advice
 from edgek.controllers.claims.matching import mismatch
@@ -30,7 +28,7 @@ def why_unusable(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
 def why_lost(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Explain why the claim's data is out of reach for good, or return ""."""
     name, bound = claim.spec.volume_name or "", claims.volumes_of(claim, snapshot)
-    if len(bound) == 1 and is_removed(bound[0].node(), snapshot):
+    if len(bound) == 1 and hosts.is_removed(bound[0].node(), snapshot):
         return (
             f"its volume is on node {bound[0].node()}, which was removed from the cluster; join "
             f"that host again under the same name; otherwise, {advice(claim, snapshot)}"
@@ -72,14 +70,4 @@ def why_not_expanded(
         return ""
     return volume.why_fixed_size(
         claims.storage_class(volume.spec.storage_class_name or "", snapshot)
-    )
-
-
-def is_removed(node: str, snapshot: Snapshot) -> bool:
-    """Return whether a person removed the node. One that is merely missing does not count."""
-    member = snapshot.get(Member, "", node)
-    if member is not None:
-        return member.metadata.deletion_timestamp is not None
-    return bool(node) and any(
-        snapshot.is_deleted(ObjectKey(k.KIND, "", node)) for k in (Member, Node)
     )

@@ -19,7 +19,7 @@ from edgek.api.kinds.replicapolicy import PART_TIME_HOSTS, ReplicaPolicy
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import weight
 from edgek.cluster.replication.copies import Copies
@@ -72,15 +72,8 @@ def age_s(copy: ReplicaCopy, now: float) -> float:
     return now - times.to_epoch(copy.time)
 
 
-def is_removed(node: str, snapshot: Snapshot) -> bool:
-    """Return whether a person removed the node. One that is merely missing does not count."""
-    key = ObjectKey(Member.KIND, "", node)
-    member = snapshot.find(key)
-    return snapshot.is_deleted(key) if member is None else bool(member.metadata.deletion_timestamp)
-
-
 def is_lost(node: str, snapshot: Snapshot) -> bool:
-    return node in snapshot.presence.away or is_removed(node, snapshot)
+    return node in snapshot.presence.away or hosts.is_removed(node, snapshot)
 
 
 def disk_problem(replica: VolumeReplica, name: str, snapshot: Snapshot) -> str:
@@ -178,7 +171,7 @@ def target(
     fit, problems = [], []
     for node in snapshot.list(Node):
         name = node.metadata.name
-        if name == volume.node() or is_removed(name, snapshot):
+        if name == volume.node() or hosts.is_removed(name, snapshot):
             continue
         if name in away or name in taken:
             problem = "is unreachable" if name in away else "has another replica of the claim"
@@ -237,10 +230,6 @@ def is_unexpected(name: str, claim_uid: str, me: str, snapshot: Snapshot) -> boo
     return any(me not in (s.node, s.copy and s.copy.node) for s in found)
 
 
-def members(snapshot: Snapshot) -> set[str]:
-    return {m.metadata.name for m in snapshot.list(Member) if not m.metadata.deletion_timestamp}
-
-
 def is_intact(volume: PersistentVolume, snapshot: Snapshot) -> bool:
     """Return whether the volume's node is reachable and finds nothing wrong with it."""
     node = snapshot.get(Node, "", volume.node())
@@ -254,7 +243,7 @@ def holders(claim: ObjectKey, snapshot: Snapshot, me: str) -> frozenset[str]:
     """Return the other nodes on which a copy of the claim could be promoted."""
     found = (r.status for r in replicas_of(claim, snapshot))
     names = (name for s in found for name in (s.node, s.copy.node if s.copy else None))
-    return frozenset(n for n in names if n and n != me and not is_removed(n, snapshot))
+    return frozenset(n for n in names if n and n != me and not hosts.is_removed(n, snapshot))
 
 
 def has_heard_enough(
@@ -265,13 +254,11 @@ def has_heard_enough(
     `heard` are the peers whose writes it has read completely at some time since its start. In a
     large cluster it has streams to a few members only, and these relay the writes of the rest.
     """
-    names = members(snapshot)
-    if set(holding) <= set(heard) or 2 * (len(names.intersection(heard)) + 1) > len(names):
+    if set(holding) <= set(heard) or hosts.is_majority_with_me(heard, snapshot):
         return True
     presence = snapshot.presence
-    reachable = 2 * len(names.difference(presence.away)) > len(names)
     is_sure = not (presence.unheard or presence.starting or copies.awaited or copies.unlinked)
-    return reachable and is_sure and len(copies.confirmed) > 1
+    return hosts.reaches_majority(snapshot) and is_sure and len(copies.confirmed) > 1
 
 
 def claim_key(replica: VolumeReplica) -> ObjectKey:

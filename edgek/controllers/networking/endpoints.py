@@ -13,7 +13,7 @@ A pod is listed while it has an address and has not terminated. Its conditions a
     ready         It is serving and not terminating, or the Service publishes unready addresses.
 
 A node that has just returned may have stale pod statuses. Until its agent has had time to update
-them, its pods serve only if no others do.
+them, its pods serve only if no others do. The same holds for a node that is still unknown.
 
 Source: Kubernetes' staging/src/k8s.io/endpointslice.
 """
@@ -33,7 +33,7 @@ from edgek.api.machinery import dualstack
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, ObjectReference, StrMap
 from edgek.api.pod import Pod
 from edgek.cluster.cache.index import SERVICE_NAME_LABEL
-from edgek.cluster.cache.node_liveness import NodeLiveness, away_since, is_back
+from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import child_name
@@ -141,10 +141,11 @@ def _grouped(service: Service, snapshot: Snapshot, family: str) -> dict[Ports, d
 def serving_pods(pods: Sequence[Pod], presence: NodeLiveness) -> list[Pod]:
     """Return the ready pods on reachable nodes.
 
-    Pods on nodes that have just returned are included only if no other active pod is ready.
+    Those on unknown nodes, or nodes that have just returned, count only if no other pod is ready.
     """
     ready = [p for p in pods if podstate.is_ready(p) and away_since(p, presence) is None]
-    known = [p for p in ready if not is_back(p, presence)]
+    doubtful = {*presence.back, *presence.unknown}
+    known = [p for p in ready if p.spec.node_name not in doubtful]
     return known if any(podstate.is_active(p) for p in known) else ready
 
 

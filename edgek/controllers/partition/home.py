@@ -37,10 +37,11 @@ from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
-from edgek.api.stored.home import HOME, HOME_PINNED, HOME_PINNING, HOME_REPLACES, oldest
-from edgek.cluster.cache import part_time
+from edgek.api.stored.home import HOME, HOME_PINNED, HOME_PINNING, HOME_REPLACES
+from edgek.cluster.cache import hosts, part_time
 from edgek.cluster.cache.claims import pinned_node
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.cluster.majority import is_majority, is_minority
 from edgek.cluster.ownership import root
 from edgek.cluster.replication.topology import FULL_MESH_MAX
 from edgek.cluster.store.api import Write
@@ -82,14 +83,14 @@ def gate(obj: Object, snapshot: Snapshot, me: str, now: float, *, due: bool = Fa
         if HOME_REPLACES in holder.metadata.annotations:
             return _finish_takeover(obj, snapshot) if holder is obj else _closed(snapshot)
         found = acknowledged(holder, snapshot)
-        if holder is not obj or not _has_majority(snapshot):
+        if holder is not obj or not hosts.has_majority(snapshot):
             return found
         change = _follow_labels(obj, snapshot, me, may_leave=found.open and not due)
         return Gate(False, change) if change.writes else Gate(found.open, found.plus(change))
     if holder is not obj:
         return Gate(False)
-    removed = _is_removed(home, snapshot)
-    if not removed and (due or home not in snapshot.presence.away or _must_stay(obj, snapshot)):
+    vacant = _is_vacant(home, snapshot)
+    if not vacant and (due or home not in snapshot.presence.away or _must_stay(obj, snapshot)):
         return Gate(False)
     if not _may_replace(home, snapshot):
         return _closed(snapshot)
@@ -113,9 +114,9 @@ def acknowledged(obj: Object, snapshot: Snapshot, *, by_majority: bool = False) 
     copies, excused = snapshot.copies(obj), unable(snapshot) | snapshot.presence.restarting
     if copies.awaited - excused:
         return Gate(False, Result(requeue_after_s=ACKNOWLEDGE_S))
-    members = len(_members(snapshot))
-    enough = 2 * (len(copies.confirmed) + 1) >= members + by_majority
-    too_few = by_majority and copies.live is not None and 2 * (copies.live + 1) <= members
+    total, confirmed = len(hosts.deciders(snapshot)), len(copies.confirmed) + 1
+    enough = is_majority(confirmed, total) if by_majority else not is_minority(confirmed, total)
+    too_few = by_majority and copies.live is not None and not is_majority(copies.live + 1, total)
     if enough or not (copies.awaited or copies.unlinked or too_few):
         return Gate(True)
     return Gate(False, Result(requeue_after_s=RETRY_S))
@@ -155,12 +156,12 @@ def may_be_stale(obj: Object, snapshot: Snapshot) -> bool:
 
 def prevails(snapshot: Snapshot) -> bool:
     """Return whether this node is up to date, and on the one side of a partition that may act."""
-    return _is_current(snapshot) and (_has_majority(snapshot) or _wins_tie(snapshot))
+    return _is_current(snapshot) and (hosts.has_majority(snapshot) or hosts.wins_tie(snapshot))
 
 
 def is_tied(snapshot: Snapshot) -> bool:
     """Return whether this node is up to date with exactly half of the members, as one of two."""
-    is_half = 2 * len(_unreachable(snapshot)) == max(len(_members(snapshot)), 1)
+    is_half = hosts.is_split_in_half(snapshot)
     return is_half and _is_current(snapshot) and snapshot.presence.cut_off is None
 
 
@@ -224,23 +225,18 @@ def controller(cls: type[Object], me: str) -> Controller:
 
 
 def _is_current(snapshot: Snapshot) -> bool:
-    presence = snapshot.presence
-    return not (presence.behind or presence.back or presence.starting)
+    return not (snapshot.presence.behind or hosts.may_lack_news(snapshot))
 
 
-def _members(snapshot: Snapshot) -> set[str]:
-    members = (member.metadata for member in snapshot.list(Member))
-    staying = {meta.name for meta in members if meta.deletion_timestamp is None}
-    return staying - snapshot.presence.off
-
-
-def _unreachable(snapshot: Snapshot) -> set[str]:
-    """A member that has only just returned counts too, because its writes may not have arrived."""
-    return _members(snapshot) & {*snapshot.presence.away, *snapshot.presence.back}
+def _is_vacant(home: str, snapshot: Snapshot) -> bool:
+    """Return whether no node is named, or a person has said that this one decides nothing."""
+    return not home or hosts.is_written_off(home, snapshot)
 
 
 def _may_replace(home: str, snapshot: Snapshot) -> bool:
-    return _has_majority(snapshot) or (_is_removed(home, snapshot) and _wins_tie(snapshot))
+    if hosts.has_majority(snapshot):
+        return True
+    return _is_vacant(home, snapshot) and hosts.wins_tie(snapshot)
 
 
 def _follow_labels(obj: Object, snapshot: Snapshot, me: str, *, may_leave: bool) -> Result:
@@ -266,12 +262,13 @@ def _pin(obj: Object, snapshot: Snapshot, me: str) -> Result:
     if obj.metadata.annotations.get(HOME_PINNED) != me:
         announced = with_annotations(obj, {HOME_PINNED: me, HOME_PINNING: me})
         return Result(edit(obj, announced, expected=True))
-    members, confirmed = _members(snapshot), snapshot.copies(obj).confirmed
+    members, confirmed = hosts.deciders(snapshot), snapshot.copies(obj).confirmed
     older = members.intersection(levels.lacking(part_time.LEVEL, snapshot.list(Member), me))
     if not older.isdisjoint(snapshot.presence.away):
         return DONE
     # In a larger cluster only the neighbours acknowledge, as for a takeover.
-    is_enough = 2 * (len(members & confirmed) + 1) > len(members) or len(members) > FULL_MESH_MAX
+    is_confirmed = is_majority(len(members & confirmed) + 1, len(members))
+    is_enough = is_confirmed or len(members) > FULL_MESH_MAX
     if is_enough and older <= confirmed and acknowledged(obj, snapshot, by_majority=True).open:
         return Result(edit(obj, with_annotations(obj, {HOME_PINNING: None}), expected=True))
     return Result(requeue_after_s=RETRY_S)
@@ -281,7 +278,7 @@ def _rival_pin(obj: Object, snapshot: Snapshot) -> str:
     """Return the member that pinned the object while an unfinished takeover began, or ""."""
     marks = obj.metadata.annotations
     node = marks.get(HOME_PINNED, "") if HOME_REPLACES in marks else ""
-    return "" if node == marks.get(HOME) or _is_removed(node, snapshot) else node
+    return "" if node == marks.get(HOME) or _is_vacant(node, snapshot) else node
 
 
 def _finish_takeover(obj: Object, snapshot: Snapshot) -> Gate:
@@ -289,7 +286,7 @@ def _finish_takeover(obj: Object, snapshot: Snapshot) -> Gate:
         return Gate(False, Result(edit(obj, with_annotations(obj, {HOME: rival}), expected=True)))
     if not _may_replace(obj.metadata.annotations[HOME_REPLACES], snapshot):
         return _closed(snapshot)
-    found = acknowledged(obj, snapshot, by_majority=_has_majority(snapshot))
+    found = acknowledged(obj, snapshot, by_majority=hosts.has_majority(snapshot))
     finished = edit(obj, with_annotations(obj, {HOME_REPLACES: None}), expected=True)
     return Gate(False, Result(finished)) if found.open else found
 
@@ -297,30 +294,14 @@ def _finish_takeover(obj: Object, snapshot: Snapshot) -> Gate:
 def _closed(snapshot: Snapshot) -> Gate:
     """Return a closed gate, with a retry if it may open without a change of any Node."""
     presence = snapshot.presence
-    undecided = presence.cut_off is not None and 2 * len(presence.away) <= len(_members(snapshot))
+    has_lost = hosts.has_lost_majority(snapshot.list(Member), presence)
+    undecided = presence.cut_off is not None and not has_lost
     retry = undecided or presence.back or (presence.unheard and not presence.away)
     return Gate(False, Result(requeue_after_s=RETRY_S if retry else None))
 
 
-def _has_majority(snapshot: Snapshot) -> bool:
-    members = len(_members(snapshot))
-    alone = snapshot.presence.unheard or snapshot.presence.cut_off is not None
-    return not alone and 2 * len(_unreachable(snapshot)) < max(members, 1)
-
-
-def _wins_tie(snapshot: Snapshot) -> bool:
-    """Of two equal halves, the one with the oldest member wins."""
-    unreachable = _unreachable(snapshot)
-    half = 2 * len(unreachable) == len(_members(snapshot))
-    counting = (m for m in snapshot.list(Member) if m.key.name not in snapshot.presence.off)
-    return half and oldest(counting) not in unreachable
-
-
 def _may_be_replaced(obj: Object, snapshot: Snapshot) -> bool:
-    presence = snapshot.presence
-    minority = 2 * len(_unreachable(snapshot)) > len(_members(snapshot))
-    alone = presence.unheard or presence.cut_off is not None  # These come before any verdict.
-    return (minority or alone) and not _is_pinned(obj)
+    return hosts.may_be_outvoted(snapshot) and not _is_pinned(obj)
 
 
 def _is_pinned(obj: Object) -> bool:
@@ -339,12 +320,3 @@ def _must_stay(obj: Object, snapshot: Snapshot) -> bool:
     if _has_pin(obj) or _rival_pin(obj, snapshot):
         return True
     return any(holder_of(pod, snapshot) is obj for pod in snapshot.on_node(""))
-
-
-def _is_removed(name: str, snapshot: Snapshot) -> bool:
-    """A member that is off counts as removed. One that is merely missing does not."""
-    key = ObjectKey(Member.KIND, "", name)
-    member = snapshot.find(key)
-    if member is not None:
-        return member.metadata.deletion_timestamp is not None or name in snapshot.presence.off
-    return not name or snapshot.is_deleted(key)

@@ -16,6 +16,7 @@ from edgek.api.core import Node, Taint
 from edgek.api.kinds.hostports import ALLOWED, taken
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod, Toleration
+from edgek.cluster.cache.node_liveness import is_unknown
 from edgek.controllers.scheduling.affinity import admits
 from edgek.controllers.scheduling.demand import NodeUsage, demand
 from edgek.controllers.scheduling.refusal import coded
@@ -52,6 +53,12 @@ def unschedulable(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
 def leaving(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
     if room.node.metadata.deletion_timestamp is not None:
         yield "node(s) were being removed"
+
+
+def unknown(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
+    """Its host may be off. A pod with an identity or a new volume would then wait there for it."""
+    if is_unknown(room.node):
+        yield "node(s) had not answered since this agent started"
 
 
 def taints(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
@@ -108,6 +115,7 @@ def resources(pod: Pod, room: NodeUsage, _: Topology) -> Iterator[str]:
 FILTERS: tuple[Filter, ...] = (
     leaving,
     unschedulable,
+    unknown,
     taints,
     node_affinity,
     host_network,

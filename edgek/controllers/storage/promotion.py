@@ -17,7 +17,7 @@ from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored.failovers import Order
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.replication.copies import Copies
 from edgek.cluster.store.api import Write
@@ -157,7 +157,7 @@ def _risk(
     lease_s: float | None,
 ) -> str:
     node = volume.node()
-    if replicas.is_removed(node, snapshot) or is_given_up(volume, snapshot):
+    if hosts.is_removed(node, snapshot) or is_given_up(volume, snapshot):
         return ""
     if node not in snapshot.presence.away:
         if known_copies.problem_of(volume, snapshot):
@@ -183,7 +183,7 @@ def removal_warning(replaced: Iterable[PersistentVolume], snapshot: Snapshot) ->
         f"node {node} was removed, but if that host is still on, its pods may go on writing to the "
         "old volume, and the claim will lack those writes; make sure that it is switched off"
         for node in sorted(nodes)
-        if replicas.is_removed(node, snapshot)
+        if hosts.is_removed(node, snapshot)
     )
 
 
@@ -202,13 +202,13 @@ def why_unsafe(old_nodes: set[str], me: str, copies: Copies, snapshot: Snapshot)
     `copies` tells who has acknowledged it. The members of a large cluster pass it on to the rest.
     """
     knowing = {me, *copies.confirmed}
-    unaware = sorted(n for n in old_nodes - knowing if not replicas.is_removed(n, snapshot))
-    if not unaware or stops.meets_every_majority(knowing, snapshot):
+    unaware = sorted(n for n in old_nodes - knowing if not hosts.is_removed(n, snapshot))
+    if not unaware or hosts.meets_every_majority(knowing, snapshot):
         return ""
     if replicas.has_heard_enough(unaware, copies.confirmed, copies, snapshot):
         return ""
     return (
-        f"only {len(knowing)} of {len(replicas.members(snapshot))} members know of this promotion. "
+        f"only {len(knowing)} of {len(hosts.members(snapshot))} members know of this promotion. "
         f"If node {' or '.join(unaware)} boots together with a majority that does not, it runs the "
         f"pods on the old volume until they meet node {me}. Keep {me} running, and start the other "
         "hosts first"
@@ -218,7 +218,7 @@ def why_unsafe(old_nodes: set[str], me: str, copies: Copies, snapshot: Snapshot)
 def pending(order: Order, snapshot: Snapshot) -> list[str]:
     """Return the claims that a person's order has yet to switch. It has none once their node has
     returned."""
-    is_gone = order.lost in snapshot.presence.off or replicas.is_removed(order.lost, snapshot)
+    is_gone = hosts.is_written_off(order.lost, snapshot)
     if order.is_done or not is_gone:
         return []
     names = []
@@ -289,7 +289,7 @@ def automatic_in_s(
         return f"the copy is older than its maxAge of {policy.max_age}"
     presence, node = snapshot.presence, volume.node()
     # Right after a start or a reunion, this node may lack writes that the others have.
-    unsure_s = SETTLE_S if presence.starting or presence.back else 0.0
+    unsure_s = SETTLE_S if hosts.may_lack_news(snapshot) else 0.0
     if is_given_up(volume, snapshot):
         return unsure_s
     if node not in presence.away:

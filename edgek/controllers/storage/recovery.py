@@ -24,7 +24,7 @@ from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod
 from edgek.api.stored import holds
 from edgek.api.volume import HostPathVolumeSource
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.claims import folders, replicas
@@ -175,7 +175,7 @@ def risk(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     """Say why pods may go on writing to a volume that a recovery replaces, or return ""."""
     for volume in claims.volumes_of(claim, snapshot):
         node = volume.node()
-        if node not in snapshot.presence.away or replicas.is_removed(node, snapshot):
+        if node not in snapshot.presence.away or hosts.is_removed(node, snapshot):
             continue
         if not promotion.is_given_up(volume, snapshot):
             return (

@@ -9,11 +9,12 @@ rely on it.
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.claims import replicas
@@ -46,14 +47,9 @@ def of(volume: PersistentVolume) -> Stop | None:
 
 def trusted(volume: PersistentVolume, snapshot: Snapshot) -> Stop | None:
     """Return the volume's stop, unless its node could have ended that unknown to this one."""
-    reachable = replicas.members(snapshot).difference(snapshot.presence.away)
-    is_sure = not snapshot.presence.starting and meets_every_majority(reachable, snapshot)
+    reachable = hosts.reachable(snapshot)
+    is_sure = not snapshot.presence.starting and hosts.meets_every_majority(reachable, snapshot)
     return of(volume) if is_sure or volume.node() in reachable else None
-
-
-def meets_every_majority(nodes: Collection[str], snapshot: Snapshot) -> bool:
-    members = replicas.members(snapshot)
-    return 2 * len(members.intersection(nodes)) >= len(members)
 
 
 def ask(volume: PersistentVolume) -> tuple[Write, ...]:

@@ -3,7 +3,7 @@
 A DaemonSet has no home node. In a partition, each side manages the nodes that it reaches and leaves
 the pods of the others alone. An unreachable node is not counted as desired, so it does not hold up
 a rollout, and it is updated after it returns. Nothing is decided from the statuses of a node that
-has only just returned.
+has only just returned, or is unknown.
 
 As with ReplicaSets, a pod's name includes the node that created it. Two owners may therefore create
 two pods for one node. Both then keep the same one and delete the other.
@@ -82,7 +82,7 @@ def reconcile_set(ds: DaemonSet, snapshot: Snapshot, now: float, me: str) -> Res
     if ds.metadata.deletion_timestamp is not None:
         return Result(put_status(ds, step.status()))
     refused = refusal(ds, snapshot)
-    step.plan({*snapshot.presence.back, snapshot.presence.starting}, may_create=not refused)
+    step.plan(snapshot.presence.unsure(), may_create=not refused)
     made = [_new_pod(step, node, n, snapshot) for node, n in step.creations[:BURST_PODS]]
     room = chain.Room(snapshot)
     for fitting, pod in enumerate(made):

@@ -37,6 +37,7 @@ from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec import defaults
 from edgek.api.stored.update_record import as_run, update_of
 from edgek.api.workload import NEXT_IMAGES
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.claims import claim_named_by, users_of
 from edgek.cluster.cache.node_liveness import away_since, concerns
 from edgek.cluster.cache.snapshot import Snapshot
@@ -174,7 +175,7 @@ class Rollout:
         self.limits = rollout.bounds(d.spec.strategy, self.replicas)
         self.conditions = progress.paused(d, d.status.conditions, now)
         self.revision: str | None = None
-        self.due_s: float | None = None  # seconds until a pod that it waits for is lost
+        self.due_s: float | None = None  # seconds until a wait may end without any change
         self.notices: list[Notice] = []
         self.stored = {rs.metadata.uid or "": rs for rs in sets}
         self.sets = dict(self.stored)  # the next state by uid, or by name if not created yet
@@ -221,6 +222,19 @@ class Rollout:
             max_before=number_in(rs, MAX) or 0,
             ready=min(size, len(ready)),
         )
+
+    def awaits_hosts(self) -> bool:
+        """Return whether no set may shrink yet, because a pod that looks ready may not be."""
+        if not any(rs.spec.replicas for rs in self.old):
+            return False
+        snapshot = self.snapshot
+        pods = (pod for uid in self.stored for pod in snapshot.owned(Pod, uid))
+        ready = (pod for pod in pods if podstate.is_active(pod) and podstate.is_ready(pod))
+        counted = (pod for pod in ready if away_since(pod, snapshot.presence) is None)
+        if all(hosts.is_dependable(pod, snapshot) for pod in counted):
+            return False
+        self.due_s = hosts.RECHECK_S
+        return True
 
     def create_new(self) -> None:
         """Add the ReplicaSet for the current template. The caller then sets its size."""
@@ -307,6 +321,8 @@ def _rolling_update(roll: Rollout) -> None:
     sized = [roll.sized(rs) for rs in roll.sets.values()]
     size = rollout.new_size(roll.replicas, roll.limits, sized, new.spec.replicas or 0)
     roll.resize(uid, size)
+    if roll.awaits_hosts():
+        return
     old = [roll.sized(rs) for rs in roll.old if rs.spec.replicas]
     grown = roll.sized(roll.sets[uid])
     for old_uid, smaller in rollout.old_sizes(roll.replicas, roll.limits, old, grown).items():
@@ -379,6 +395,8 @@ def _scale(roll: Rollout) -> None:
         only = active[0] if active else roll.new or max(roll.old, key=_age, default=None)
         if only is not None:
             roll.resize(only.metadata.uid or "", roll.replicas)
+        return
+    if roll.replicas and roll.awaits_hosts():
         return
     new = roll.new
     if new is not None:

@@ -13,9 +13,11 @@ and later ones to the pod.
 A pod on an unreachable node is a replica that is not ready. Once it is lost
 (`controllers/policies.py`), it is no longer a replica. Its object stays, and its replacement gets a
 new slot and records which pod it replaces. If the node returns, the replacement is surplus once
-that pod is available (`surplus.py`). No pod is surplus just after a node returns, because its
-statuses are stale. Nor is a pod that another node has just created, because that node might create
-it again. Pods that break a `DoNotSchedule` constraint are moved (`placement_rules.py`).
+that pod is available (`surplus.py`). No pod is surplus while a node with one of the pods is unknown
+or has just returned, because its statuses are stale. Nor is a pod that another node has just
+created, because that node might create it again.
+
+Pods that break a `DoNotSchedule` constraint are moved (`placement_rules.py`).
 
 Fenced pods also get a lease slot (`partition/lease_slots.py`).
 
@@ -42,6 +44,7 @@ from edgek.api.podspec.pinning import pinned
 from edgek.api.selectors import matches
 from edgek.api.workload import MOVED_FROM, Workload
 from edgek.api.workload import REPLACES as REPLACES
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import BACK_S, concerns, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -133,7 +136,7 @@ def reconcile_set(rs: Workload, snapshot: Snapshot, now: float, node_name: str) 
     lost_s = {pod.metadata.name: lost_in_s(pod, snapshot, now) for pod in active}
     lost = [pod for pod in active if lost_s[pod.metadata.name] == 0]
     replica_pods = [pod for pod in active if lost_s[pod.metadata.name] != 0]
-    reachable = [pod for pod in replica_pods if lost_s[pod.metadata.name] is None]
+    reachable = [p for p in replica_pods if hosts.is_reachable(p.spec.node_name or "", snapshot)]
     manage = ReplicaChanges()
     if rs.metadata.deletion_timestamp is None:
         manage = _manage(rs, mine, replica_pods, lost, snapshot, now, node_name, refusal)
@@ -262,7 +265,11 @@ def _remove(
         out.retry_s = snapshot.presence.stable_in_s(surplus.RETURN_S, now) or None
         pods = [pod for pod in pods if pod.metadata.uid not in awaited]
     extra = max(0, len(pods) - rs.desired())
-    victims = ranked_for_deletion(rs, pods, snapshot)[:extra]
+    ranked = ranked_for_deletion(rs, pods, snapshot)
+    victims, staying = ranked[:extra], ranked[extra:]
+    if not surplus.can_replace(staying, victims, snapshot):
+        out.retry_s = hosts.RECHECK_S
+        return
     moves = extra == 1 and victims[0].metadata.uid in surplus.named(MOVED_FROM, pods)
     if moves and may_evict(victims[0], snapshot, now).refusal:
         out.retry_s = MOVE_RETRY_S

@@ -28,6 +28,7 @@ from edgek.api.meta import Object, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, ON_EVERY_HOST
 from edgek.api.workload import MOVED_FROM, REPLACES, Workload
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition.lease_slots import is_fenced
@@ -63,6 +64,14 @@ def awaited(
         if not podstate.is_available(pod, min_ready_s, now)
         and (pod.metadata.annotations.get(MOVED_FROM, "") in uids or is_returning(pod))
     }
+
+
+def can_replace(staying: Sequence[Pod], victims: Sequence[Pod], snapshot: Snapshot) -> bool:
+    """Return whether the victims may go. One that serves needs the others' hosts to be alive."""
+    if not any(hosts.is_serving(pod, snapshot) for pod in victims):
+        return True
+    counted = (pod for pod in staying if away_since(pod, snapshot.presence) is None)
+    return all(hosts.is_dependable(pod, snapshot) for pod in counted)
 
 
 def may_overlap(rs: Workload, pod: Pod, snapshot: Snapshot) -> bool:
@@ -119,7 +128,7 @@ def ranked_for_deletion(rs: Workload, pods: Sequence[Pod], snapshot: Snapshot) -
     keepers = {pod.metadata.uid for pod in on_lan} - named(REPLACES, on_lan)
 
     def is_ready(pod: Pod) -> bool:
-        return podstate.is_ready(pod) and away_since(pod, snapshot.presence) is None
+        return hosts.is_serving(pod, snapshot)
 
     def worth(pod: Pod, *, is_last: bool = False) -> tuple[int, ...]:
         meta = pod.metadata

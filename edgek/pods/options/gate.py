@@ -12,7 +12,8 @@ from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.stored.group_record import PASSED, PROBATION, REVERTING, ROLLED_BACK
 from edgek.api.stored.update_record import group_of
-from edgek.cluster.cache.node_liveness import away_since, is_back
+from edgek.cluster.cache import hosts
+from edgek.cluster.cache.node_liveness import is_back
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.projects.updates.attempts.migrations import came_with, is_rollback_rerun
 
@@ -142,7 +143,8 @@ def _is_met(pod: Pod, other: str, goal: str, snapshot: Snapshot) -> bool:
 
 def _is_current(pod: Pod, snapshot: Snapshot) -> bool:
     """Return False if the pod's status may be from before its node became unreachable."""
-    return not (away_since(pod, snapshot.presence) or is_back(pod, snapshot.presence))
+    is_reachable = hosts.is_reachable(pod.spec.node_name or "", snapshot)
+    return is_reachable and not is_back(pod, snapshot.presence)
 
 
 def _has_ended(job: Job, *, or_failed: bool) -> bool:

@@ -46,6 +46,7 @@ from edgek.api.stored.update_record import (
     wanted,
 )
 from edgek.api.workload import WORKLOADS, Workload
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
@@ -311,7 +312,7 @@ def _may_roll_back(
     """Return whether this node knows enough to decide the rollback now. Another node may have seen
     the update pass. That wins later, but a restore would have happened."""
     if not update.data:
-        return not (snapshot.presence.back or snapshot.presence.starting)
+        return not hosts.may_lack_news(snapshot)
     decides = not isinstance(workload, StatefulSet) or home.gate(workload, snapshot, me, now).open
     return decides and not home.may_be_stale(workload, snapshot)
 

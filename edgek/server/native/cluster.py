@@ -29,7 +29,7 @@ from typing import Any
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.cluster.cache import part_time
+from edgek.cluster.cache import hosts, part_time
 from edgek.config import Config
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.server.context import Cluster, Context, admission, commit
@@ -118,7 +118,6 @@ def _stranded(context: Context, node: str) -> dict[str, Any]:
 
 async def _successor(context: Context, method: str, old: str, request: Request) -> Reply:
     """Hand what a removed node has left to another, and say what still names the removed one."""
-    from edgek.controllers.claims.replicas import is_removed
     from edgek.projects.recovery import replacement
 
     await context.cache.wait_revision(context.store.revision())
@@ -126,7 +125,7 @@ async def _successor(context: Context, method: str, old: str, request: Request) 
     if method == "POST":
         body = await read_fields(request)
         new = read_text(body, "node")
-        if not is_removed(old, snapshot):
+        if not hosts.is_removed(old, snapshot):
             raise Conflict(f"replace node {old}: it has not been removed")
         if context.store.get(ObjectKey("Node", "", new)) is None:
             raise NotFound(f"replace node {old}: there is no node {new}", hint="see edgek members")

@@ -9,7 +9,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.steps import Step, edgek
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import folders, known_copies, replicas
 from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told
@@ -132,7 +132,7 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
     stay = Step("give it a folder where it runs with", here)
     leave = Step("move it back with", back, condition=f"once {old.node()} is up")
     steps: tuple[Step, ...] = ()
-    if replicas.is_removed(old.node(), snapshot):
+    if hosts.is_removed(old.node(), snapshot):
         alone = Step("forget that with", forget, ", which keeps the files")
         alone = alone if volume.is_folder() else stay
         remedy = remedies.of_replacement(old.node(), snapshot)

@@ -26,11 +26,11 @@ from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.accounts import pull_secret_names
 from edgek.cluster.cache import claims
+from edgek.cluster.cache.hosts import is_removed
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import start_errors
 from edgek.controllers.claims.matching import why_unmatched
 from edgek.controllers.claims.problems import why_unusable
-from edgek.controllers.claims.replicas import is_removed
 from edgek.controllers.findings import top_workload
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduling.demand import demand, room

@@ -28,6 +28,7 @@ from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.stored.group_record import FETCHING, PROBATION, PROJECT, REVERTING, STOPPING, Group
 from edgek.api.stored.update_record import group_of
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.cache.update_marks import Taken
 from edgek.cluster.store.api import Write
@@ -274,7 +275,7 @@ class Groups:
 def _may_fail_over(namespace: str, snapshot: Snapshot) -> bool:
     """Return whether unreachable nodes may be promoting a replica, which a restore would race."""
     presence = snapshot.presence
-    is_apart = presence.cut_off or presence.unheard or presence.starting or presence.back
+    is_apart = hosts.is_isolated(presence) or hosts.may_lack_news(snapshot)
     return bool(is_apart and snapshot.list(VolumeReplica, namespace))
 
 

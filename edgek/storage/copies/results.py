@@ -19,7 +19,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.pod import Pod
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.controllers.claims import replicas
 from edgek.errors import Conflict, EdgekError, Unavailable, first_of
 from edgek.host.facts.disk import RELIEF, SHORT_BYTES, SHORT_SHARE
@@ -208,12 +208,13 @@ class Results:
     def _require_current(self, volume: PersistentVolume) -> None:
         """Raise Conflict if the claim may have been failed over, unknown to this node."""
         snapshot, key = self._context.snapshot, volume.claim_key()
-        presence, members = snapshot.presence, replicas.members(snapshot)
+        presence = snapshot.presence
         assert key is not None
         if presence.behind or presence.removed or self._volumes.is_withheld(key):
             raise Conflict(f"node {self._me} cannot tell yet whether it still has the claim")
-        apart = (replicas.holders(key, snapshot, self._me) - presence.off) & set(presence.away)
-        if apart and 2 * len(members.difference(presence.away)) <= len(members):
+        holders = replicas.holders(key, snapshot, self._me) - presence.off
+        apart = {name for name in holders if not hosts.is_reachable(name, snapshot)}
+        if apart and not hosts.reaches_majority(snapshot):
             raise Conflict(
                 f"the claim's replica on node {min(apart)} may have been promoted",
                 hint=f"if that node is off for good, run `edgek node failover {min(apart)}`",

@@ -12,8 +12,8 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import RESTORED_AT
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.cluster.cache import claims
-from edgek.controllers.claims import known_copies, replicas
+from edgek.cluster.cache import claims, hosts
+from edgek.controllers.claims import known_copies
 from edgek.controllers.claims.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.controllers.storage.recovery import short_name
 from edgek.errors import EdgekError
@@ -52,7 +52,7 @@ async def of(
         return [], ([HIDDEN] if schedules else [])
     unread = dict[str, str]()
     bound = (c.node for c in known_copies.of(claim, snapshot) if c.kind == BOUND and c.is_usable())
-    node = min(replicas.members(snapshot) & set(bound), default=context.config.node_name)
+    node = min(hosts.members(snapshot) & set(bound), default=context.config.node_name)
 
     async def read(schedule: BackupSchedule) -> None:
         """Collect the claim's backups from one repository, or note why it cannot be read."""

@@ -17,9 +17,10 @@ from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import EPOCH, ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.stored import failovers
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
-from edgek.controllers.claims import known_copies, replicas
+from edgek.controllers.claims import known_copies
 from edgek.controllers.claims.known_copies import BACKUP, KnownCopy
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses, recovery
@@ -37,9 +38,7 @@ from edgek.storage.replicas.failover import EPOCHS_AHEAD
 def may_be_running(other: OtherPoint, snapshot: Snapshot) -> list[Member]:
     """Return the project's unreachable hosts that have not been declared off."""
     nodes = fetched_points.lost_nodes(other, snapshot)
-    away = (
-        n for n in nodes if n in snapshot.presence.away and not replicas.is_removed(n, snapshot)
-    )
+    away = (n for n in nodes if n in snapshot.presence.away and not hosts.is_removed(n, snapshot))
     members = (snapshot.get(Member, "", node) for node in away)
     return [member for member in members if member and not failovers.is_off(member)]
 

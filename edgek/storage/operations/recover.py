@@ -23,7 +23,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Create, Document, Write
 from edgek.controllers.admission import gate
@@ -105,7 +105,7 @@ async def listing(
     claim = _claim(context, key)
     quiet = {member["node"] for member in silent}
     heard = [*map(_copy, items)]
-    answered = ({context.config.node_name} | replicas.members(snapshot)) - quiet
+    answered = ({context.config.node_name} | hosts.members(snapshot)) - quiet
     unheard = [c for c in _in_store(context, claim) if c.node not in answered]
     copies = heard + saved + [evolve(copy, reachable=not copy.node) for copy in unheard]
     standings = _standings(key, copies, snapshot, now)
@@ -659,7 +659,7 @@ async def _outcome(
             claim = _claim(context, key)
             peers = snapshot.copies(claim)
             bound = claims.volumes_of(claim, snapshot)
-            has_majority = 2 * (len(peers.confirmed) + 1) > len(replicas.members(snapshot))
+            has_majority = hosts.is_majority_with_me(peers.confirmed, snapshot)
             arriving = any(FROM_COPY in volume.metadata.annotations for volume in bound)
             if not arriving and (has_majority or not (peers.awaited or peers.unlinked)):
                 break

@@ -20,7 +20,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.controllers.claims import replicas
 from edgek.controllers.storage import stops
 from edgek.storage.context import Context
@@ -112,7 +112,7 @@ class BootGate:
                     enough = replicas.has_heard_enough(self._holders(key), heard, copies, snapshot)
                     if enough and self.waiting.get(key) is heard:
                         self.open(key)
-                alone = set(snapshot.presence.away) >= replicas.members(snapshot) - {me}
+                alone = set(snapshot.presence.away) >= hosts.members(snapshot) - {me}
                 if alone or all(map(self._has_stop, self.waiting)):
                     await changes.wait()
                 else:

@@ -14,6 +14,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.stored import digests, update_record
 from edgek.api.stored.update_record import PASSED, Update, update_of
 from edgek.api.workload import Workload
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import BACK_S
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.types import Result
@@ -37,7 +38,7 @@ DELETING_S = 60.0
 
 def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     """Update a ProjectHistory's entries, and delete unneeded saved files and configuration."""
-    if snapshot.presence.back or snapshot.presence.starting:
+    if hosts.may_lack_news(snapshot):
         return Result(requeue_after_s=BACK_S)
     writes = saved_files.remove_surplus(key.namespace, snapshot)
     own = history.of(key.namespace, snapshot)

@@ -33,6 +33,7 @@ from edgek.api.stored.point_requests import is_busy
 from edgek.api.stored.restarts import CONFIG_HASH, restarts_of
 from edgek.api.stored.update_record import PASSED, ROLLED_BACK, update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import BACK_S, away_since
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
@@ -62,7 +63,7 @@ def step(workload: Workload, snapshot: Snapshot, now: float, me: str) -> Result:
     saves = is_saving(workload, snapshot)
     mine = PREFIX + short_hash(me, length=10)
     if surplus := _surplus(workload, snapshot, saves):
-        if snapshot.presence.back or snapshot.presence.starting:  # It may not know of a need yet.
+        if hosts.may_lack_news(snapshot):  # It may not know of a need yet.
             return Result(requeue_after_s=BACK_S)
         return Result(tuple(map(delete, surplus)))
     due, needed_s = _objects_to_save(workload, snapshot) if saves else ([], 0.0)

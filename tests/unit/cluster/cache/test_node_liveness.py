@@ -16,6 +16,7 @@ from edgek.cluster.cache.node_liveness import (
     Back,
     LivenessTracker,
     NodeLiveness,
+    Suspect,
     away_message,
     is_back,
     is_unsure,
@@ -56,15 +57,18 @@ def test_a_node_is_away_from_the_moment_that_is_noticed_and_then_back_for_a_whil
 def test_suspicion_moves_nothing_and_a_farewell_is_told_apart():
     fleet, lookout = Fleet("n1", "n2"), LivenessTracker("n1", -START_GRACE_S)
     fleet.suspect("n2")
-    assert lookout.look(fleet.view, (), wall=WALL, mono=0) == EVERYBODY
+    assert lookout.look(fleet.view, (), wall=WALL, mono=0) == NodeLiveness(
+        suspect={"n2": Suspect(WALL)}
+    )
     fleet.leave("n2")
     assert lookout.look(fleet.view, (), wall=WALL, mono=0).away == {"n2": Away(WALL, left=True)}
 
 
-def test_an_agent_that_has_just_started_believes_in_those_it_has_not_heard_of():
+def test_an_agent_that_has_just_started_has_no_verdict_on_those_it_has_not_heard():
     alone = View(me="n1", peers={"n1": Peer(name="n1", node_id="1")})
     lookout = LivenessTracker("n1", 100.0)
-    assert lookout.look(alone, ("n1", "n2"), wall=WALL, mono=100.0) == NodeLiveness(starting="n1")
+    first = lookout.look(alone, ("n1", "n2"), wall=WALL, mono=100.0)
+    assert first == NodeLiveness(starting="n1", unknown=frozenset({"n2"}))
     assert lookout.due() == 100.0 + BACK_S
     lookout.look(alone, ("n1", "n2"), wall=WALL, mono=100.0 + BACK_S)
     assert lookout.due() == 100.0 + START_GRACE_S

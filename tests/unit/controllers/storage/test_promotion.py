@@ -160,8 +160,8 @@ def test_a_promotion_is_called_safe_exactly_if_no_boot_can_miss_it(size):
         def list(self, _):
             return [Member(metadata=ObjectMeta(name=name)) for name in names]
 
-        def find(self, key):
-            return Member(metadata=ObjectMeta(name=key.name))
+        def get(self, cls, _, name):
+            return cls(metadata=ObjectMeta(name=name))
 
     for told in (set(c) for n in range(size - 1) for c in combinations(names[2:], n)):
         rest = set(names[2:]) - told
