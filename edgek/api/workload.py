@@ -14,6 +14,7 @@ from edgek.api.podspec.spec import PodTemplateSpec
 
 REPLACES = "edgek.dev/stands-in-for"  # uid of the lost pod that this pod replaces
 MOVED_FROM = "edgek.dev/moved-from"  # uid of the healthy pod that goes once this one is available
+DRAINED = "edgek.dev/drained"  # A drain began this move, and an uncordon ends it.
 NEXT_IMAGES = "edgek.dev/next-images"  # what a pod's node must fetch before the pod is replaced
 FETCHED = "edgek.dev/next-images-result"  # that request's revision, and then the error, if any
 GOOD_IMAGES = "record.edgek.dev/images-"  # on a workload, followed by an architecture

@@ -180,6 +180,8 @@ def _occasional(verb: str) -> Verb:
             from edgek.server.native.images import serve
         case "rebalance":
             from edgek.server.native.rebalance import serve
+        case "replacements":
+            from edgek.server.native.replacements import serve
         case "pulls":
             from edgek.server.native.pulls import serve
         case "updates":

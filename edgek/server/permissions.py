@@ -165,6 +165,7 @@ RULES: dict[str, Rule] = {
     "deletecollection": _object,
     "log": _object,
     "eviction": _object,
+    "replacements": _object,
     "exec": _enter_pod,
     "processes": _enter_pod,  # Command lines may hold passwords.
     "files": _enter_pod,

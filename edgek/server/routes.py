@@ -11,6 +11,7 @@
     /apis/edgek.dev/v1/{inspect,plan}/...               the dashboard's object view and actions
     /apis/edgek.dev/v1/{edit,drain}/...                 the dashboard's editor, and its drain
     /apis/edgek.dev/v1/rebalance                        one step of `edgek rebalance`
+    /apis/edgek.dev/v1/replacements/NS/POD              one step of a drain
     /apis/edgek.dev/v1/updates[/check|/take]            the newer images of workloads
     /apis/edgek.dev/v1/updates/{pull|history|next}      the images of `edgek compose`
     /apis/edgek.dev/v1/projects/...                     projects and their restore points
@@ -174,6 +175,9 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
         case ("files", namespace, pod, action) if action in _FILE_VERBS:
             _allow(method, ("GET",))  # It needs the permission for exec too.
             return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(action,))
+        case ("replacements", namespace, pod):  # It needs the permission for an eviction.
+            _allow(method, ("POST",))
+            return Route(verb, KINDS.by_name["Pod"], namespace, pod, "eviction")
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
         case ("rebalance",) | ("notify" | "drain", *_):

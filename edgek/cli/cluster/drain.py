@@ -1,4 +1,4 @@
-"""`edgek drain`: cordons nodes, evicts their pods, and waits until the pods are gone.
+"""`edgek drain`: cordons nodes, replaces or evicts their pods, and waits until the pods are gone.
 
 If a disruption budget refuses an eviction, the command names the budget, watches it and retries.
 Pods without a controller would not be recreated, so they need --force. A pod whose volume is on
@@ -8,12 +8,12 @@ the node cannot move, so the command says so and does not wait for its replaceme
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Collection, Coroutine
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Collection
+from typing import NamedTuple
 
 import click
 
+from edgek.api.answers import replacements
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.cluster.cordon import node_names, nodes_argument, nodes_selector, set_cordoned
@@ -22,10 +22,10 @@ from edgek.cli.output import formats as output
 from edgek.client import kinds, volume_moves
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.watching import Deadline, until
+from edgek.client.watching import Deadline
 from edgek.controllers.nodes import draining
+from edgek.procedures.hosts import blocking_drain as blocking
 
-T = TypeVar("T")
 PROVISIONED = {"edgek.dev/epoch", "pv.kubernetes.io/provisioned-by"}  # annotations of a volume
 FOLDER_CLASS = "edgek-folder"  # of a Compose project's claims
 DEFAULT = click.core.ParameterSource.DEFAULT
@@ -42,7 +42,11 @@ edgek drain attic --force          also delete pods that no controller will recr
 )
 @nodes_argument
 @nodes_selector
-@click.option("--force", is_flag=True, help="Also delete bare pods and uncopied results.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Also delete bare pods, uncopied results, and pods that are not replaced in time.",
+)
 @click.option(
     "--grace-period",
     type=click.IntRange(min=-1),
@@ -72,7 +76,10 @@ def drain(
     dry_run: bool,
     timeout_s: float,
 ) -> None:
-    """Cordon nodes and evict their pods, as fast as the disruption budgets allow.
+    """Cordon nodes and take their pods off them, as fast as the disruption budgets allow.
+
+    A pod that may run twice for a moment stops only when its replacement is ready. If that takes
+    longer than --timeout, the pod stays and the exit code is 1. Other pods are evicted.
 
     The copying of volumes counts against --timeout only if you give that flag. If you interrupt
     the command, the current move goes on. Run it again for the other volumes.
@@ -85,7 +92,7 @@ def drain(
         set_cordoned(client, name, True, dry_run=dry_run)
     api = _Api(client)
     steps = draining.Drain(api, _print)
-    found = {name: _run(draining.pods_on(api, name, pod_selector)) for name in names}
+    found = {name: blocking.run(draining.pods_on(api, name, pod_selector)) for name in names}
     moves = _planned_moves(client, found, bandwidth, bool(pod_selector)) if move_volumes else []
     carried = [pod for planned in moves for pod in planned.pods]
     for name, pods in found.items():
@@ -103,10 +110,17 @@ def drain(
             deadline = Deadline(timeout_s)
     for name, pods in found.items():
         if dry_run:
-            output.write("".join(f"pod/{p['metadata']['name']} evicted (dry run)\n" for p in pods))
-            _run(steps.report_volumes(name, pods))
+            _write([_preview(api, pod) for pod in pods])
+            blocking.run(steps.report_volumes(name, pods))
         else:
-            _run(steps.run(name, pods, None if grace_period < 0 else grace_period, deadline))
+            grace_s = None if grace_period < 0 else grace_period
+            blocking.run(steps.run(name, pods, grace_s, deadline, force=force))
+
+
+def _preview(api: draining.Api, pod: Doc) -> str:
+    answer = blocking.run(draining.replacement(api, pod, dry_run=True))
+    what = "replaced first" if answer["state"] in ("Moving", "Waiting") else "evicted"
+    return f"pod/{pod['metadata']['name']} {what} (dry run)"
 
 
 class _Move(NamedTuple):
@@ -150,7 +164,7 @@ def _move(
 ) -> None:
     """The target is chosen again, because earlier moves have taken room."""
     for pod in planned.pods:
-        if blocker := _run(steps.evict(pod, None, budgets, dry_run=True)):
+        if blocker := blocking.run(steps.evict(pod, None, budgets, dry_run=True)):
             hint = "relax the budget, or override it with: edgek volume move CLAIM NODE"
             raise Failure(f"cannot move the volume of {blocker}", hint, reason="TooManyRequests")
     namespace, claims = planned.namespace, planned.state["claims"]
@@ -169,43 +183,24 @@ def _movable(node: str, pods: list[Doc], *, force: bool, ignore_daemonsets: bool
     return draining.evictable(pods)
 
 
-class _Api:
-    """A `draining.Api` whose methods block, so that `_run` needs no event loop."""
+class _Api(blocking.Api):
+    """An agent of the last release starts no replacements, so with it every pod is evicted."""
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
+    _has_warned = False
 
     async def ask(
         self, method: str, path: str, body: object = None, tolerated: Collection[str] = ()
     ) -> Doc:
-        data = None if body is None else json.dumps(body).encode()
         try:
-            return self._client.request(method, path, data).json()
+            return await super().ask(method, path, body, tolerated)
         except Failure as failure:
-            if failure.reason not in tolerated:
+            if not (path.startswith(replacements.BASE) and failure.reason == "NotFound"):
                 raise
-            status = {"kind": "Status", "metadata": {}}
-            return {**status, "reason": failure.reason, "message": failure.message}
-
-    async def until(
-        self, kind: str, meta: Doc, test: Callable[[Doc | None], bool], seconds: float
-    ) -> bool:
-        deadline = Deadline(max(seconds, 0.001))  # 0 would mean never.
-        return until(
-            self._client, kinds.find(kind), meta["namespace"], meta["name"], test, deadline
-        )
+        if not self._has_warned:
+            self._has_warned = True
+            output.warn("this host's agent is too old to start replacements first")
+        return {"state": "Stays"}
 
 
 async def _print(progress: draining.Progress) -> None:
     output.write(f"{progress.text}\n")
-
-
-def _run(step: Coroutine[Any, Any, T]) -> T:
-    try:
-        step.send(None)
-    except StopIteration as done:
-        result: T = done.value
-        return result
-    except draining.Stopped as stopped:
-        raise Failure(stopped.message, stopped.hint, reason=stopped.reason) from None
-    raise AssertionError("only the Api could have suspended it")

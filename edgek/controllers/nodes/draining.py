@@ -1,16 +1,22 @@
-"""Drains a node: evicts its pods as their disruption budgets allow, and waits until they are gone.
+"""Drains a node, and waits until its pods are gone.
 
-This is the one implementation. It sends only ordinary requests, through an `Api`: `edgek drain`
-runs it against an agent of any version, and the agent runs it for the dashboard as the page's user.
+First, each pod that may run twice gets a replacement, and goes when that is available
+(`workloads/drain_moves.py`). Then the others are evicted as their disruption budgets allow. They
+come last because a replacement may need them to become ready, as it needs its database.
+
+This is the one implementation. It sends only ordinary requests, through an `Api`: `edgek drain` and
+`edgek node reboot` run it, and the agent runs it for the dashboard as the page's user.
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, cast
 from urllib.parse import urlencode
 
 from edgek.api import released_texts
+from edgek.api.answers import replacements
+from edgek.api.answers.replacements import Replacement
 from edgek.api.document import Doc
 from edgek.util.humanize import counted
 from edgek.util.selector_text import selector_text
@@ -19,6 +25,8 @@ VOLUME_NODE = "edgek.dev/node"  # annotation of a PersistentVolume: the node tha
 NAMED_MAX = 10  # pods named one by one; beyond, their number
 BUDGET_WAIT_S = 30.0  # Then the eviction is retried even if the budget has not changed.
 STALE_WAIT_S = 1.0  # for a budget whose status allows the eviction that it has just refused
+MOVE_WAIT_S = 1.0  # between two questions about the pods that are moving
+STOP_S = 60.0  # is added to the time once --force has stopped waiting for replacements
 
 
 class Deadline(Protocol):
@@ -26,6 +34,8 @@ class Deadline(Protocol):
 
     @property
     def left_s(self) -> float: ...
+
+    def extend(self, by_s: float) -> None: ...
 
 
 class Api(Protocol):
@@ -41,7 +51,8 @@ class Api(Protocol):
 
 
 class Progress(NamedTuple):
-    state: str  # of the pod with this uid: Pinned, Blocked or Evicted; of the node: Drained or Away
+    # Of the pod with this uid: Pinned, Moving, Blocked or Evicted. Of the node: Drained or Away.
+    state: str
     text: str
     uid: str = ""
 
@@ -54,19 +65,46 @@ class Stopped(Exception):
         self.message, self.hint, self.reason = message, hint, reason
 
 
+class Late(NamedTuple):
+    """A pod that was not replaced in time."""
+
+    pod: Doc
+    answer: Replacement
+
+    def line(self) -> str:
+        return f"pod {pod_name(self.pod)}: {self.answer['reason']}"
+
+
 class Drain:
     """The caller cordons the node first. The methods raise Stopped, and what the Api raises."""
 
     def __init__(self, api: Api, report: Callable[[Progress], Awaitable[None]]) -> None:
         self._api, self._report = api, report
+        self._told: dict[str, str] = {}  # the last report on each pod's move, by uid
 
     async def run(
-        self, node: str, pods: Sequence[Doc], grace_s: int | None, deadline: Deadline
+        self,
+        node: str,
+        pods: Sequence[Doc],
+        grace_s: int | None,
+        deadline: Deadline,
+        *,
+        force: bool = False,
     ) -> None:
+        """With `force`, a pod whose replacement is not ready at the deadline is evicted."""
         status = (await self._api.ask("GET", f"/api/v1/nodes/{node}")).get("status") or {}
         conditions = {c["type"]: c["status"] for c in status.get("conditions") or ()}
         await self.report_volumes(node, pods)
-        blocked = [blocker for pod in pods if (blocker := await self.evict(pod, grace_s, deadline))]
+        late = await self.replace(pods, grace_s, deadline)
+        if late and not force:
+            raise _not_replaced(node, late, deadline)
+        if late:
+            deadline.extend(max(STOP_S, deadline.whole_s))
+        blocked = []
+        for pod in pods:
+            may_move = all(each.pod is not pod for each in late)
+            if blocker := await self.evict(pod, grace_s, deadline, may_move=may_move):
+                blocked.append(blocker)
         if blocked:
             how = "blocked" if deadline.left_s else f"still blocked after {deadline.whole_s:.0f}s"
             raise Stopped(
@@ -79,8 +117,44 @@ class Drain:
             await self._report_away(node, pods)
             return
         for pod in pods:
-            await self._await_gone(pod, deadline)
+            await self.await_gone(pod, deadline)
         await self._report(Progress("Drained", f"node/{node} drained"))
+
+    async def replace(
+        self, pods: Sequence[Doc], grace_s: int | None, deadline: Deadline
+    ) -> list[Late]:
+        """Have each pod replaced that can get its replacement first, and wait until it is being
+        deleted. Return those that are still there at the deadline."""
+        pending = list(pods)
+        while True:
+            answers = [Late(pod, await self._advance(pod, grace_s)) for pod in pending]
+            late = [each for each in answers if each.answer["state"] in ("Moving", "Waiting")]
+            if not late or deadline.left_s <= 0:
+                return late
+            pending = [each.pod for each in answers if each.answer["state"] != "Gone"]
+            seconds = min(MOVE_WAIT_S, deadline.left_s)
+            await self._api.until("Pod", late[0].pod["metadata"], _is_leaving, seconds)
+
+    def has_replaced(self, pod: Doc) -> bool:
+        return self._told.get(pod["metadata"]["uid"]) == _replaced(pod).text
+
+    async def _advance(self, pod: Doc, grace_s: int | None) -> Replacement:
+        meta, answer = pod["metadata"], await replacement(self._api, pod)
+        if answer["state"] == "Moving":
+            text = f"pod/{meta['name']} is moving to {answer['node']}, as {answer['name']}"
+            await self._tell(Progress("Moving", text, meta["uid"]))
+        elif answer["state"] == "Waiting":
+            await self._tell(Progress("Blocked", Late(pod, answer).line(), meta["uid"]))
+        elif answer["state"] == "Gone" and meta["uid"] in self._told:
+            if grace_s is not None:  # Its controller has given it the pod's own grace period.
+                await self._try(meta, grace_s, dry_run=False)
+            await self._tell(_replaced(pod))
+        return answer
+
+    async def _tell(self, progress: Progress) -> None:
+        if self._told.get(progress.uid) != progress.text:
+            self._told[progress.uid] = progress.text
+            await self._report(progress)
 
     async def report_volumes(self, node: str, pods: Sequence[Doc]) -> None:
         for pod in pods:
@@ -92,11 +166,26 @@ class Drain:
                 await self._report(Progress("Pinned", text, pod["metadata"]["uid"]))
 
     async def evict(
-        self, pod: Doc, grace_s: int | None, deadline: Deadline, *, dry_run: bool = False
+        self,
+        pod: Doc,
+        grace_s: int | None,
+        deadline: Deadline,
+        *,
+        dry_run: bool = False,
+        may_move: bool = False,
     ) -> str:
-        """Evict a pod as soon as its budget allows. Returns what blocks it if waiting is futile."""
+        """Evict a pod as soon as its budget allows. Returns what blocks it if waiting is futile.
+
+        With `may_move`, it gets its replacement first if that has become possible meanwhile."""
         meta, reported = pod["metadata"], ""
-        while refused := await self._try(meta, grace_s, dry_run):
+        while True:
+            if may_move and (late := await self.replace([pod], grace_s, deadline)):
+                return late[0].line()
+            if self.has_replaced(pod):
+                return ""
+            refused = await self._try(meta, grace_s, dry_run)
+            if refused is None:
+                break
             blocker = f"pod {pod_name(pod)}: {refused['message']}"
             if deadline.left_s <= 0:
                 return blocker
@@ -170,7 +259,7 @@ class Drain:
                 (stopping if deleted else pending).append(pod_name(pod))
         return max(stopping, pending, key=len)  # A pod and its replacement must not count twice.
 
-    async def _await_gone(self, pod: Doc, deadline: Deadline) -> None:
+    async def await_gone(self, pod: Doc, deadline: Deadline) -> None:
         meta = pod["metadata"]
 
         def gone(doc: Doc | None) -> bool:
@@ -196,6 +285,34 @@ class Drain:
             f"if it will not return: edgek node remove {node}"
         )
         await self._report(Progress("Away", text))
+
+
+async def replacement(api: Api, pod: Doc, *, dry_run: bool = False) -> Replacement:
+    """Start the pod's replacement if it can get one first, and return how far that has come."""
+    meta = pod["metadata"]
+    query = {"uid": meta["uid"], "dryRun": "All"} if dry_run else {"uid": meta["uid"]}
+    path = f"{replacements.path(meta['namespace'], meta['name'])}?{urlencode(query)}"
+    return cast("Replacement", await api.ask("POST", path))
+
+
+def _is_leaving(pod: Doc | None) -> bool:
+    return pod is None or "deletionTimestamp" in pod["metadata"]
+
+
+def _replaced(pod: Doc) -> Progress:
+    return Progress("Evicted", f"pod/{pod['metadata']['name']} replaced", pod["metadata"]["uid"])
+
+
+def _not_replaced(node: str, late: Sequence[Late], deadline: Deadline) -> Stopped:
+    head = f"drain {node}: not replaced after {deadline.whole_s:.0f}s, and still running:"
+    first, about = late[0], f"pod/{late[0].answer['name'] or late[0].pod['metadata']['name']}"
+    return Stopped(
+        "\n  ".join([head, *(each.line() for each in late)]),
+        f"find out why: edgek why {about} -n {first.pod['metadata']['namespace']}\n"
+        "  then drain again, with --force to accept an outage; the node stays cordoned until you "
+        f"run: edgek uncordon {node}",
+        "Timeout",
+    )
 
 
 async def pods_on(api: Api, node: str, selector: str = "") -> list[Doc]:

@@ -11,6 +11,8 @@ chase each other. If the new pod does not start, both pods stay and no further m
 A move also waits until the rollout is over, all pods are available and there is room for one more.
 Pods with local data or a claim for one node stay. So do fenced pods, and the only pod of a
 Deployment with Recreate. The pods of a StatefulSet or Job never move.
+
+A drain begins its moves under other conditions (`drain_moves.py`).
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from collections.abc import Callable, Sequence
 from edgek.api.advice import namespace_flag
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
-from edgek.api.workload import OnNodeLost, Workload
+from edgek.api.workload import DRAINED, OnNodeLost, Workload
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import disruption
@@ -67,7 +69,7 @@ def is_steady(rs: Workload, snapshot: Snapshot, now: float) -> bool:
     min_ready_s = rs.spec.min_ready_seconds or 0
     pods = snapshot.owned(Pod, rs.metadata.uid or "")
     available = (podstate.is_available(p, min_ready_s, now) for p in pods if podstate.is_active(p))
-    return all(available) and not failed_moves(pods, snapshot.presence, now)
+    return all(available) and not failed_moves(pods, snapshot, now)
 
 
 def choose(
@@ -118,19 +120,33 @@ def obstacle(owner: Workload, pod: Pod, snapshot: Snapshot, now: float) -> Obsta
         if counts.healthy < counts.desired or len(budgets) > 1:
             reason = f"the disruption budget {budget.metadata.name} allows no move"
             return Obstacle(reason, "give the pods one budget, which their replicas can meet")
-    new = chain.sample_pod(owner)
-    if refusal := chain.refusal(new, snapshot) or chain.Room(snapshot).take(new):
+    if refusal := refusal_of_extra_pod(owner, snapshot):
         reason = f"a move needs one more pod for a moment ({refusal.message})"
         return Obstacle(reason, f"allow that pod, or {by_hand(pod, snapshot)}")
     return None
+
+
+def refusal_of_extra_pod(owner: Workload, snapshot: Snapshot) -> chain.Refusal | None:
+    new = chain.sample_pod(owner)
+    return chain.refusal(new, snapshot) or chain.Room(snapshot).take(new)
+
+
+def may_run_twice(owner: Workload, pod: Pod, snapshot: Snapshot) -> bool:
+    """Return whether a replacement on another node may run beside the pod for a moment."""
+    if not (owner.SCALES and owner.ON_NODE_LOST is OnNodeLost.REPLACE):
+        return False
+    own = {pod.claim_name(volume) for volume in pod.spec.volumes if volume.ephemeral}
+    found = (claim for name, claim in claims.claims_of(pod, snapshot).items() if name not in own)
+    is_shared = all(claim and not claim.is_single_node() for claim in found)
+    return is_shared and may_overlap(owner, pod, snapshot)
 
 
 def _why_it_stays(owner: Workload, pod: Pod, snapshot: Snapshot, now: float) -> str:
     local = any(v.empty_dir or v.host_path or v.ephemeral for v in pod.spec.volumes)
     if local or claims.keeps_data_on_node(pod, snapshot):
         return "it has data on its node"
-    shared = all(c and not c.is_single_node() for c in claims.claims_of(pod, snapshot).values())
-    scales = owner.SCALES and owner.ON_NODE_LOST is OnNodeLost.REPLACE
-    if not (shared and scales and may_overlap(owner, pod, snapshot)):
+    if not may_run_twice(owner, pod, snapshot):
         return "its replacement may not run beside it"
+    if DRAINED in pod.metadata.annotations:
+        return ""  # A drain moved it, so it may go back.
     return "it was moved before" if has_just_moved(pod, snapshot.presence, now) else ""

@@ -100,9 +100,9 @@ def make(node_name: str, cls: type[Workload] = ReplicaSet, workers: int = 4) -> 
                 yield rs.key
 
     def keys_of_node(node: Node, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        """Yield the sets that spread, and its pods' owners while it is or just was unreachable."""
+        """Yield the sets that spread, and its pods' owners if it is or was away or cordoned."""
         yield from (rs.key for rs in snapshot.indexed(cls, "spread", ANY))
-        if concerns(node, snapshot.presence):
+        if concerns(node, snapshot.presence) or node.spec.unschedulable:
             for pod in snapshot.on_node(node.metadata.name):
                 yield from owner_keys(cls, pod, snapshot)
 
@@ -175,7 +175,7 @@ def _manage(
     want = rs.desired()
     active = [*replica_pods, *lost]
     ended = _superseded(want + len(lost), rs, mine, active, now)
-    kept = surplus.failed_moves(mine, snapshot.presence, now) if ended else ()
+    kept = surplus.failed_moves(mine, snapshot, now) if ended else ()
     out.writes += [delete(pod) for pod in ended if pod not in kept]
     missing = want - len(replica_pods)
     room = REPLICAS_MAX - len(replica_pods)  # an earlier version may have stored any count

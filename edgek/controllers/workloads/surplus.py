@@ -16,7 +16,7 @@ Source: Kubernetes' controller_utils.go (ActivePodsWithRanks).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
@@ -27,7 +27,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, ON_EVERY_HOST
-from edgek.api.workload import MOVED_FROM, REPLACES, Workload
+from edgek.api.workload import DRAINED, MOVED_FROM, REPLACES, Workload
 from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
@@ -46,13 +46,13 @@ def awaited(
 ) -> set[str | None]:
     """Return the uids of the pods that will take over from another once they are available."""
     presence, min_ready_s = snapshot.presence, rs.spec.min_ready_seconds or 0
-    uids = {pod.metadata.uid for pod in pods}
+    by_uid = {pod.metadata.uid: pod for pod in pods}
     replaced = named(REPLACES, (pod for pod in (*pods, *lost) if pod.spec.node_name))
 
     def is_returning(pod: Pod) -> bool:
         if pod.metadata.uid not in replaced or presence.stable_in_s(RETURN_S, now) <= 0:
             return False
-        if _serves_at_host_address(pod) and not _may_share_data(pod):
+        if serves_at_host_address(pod) and not _may_share_data(pod):
             # Its clients do not find the replacement, so it is awaited despite Recreate, and also
             # if it fails until its database has started.
             return not _is_exclusive(pod, snapshot)
@@ -62,7 +62,7 @@ def awaited(
         pod.metadata.uid
         for pod in pods
         if not podstate.is_available(pod, min_ready_s, now)
-        and (pod.metadata.annotations.get(MOVED_FROM, "") in uids or is_returning(pod))
+        and (_is_moving_in(pod, by_uid, snapshot) or is_returning(pod))
     }
 
 
@@ -72,6 +72,17 @@ def can_replace(staying: Sequence[Pod], victims: Sequence[Pod], snapshot: Snapsh
         return True
     counted = (pod for pod in staying if away_since(pod, snapshot.presence) is None)
     return all(hosts.is_dependable(pod, snapshot) for pod in counted)
+
+
+def _is_moving_in(pod: Pod, by_uid: Mapping[str | None, Pod], snapshot: Snapshot) -> bool:
+    """Return whether the pod is to take over from one of those. An uncordon ends a drain's move."""
+    old = by_uid.get(pod.metadata.annotations.get(MOVED_FROM, ""))
+    if old is None:
+        return False
+    if DRAINED not in pod.metadata.annotations:
+        return True
+    node = snapshot.get(Node, "", old.spec.node_name or "")
+    return node is not None and bool(node.spec.unschedulable)
 
 
 def may_overlap(rs: Workload, pod: Pod, snapshot: Snapshot) -> bool:
@@ -87,7 +98,7 @@ def _is_exclusive(pod: Pod, snapshot: Snapshot) -> bool:
     return is_fenced(pod, snapshot) or lan_policy(pod, snapshot) is not None
 
 
-def _serves_at_host_address(pod: Pod) -> bool:
+def serves_at_host_address(pod: Pod) -> bool:
     """Return whether it is a Compose service with published ports or the host's network."""
     is_service = COMPOSE_SERVICE in pod.metadata.labels
     return is_service and bool(pod.spec.host_network or host_ports(pod))
@@ -95,9 +106,13 @@ def _serves_at_host_address(pod: Pod) -> bool:
 
 def _may_share_data(pod: Pod) -> bool:
     """Return whether a pod on another host could use the same files. A host path may be a share."""
-    paths = (volume.host_path.path for volume in pod.spec.volumes if volume.host_path)
     has_nfs = any(volume.nfs for volume in pod.spec.volumes)
-    return has_nfs or bool(pod.claim_names()) or not all(map(ON_EVERY_HOST.match, paths))
+    return has_nfs or bool(pod.claim_names()) or has_host_data(pod)
+
+
+def has_host_data(pod: Pod) -> bool:
+    paths = (volume.host_path.path for volume in pod.spec.volumes if volume.host_path)
+    return not all(map(ON_EVERY_HOST.match, paths))
 
 
 def has_just_moved(pod: Pod, presence: NodeLiveness, now: float) -> bool:
@@ -106,14 +121,15 @@ def has_just_moved(pod: Pod, presence: NodeLiveness, now: float) -> bool:
     return moved and presence.changed <= podstate.created_at(pod) <= now + times.SKEW_S
 
 
-def failed_moves(pods: Sequence[Pod], presence: NodeLiveness, now: float) -> list[Pod]:
+def failed_moves(pods: Sequence[Pod], snapshot: Snapshot, now: float) -> list[Pod]:
     """Return the failed pods of moves. They are kept, so that the move is not repeated."""
-    ended = (p for p in pods if podstate.is_terminal(p) and MOVED_FROM in p.metadata.annotations)
     failed = [
-        p for p in ended if REBALANCED in p.metadata.annotations or has_just_moved(p, presence, now)
+        pod
+        for pod in filter(podstate.is_terminal, pods)
+        if REBALANCED in pod.metadata.annotations or has_just_moved(pod, snapshot.presence, now)
     ]
-    active = {pod.metadata.uid for pod in pods if podstate.is_active(pod)} if failed else ()
-    return [pod for pod in failed if pod.metadata.annotations[MOVED_FROM] in active]
+    active = {pod.metadata.uid: pod for pod in pods if podstate.is_active(pod)} if failed else {}
+    return [pod for pod in failed if _is_moving_in(pod, active, snapshot)]
 
 
 def named(annotation: str, pods: Iterable[Pod]) -> set[str]:

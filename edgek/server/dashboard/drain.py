@@ -30,6 +30,9 @@ class _Deadline:
     def left_s(self) -> float:
         return max(0.0, self._end - trio.current_time())
 
+    def extend(self, by_s: float) -> None:
+        self._end += by_s
+
 
 async def serve(handle: Handle, context: Context, route: Route, request: Request) -> Stream:
     kind, key = named(route)
@@ -48,7 +51,8 @@ async def serve(handle: Handle, context: Context, route: Route, request: Request
 
         await send(orjson.dumps({"pods": await described(caller, node, pods)}) + b"\n")
         try:
-            await draining.Drain(caller, report).run(node, pods, None, _Deadline(TIMEOUT_S))
+            drain, force = draining.Drain(caller, report), request.query.flag("force")
+            await drain.run(node, pods, None, _Deadline(TIMEOUT_S), force=force)
         except (draining.Stopped, EdgekError) as error:
             await report(draining.Progress("Stopped", f"{error.message}\n{error.hint}".strip()))
 

@@ -5,7 +5,7 @@ import { Badge, ErrorNote, count, html, useEffect, useState } from "./lib.js";
 
 const OPTIONS = [
   ["ignoreDaemonsets", "--ignore-daemonsets", "Leave the pods of DaemonSets running"],
-  ["force", "--force", "Also delete pods that no controller will recreate"],
+  ["force", "--force", "Also delete pods that no controller will recreate, or whose replacement is not ready in time"],
 ];
 
 /** Yields the JSON lines of the answer to a POST. */
@@ -43,7 +43,7 @@ export function Drain({ object, onClose }) {
       if (state === "Drained") return `${name} is drained. It stays cordoned until you uncordon it.`;
       if (state === "Away") return text;
       if (state === "Stopped") throw new Error(text);
-      const change = { evicted: state === "Evicted", blocker: state === "Blocked" && text };
+      const change = { evicted: state === "Evicted", blocker: state === "Blocked" && text, moving: state === "Moving" && text };
       setProgress((old) => pods ?? old.map((pod) => (pod.uid === uid ? { ...pod, ...change } : pod)));
     }
     throw new Error(`The connection was lost, which stopped the drain. ${name} stays cordoned. Drain it again to go on.`);
@@ -54,12 +54,14 @@ export function Drain({ object, onClose }) {
   const isGone = (pod) => pod.evicted && uids?.has(pod.uid) === false;
   function state(pod) {
     if (pod.evicted) return isGone(pod) ? ["ok", "Gone"] : ["warn", "Stopping"];
+    if (pod.moving) return ["warn", "Moving"];
     return pod.blocker ? ["bad", "Blocked"] : ["muted", "To evict"];
   }
   return html`<${ActionDialog} title="Drain ${name}" verb="Drain" danger stoppable act=${act} onClose=${onClose}
     disabled=${!pods || refusal}
     command=${["drain", name, ...OPTIONS.filter(([key]) => options[key]).map(([, flag]) => flag)]}>
-    <p>The node is cordoned, and its pods are evicted as fast as their disruption budgets allow.
+    <p>The node is cordoned. Pods that may run twice get their replacement first, and the others are evicted
+      as fast as their disruption budgets allow.
       Closing this dialog stops the drain and leaves the node cordoned.</p>
     ${OPTIONS.map(([key, , label]) => html`<label><input type="checkbox" checked=${options[key]}
       onChange=${(event) => setOptions({ ...options, [key]: event.target.checked })} /> ${label}</label>`)}
@@ -70,6 +72,7 @@ export function Drain({ object, onClose }) {
       <ul class="evictions">${pods.map((pod) => html`<li key=${pod.uid}>
         <${Badge} tone=${state(pod)[0]}>${state(pod)[1]}<//> ${pod.namespace}/${pod.name}
         ${pod.blocker && html`<div class="muted">${pod.blocker}</div>`}
+        ${pod.moving && html`<div class="muted">${pod.moving}</div>`}
         ${pod.pinned && html`<div class="muted">Its volume is on ${name}, so it is down until the node is uncordoned.
           To move it with its volume, run <code>edgek drain ${name} --move-volumes</code>.</div>`}
       </li>`)}</ul>`}
