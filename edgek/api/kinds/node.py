@@ -10,6 +10,7 @@ from typing import Any, ClassVar
 from edgek.api import released_texts
 from edgek.api.grant import Grant
 from edgek.api.kind import Kind
+from edgek.api.kinds import hostports
 from edgek.api.machinery.rules import Findings, qualified_problem
 from edgek.api.meta import PRIMITIVE, Condition, Object, merged, wire
 from edgek.api.podspec.validation import EFFECTS
@@ -44,6 +45,8 @@ MANIFESTS_APPLIED = "ManifestsApplied"
 MANIFEST_PENDING = "ManifestPending"  # its reason while the file is only waiting
 MANIFEST_CONFLICT, MANIFEST_MOVED = "ManifestConflict", "ManifestMoved"
 PART_TIME = "edgek.dev/part-time"  # a label: "true" if the host is switched off on purpose at times
+# The labels that each host sets itself. People have set all others.
+HOST_LABELS = (*(f"kubernetes.io/{n}" for n in ("hostname", "arch", "os")), hostports.ALLOWED)
 RESTORED_PREFIX = "restored.edgek.dev/"  # of the annotations of `controllers/nodes/restored.py`
 
 

@@ -21,6 +21,7 @@ SWITCHED_OFF = "edgek.dev/switched-off"  # the host's node id
 ORDER_PREFIX = "edgek.dev/failover-"
 # With a node's name, the ConfigMap in kube-system that exists until that node has been replaced.
 REPLACEMENT_PREFIX = "edgek-replace-"
+WITHOUT_COPY = "withoutCopy"  # its key for the volumes that have no copy, separated by spaces
 
 
 @frozen(kw_only=True)

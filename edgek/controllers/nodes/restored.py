@@ -15,14 +15,11 @@ from attrs import evolve
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.core import Node
 from edgek.api.decoding.validation import validate
-from edgek.api.kinds import hostports
-from edgek.api.kinds.node import RESTORED_PREFIX, NodeSpec, restored_mark
+from edgek.api.kinds.node import HOST_LABELS, RESTORED_PREFIX, NodeSpec, restored_mark
 from edgek.api.meta import ObjectMeta
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
-
-_SET_BY_HOST = (*(f"kubernetes.io/{n}" for n in ("hostname", "arch", "os")), hostports.ALLOWED)
 
 
 def settings_of(nodes: Iterable[Node]) -> list[Node]:
@@ -31,7 +28,7 @@ def settings_of(nodes: Iterable[Node]) -> list[Node]:
     for node in nodes:
         for waiting in _waiting(node):
             found.setdefault(waiting.key.name, waiting)
-        labels = {k: v for k, v in node.metadata.labels.items() if k not in _SET_BY_HOST}
+        labels = {k: v for k, v in node.metadata.labels.items() if k not in HOST_LABELS}
         if labels or node.spec.taints:
             meta = ObjectMeta(name=node.key.name, labels=labels)
             found[meta.name] = Node(metadata=meta, spec=NodeSpec(taints=node.spec.taints))

@@ -4,11 +4,11 @@ until all have succeeded, because the removal deletes the old Node."""
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.api.stored.failovers import REPLACEMENT_PREFIX
+from edgek.api.stored.failovers import REPLACEMENT_PREFIX, WITHOUT_COPY
 from edgek.client import kinds
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
@@ -25,6 +25,7 @@ class Handover(NamedTuple):
     snapshots: list[str]  # the volumes whose snapshots are on the new host
     lost: dict[str, list[str]]  # by project, the volumes that go on from a backup, if there is one
     from_good: Sequence[str] = ()  # the projects for which a person has chosen the last good backup
+    annotations: Mapping[str, str] = {}
 
 
 def name_for(old: str) -> str:
@@ -33,7 +34,8 @@ def name_for(old: str) -> str:
 
 def encode(old: str, handover: Handover) -> Doc:
     """Return the ConfigMap."""
-    fields = {key: value for key, value in handover._asdict().items() if value != ()}
+    optional = Handover._field_defaults
+    fields = {k: value for k, value in handover._asdict().items() if value or k not in optional}
     data = {"format": FORMAT, "handover": json.dumps(fields, indent=1)}
     meta = {"name": name_for(old), "namespace": "kube-system"}
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": data}
@@ -67,3 +69,8 @@ def write(client: Client, old: str, handover: Handover, *, exists: bool) -> None
     path = path_for(old)
     method, path = ("PUT", path) if exists else ("POST", path.rpartition("/")[0])
     client.request(method, path, json.dumps(encode(old, handover)).encode())
+
+
+def note_without_copy(client: Client, old: str, volumes: Sequence[str]) -> None:
+    """Record the volumes for which a repetition of the command can do nothing."""
+    client.patch(path_for(old), {"data": {WITHOUT_COPY: " ".join(volumes) or None}})

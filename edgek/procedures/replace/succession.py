@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 
 from edgek.api.answers.failovers import LeftVolume
@@ -16,7 +15,7 @@ from edgek.procedures import readiness
 from edgek.procedures.hosts.ssh import step
 from edgek.procedures.move import planning, report, running
 from edgek.procedures.replace import backups
-from edgek.procedures.replace.handover import path_for
+from edgek.procedures.replace.handover import note_without_copy, path_for
 from edgek.procedures.replace.planning import Plan
 
 WAIT_S = 60.0  # for the new member's first report, and for this agent to hear of a restore
@@ -39,24 +38,38 @@ class Succession:
             failovers.hand_over_data(client, old, name, handover.volumes, handover.snapshots)
         if handover.homes or handover.lost:
             self._await_disks()
-        problems = list(self._bring_projects())
+        failures = self._bring_projects()
         if name != old:  # A move has seen to the pins of its own project.
             failovers.hand_over_pins(client, old, name)
         self._hand_over_vote()
         for project in sorted(with_losses | self._restored):
             dismiss = f"edgek project dismiss {project}"
             self._console.say(f"To accept the loss of later writes, run: {dismiss}")
-        if problems:
+        self._finish(failures)
+
+    def _finish(self, failures: dict[str, Failure]) -> None:
+        """Keep the note only if a repetition has something left to do. Raises Failure if any
+        project has failed."""
+        client, old, name = self._client, self._old, self._name
+        lacking = {p: f.claims for p, f in failures.items() if isinstance(f, backups.NoCopy)}
+        is_finished = all(p in lacking and p not in self._handover.homes for p in failures)
+        if is_finished:
+            client.request("DELETE", path_for(old))
+        else:
+            lost = (v for v in self._still_lost() if v["claim"] in lacking.get(v["project"], ()))
+            note_without_copy(client, old, [volume["name"] for volume in lost])
+        if failures:
+            problems = (f"{project}: {failure}" for project, failure in failures.items())
             message = "\n".join([f"{name} has replaced {old}, but not everything runs:", *problems])
-            raise Failure(message, "correct this, and run the command again")
-        client.request("DELETE", path_for(old))
+            raise Failure(message, "" if is_finished else "correct this, and run the command again")
         self._console.say(f"node {name} has replaced {old}")
 
     def _mark_node(self) -> None:
         own = self._client.get(self._node).get("spec", {}).get("taints") or []
         present = {(taint["key"], taint["effect"]) for taint in own}
         taints = [t for t in self._handover.taints if (t["key"], t["effect"]) not in present]
-        patch: Doc = {"metadata": {"labels": self._handover.labels}}
+        labels, annotations = self._handover.labels, self._handover.annotations
+        patch: Doc = {"metadata": {"labels": labels, "annotations": annotations}}
         patch |= {"spec": {"taints": own + taints}} if taints else {}
         self._client.patch(self._node, patch)
 
@@ -79,20 +92,20 @@ class Succession:
         bound = (volume for volume in volumes if volume["isBound"])
         return [v for v in bound if v["name"] in self._handover.lost.get(v["project"], ())]
 
-    def _bring_projects(self) -> Iterator[str]:
-        """Bring each project to its home. Yield a problem for each that fails.
+    def _bring_projects(self) -> dict[str, Failure]:
+        """Bring each project to its home. Return the failures, by project.
 
         The restores come first, because those projects are down and the others run already."""
-        handover, failed = self._handover, set[str]()
+        handover, failed = self._handover, dict[str, Failure]()
         for action, projects in ((self._restore, handover.lost), (self._move, handover.homes)):
-            for project in sorted(projects.keys() - failed):
+            for project in sorted(projects.keys() - failed.keys()):
                 try:
                     action(project)
                 except Failure as failure:
                     if failure.code != 1:  # It was interrupted.
                         raise
-                    failed.add(project)
-                    yield f"{project}: {failure}"
+                    failed[project] = failure
+        return failed
 
     def _restore(self, project: str) -> None:
         """Restore the lost claims, and wait until this agent has heard of that and the data is in

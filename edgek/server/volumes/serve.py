@@ -18,7 +18,7 @@ GET  import                         a WebSocket; the query may have `replace`, `
 These are answered with any number of "progress" records, for an export with "snapshot" and "data",
 and then with "done" or "error". `node` is that of the copy. `freeze` limits the freeze in seconds.
 
-POST recover?from=&force=           goes on from a copy
+POST recover?from=&force=           goes on from a copy; for `empty`, `node` is optional
 POST|DELETE snapshot?snapshot=      takes or deletes one
 POST rollback?snapshot=             makes one the claim's data
 POST clone?to=[&snapshot=]          makes a new claim
@@ -178,6 +178,7 @@ async def _accept_damage(context: Context, request: Request) -> Reply:
 
 
 async def _recover(context: Context, request: Request) -> Answer:
+    from edgek.controllers.storage import empty_volume, recovery
     from edgek.storage.operations import recover
 
     query, me, key = request.query, context.config.node_name, claim_of(request.query)
@@ -190,6 +191,8 @@ async def _recover(context: Context, request: Request) -> Answer:
         others, backups = _others(context, request), query.get("backups") != "false"
         return Reply.json(await recover.listing(context, key, others, with_backups=backups))
     node, name = query.get("node") or me, query.get("from")
+    if name == recovery.EMPTY and not (query.get("node") or request.peer.node):
+        node = empty_volume.node_for(key, me, context.cache.snapshot)
     if context.cache.snapshot.get(Member, "", node) is None and node != me:
         raise NotFound(f"there is no node {node}", hint="`edgek members` lists them")
     if is_elsewhere(context, request, node, f"the copy {name}"):

@@ -121,12 +121,15 @@ def _being_replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled
     """Return the verdict of a lost claim that its host's replacement has yet to give its data."""
     from edgek.status.explain import remedies
 
-    nodes = [volume.node() for volume in claims.volumes_of(claim, snapshot)]
-    if len(nodes) != 1 or not (remedy := remedies.of_replacement(nodes[0], snapshot)):
+    volumes = claims.volumes_of(claim, snapshot)
+    if len(volumes) != 1 or remedies.has_no_copy(volumes[0], snapshot):
         return None
-    reason = f"its volume was on node {nodes[0]}, whose replacement has not finished"
-    words = told(claim, snapshot, f" was on host {nodes[0]}, whose replacement has not finished")
-    return Settled(UNSETTLED, reason, remedy=remedy, told=words, topic=f"replacing {nodes[0]}")
+    node = volumes[0].node()
+    if not (remedy := remedies.of_replacement(node, snapshot)):
+        return None
+    reason = f"its volume was on node {node}, whose replacement has not finished"
+    words = told(claim, snapshot, f" was on host {node}, whose replacement has not finished")
+    return Settled(UNSETTLED, reason, remedy=remedy, told=words, topic=f"replacing {node}")
 
 
 def _other_copy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
@@ -165,6 +168,8 @@ def _out_of_reach(
     if not name:
         return Settled(UNSETTLED, problem, remedy=_REPAIR)
     steps = [Step("bring its host or disk back"), recover(claim.key)]
+    if name not in away and _has_joined_since(volume, snapshot):
+        steps = [recover(claim.key), Step("mount the former host's disk", host=name)]
     if name in away:
         fact = f" is on host {name}, which is unreachable"
         if name not in snapshot.presence.off:
@@ -186,6 +191,13 @@ def _out_of_reach(
         problem += f"; {known_copies.advice(claim, snapshot)}"
     words = told(claim, snapshot, fact, _other_copy(claim, snapshot))
     return Settled(UNSETTLED, problem, remedy=steps, told=words, causes=_away(volume, snapshot))
+
+
+def _has_joined_since(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the volume's node is younger than it, as a host that took over the name is."""
+    node = snapshot.get(Node, "", volume.node())
+    joined, made = node and node.metadata.creation_timestamp, volume.metadata.creation_timestamp
+    return bool(joined and made and joined > made)
 
 
 def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:

@@ -15,13 +15,14 @@ from edgek.api.core import ConfigMap, Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.hostports import host_ports, taken
 from edgek.api.kinds.image import Image
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.pod_state import AWAITS
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStateWaiting, ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
 from edgek.api.steps import Command, Step, Steps, edgek, sudo_edgek
 from edgek.api.stored import digests
-from edgek.api.stored.failovers import REPLACEMENT_PREFIX
+from edgek.api.stored.failovers import REPLACEMENT_PREFIX, WITHOUT_COPY
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.accounts import pull_secret_names
@@ -41,7 +42,7 @@ from edgek.controllers.settled import UNSETTLED, Settled
 from edgek.controllers.workloads.moves import by_hand
 from edgek.host.runtime import image_names, pull_advice
 from edgek.projects import wording
-from edgek.status.explain import owners
+from edgek.status.explain import owners, volume_moves
 from edgek.util.humanize import binary_size, cores
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.
@@ -170,8 +171,13 @@ def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled
     steps += [Step(other.format("services" if service else "pods"))] * bool(other)
     if obstacle == "Selector":
         steps.append(Step("label a host:", edgek("label", "node", "NODE", "KEY=VALUE")))
-    if "Cordon" in obstacles and not excess:
-        names = [node.key.name for node in snapshot.list(Node) if node.spec.unschedulable]
+    move = volume_moves.for_pod(pod, snapshot)
+    names = [node.key.name for node in snapshot.list(Node) if node.spec.unschedulable]
+    if move is not None:
+        lack = f"its data is on host {move.source}, which cannot take it"
+        steps.insert(0, Step(f"move its data to host {move.target}:", move.command))
+        names = [name for name in names if name == move.source]
+    if "Cordon" in obstacles and not excess and (names or move is None):
         uncordon = edgek("uncordon", names[0] if len(names) == 1 else "NODE")
         suitable = "if a cordoned host suits it" * (obstacle != "Cordon")
         steps.insert(0, Step("run", uncordon, condition=suitable))
@@ -378,9 +384,19 @@ def of_absence(node: str, snapshot: Snapshot, noun: str = "node") -> Steps:
 
 def of_replacement(node: str, snapshot: Snapshot) -> str:
     """Return the remedy for what a node has left, or "" unless its replacement is unfinished."""
-    if not snapshot.find(ObjectKey("ConfigMap", "kube-system", REPLACEMENT_PREFIX + node)):
+    if _replacement_note(node, snapshot) is None:
         return ""
     return f"let `edgek node add USER@HOST --replace {node}` finish; if it has ended, run it again"
+
+
+def has_no_copy(volume: PersistentVolume, snapshot: Snapshot) -> bool:
+    """Return whether the replacement of the volume's node has found no copy of it."""
+    note = _replacement_note(volume.node(), snapshot)
+    return note is not None and volume.key.name in note.data.get(WITHOUT_COPY, "").split()
+
+
+def _replacement_note(node: str, snapshot: Snapshot) -> ConfigMap | None:
+    return snapshot.get(ConfigMap, "kube-system", REPLACEMENT_PREFIX + node)
 
 
 def being_replaced(snapshot: Snapshot) -> list[str]:
