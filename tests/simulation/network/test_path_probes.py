@@ -52,6 +52,13 @@ class Site:
         self.peers[name] = Peer(name=name, node_id=name[1], **fields)
         self._listeners[-1](self.view)
 
+    def move(self, name, address, block):
+        """Give a peer another route, as the dataplane does."""
+        around = [each for each in self.routed[0] if each.name != name]
+        around.append(Neighbour(name, block, address, True))
+        self.routed = around, {Route(each.block, How.TUNNEL) for each in around}
+        self._listeners[-2]()
+
     async def is_answered(self, block, wait_s, targets, size=0, *, tcp=False):
         self.sent += len(targets)
         is_blackout = self.loss and trio.current_time() % 60 < 8
@@ -180,6 +187,19 @@ def test_a_fault_outlasts_a_restart_until_a_probe_succeeds(simulate, seed):
             assert not site.told()
 
     simulate(story, seed)
+
+
+def test_a_fault_clears_when_its_host_gets_an_address_that_works(simulate):
+    async def story(site):
+        site.faults["n1"] = NO_PATH
+        async with site.probing():
+            await site.until_told(site.faults, 60)
+            site.move("n1", "10.0.9.5", "10.42.9.0/24")
+            await site.until_told({}, 2)
+            site.faults["n9"] = NO_PATH
+            await site.until_told({"n1": NO_PATH}, 600 * len(site.peers))
+
+    simulate(story, 0)
 
 
 def test_a_short_question_does_not_get_the_last_success_of_a_broken_path(simulate):

@@ -167,6 +167,28 @@ async def test_a_link_that_is_moved_into_a_subfolder_keeps_its_objects(world, tm
         assert (world.state("shop/web.yaml").state, world.value("x")) == ("ManifestMoved", "1")
 
 
+@pytest.mark.parametrize(("is_replaced", "value"), [(True, "1"), (False, None)])
+async def test_an_emptied_linked_folder_keeps_its_objects_only_if_it_is_another(
+    world, tmp_path, monkeypatch, is_replaced, value
+):
+    """Another disk may have a folder with the same inode number at the link's target."""
+    (target := tmp_path.resolve() / "disk").mkdir()
+    births = {str(target): 1_700_000_000 * 10**9}
+    monkeypatch.setattr(listing, "birth_ns", lambda path: births.get(path, 0))
+    (file := target / "web.yaml").write_text(manifest("x"))
+    (world.directory / "shop").symlink_to(target)
+    async with world.agent():
+        await world.value_is("x", "1")
+        await world.rest()
+
+    file.unlink()
+    if is_replaced:
+        births[str(target)] += 10**9
+    async with world.agent():
+        await world.rest()
+        assert world.value("x") == value
+
+
 async def test_a_spare_copy_that_sorts_first_takes_nothing(world):
     await deploy(world, released=False)
     world.write("shop-old.yaml", manifest("x", value="last week"))

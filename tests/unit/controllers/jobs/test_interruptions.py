@@ -88,6 +88,21 @@ def test_pods_that_are_cut_off_cost_neither_a_retry_nor_a_delay(limits, ended):
         assert (len(active(cluster)), job_of(cluster).status.failed) == (8, None)
 
 
+@pytest.mark.parametrize(("code", "reason", "failed"), [(3, "Error", 1), (0, "Completed", None)])
+def test_a_pod_that_is_cut_off_counts_if_one_of_its_containers_had_failed(code, reason, failed):
+    def ended(name, **how):
+        state = ContainerState(terminated=ContainerStateTerminated(**how))
+        return ContainerStatus(name=name, state=state)
+
+    cluster = on_n2(lab(), job_doc())
+    early = ended("c", exit_code=code, reason=reason)
+    cut_off = ended("monitor", exit_code=143, reason=CUT_OFF)
+    for pod in active(cluster):
+        cluster._status(pod, ready=False, phase="Failed", container_statuses=(early, cut_off))
+    end_all(cluster, (), 0)
+    assert job_of(cluster).status.failed == failed
+
+
 def test_an_earlier_failure_of_an_index_delays_no_pod_after_an_interruption():
     cluster = on_n2(lab(), job_doc(**INDEXED, backoffLimitPerIndex=1))
     end_all(cluster, active(cluster), 1)

@@ -200,3 +200,14 @@ def test_no_command_is_given_for_a_device_that_every_host_refuses(bench, path):
     volumes = [{"name": "v", "hostPath": {"path": path}}]
     apply(bench, {"volumeMounts": [{"name": "v", "mountPath": "/d"}]}, volumes=volumes)
     assert "host device" not in why(bench)
+
+
+@pytest.mark.parametrize("how", [{}, {"restartPolicy": "Always"}], ids=["init", "sidecar"])
+def test_an_init_container_needs_its_grant_as_any_other(bench, how):
+    setup = {"name": "setup", "image": "tool:1", **PRIVILEGED, **how}
+    apply(bench, {}, initContainers=[setup])
+    assert not bench.pods()[0].spec.node_name
+    assert "3 node(s) lacked a grant for privileged containers" in verdict(bench).reason
+
+    grant(bench, "n2", Grant(type="privileged"))
+    assert bench.pods()[0].spec.node_name == "n2"
