@@ -49,7 +49,7 @@ def _find(pod: Pod, volumes: Sequence[PersistentVolume], snapshot: Snapshot) -> 
         return None
     if any(move.move_of(volume) for volume in volumes):
         return None
-    if len(sources) == 1 and not move_checks.why_unschedulable([pod], *sources, snapshot):
+    if len(sources) == 1 and not move_checks.why_unschedulable([pod], min(sources), snapshot):
         return None
     for target in (*sorted(sources), *sorted(nodes - sources)):
         source = min(sources - {target}, default="")
