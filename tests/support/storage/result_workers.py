@@ -4,6 +4,7 @@ import json
 import subprocess
 from contextlib import contextmanager, suppress
 
+from edgek import LOCATION
 from edgek.storage.programs import python_module
 from edgek.storage.worker import results, wire
 from tests.support.storage.copy_workers import frames
@@ -21,13 +22,14 @@ class Copy:
     def __init__(self, source, claim, uid="pod-1", folder="fit/0", logs=LOGS):
         self.source, self.claim, self.logs = source, claim, logs
         self.job = {"uid": uid, "folder": folder, "promised": 0, "reserve": (0.15, 1 << 30)}
+        self.trees = {}  # for the job "send" or "receive", the folder of another version's code
         self.hidden, self.folder = claim / results.INCOMING / uid, claim / folder
 
     def run(self, before=lambda _step, _message: None):
         """Return whether the receiver has said "done". `before` is called before it gets each of
         the sender's frames, with that frame's number and message."""
         self.stream, self.failure = b"", None
-        with started(do="send", source=str(self.source)) as sender, suppress(Cut):
+        with self._started(do="send", source=str(self.source)) as sender, suppress(Cut):
             for container, text in self.logs.items():
                 say(sender, wire.message("log", container=container))
                 say(sender, wire.frame(False, text) * bool(text) + wire.frame(False, b""))
@@ -40,7 +42,7 @@ class Copy:
     def receive(self, size, sent, answer=len, before=lambda *_: None):
         """Give a receiver the frames `sent`, and pass its other messages to `answer`."""
         self.stream, steps = b"", enumerate(sent)
-        with started(do="receive", root=str(self.claim), size=size, **self.job) as receiver:
+        with self._started(do="receive", root=str(self.claim), size=size, **self.job) as receiver:
             say(receiver, wire.message("begin"))
             for message, frame in frames(receiver.stdout):
                 if message["do"] == "done":
@@ -55,6 +57,9 @@ class Copy:
             self.failure = json.loads(receiver.stderr.read())
         return False
 
+    def _started(self, **job):
+        return started(self.trees.get(job["do"]), **job)
+
 
 def say(worker, data):
     worker.stdin.write(data)
@@ -62,8 +67,10 @@ def say(worker, data):
 
 
 @contextmanager
-def started(**job):
+def started(tree=None, **job):
     argv, pipe = [*python_module(results.__name__), json.dumps(job)], subprocess.PIPE
+    if tree:
+        argv[argv.index(LOCATION)] = str(tree)
     with subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe) as process:
         try:
             yield process

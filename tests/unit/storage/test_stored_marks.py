@@ -8,6 +8,7 @@ import yaml
 
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolumeclaim as pvc
+from edgek.api.stored.failovers import WITHOUT_COPY
 from edgek.controllers.storage import emptied
 from edgek.procedures.replace import handover
 from edgek.projects.compose import survey
@@ -39,6 +40,21 @@ def test_the_note_of_a_replacement_names_the_projects_with_a_chosen_backup():
     found = handover.decode(NOTE)
     assert found.from_good == ["notes"]
     assert handover.encode("cellar", found) == NOTE
+
+
+def read_note(note):
+    from edgek.procedures.replace import handover
+
+    return handover.decode(note)
+
+
+@pytest.mark.skipif(not release.is_available(), reason="needs the releases in git")
+def test_the_last_release_can_finish_a_replacement_that_this_version_began(tmp_path):
+    begun = handover.decode(NOTE)._replace(annotations={"example.org/desk": "12"})
+    note = handover.encode("cellar", begun)
+    note["data"][WITHOUT_COPY] = "folder-9a3b"
+    assert handover.decode(note) == begun
+    assert release.call(release.LAST, tmp_path, read_note, note)[:8] == list(begun[:8])
 
 
 def test_a_lasting_login_has_the_expiry_of_its_user(logins):

@@ -1,5 +1,6 @@
 """The records beside a copy and in a backup are read as they were stored, or count as damaged."""
 
+import gzip
 import io
 import json
 import os
@@ -13,6 +14,7 @@ from edgek.storage.offsite.restic import Failure
 from edgek.storage.worker.transfer import damage
 from edgek.storage.worker.transfer.skipped import read_skipped
 from edgek.storage.worker.wire import Failed
+from tests.support import release
 from tests.support.paths import FIXTURES
 
 # It lists `a` with three bytes, `odd\n\xff` as unsure, and the skipped device node `null`.
@@ -78,6 +80,38 @@ def test_a_garbled_record_of_skipped_metadata_counts_as_damage(kept):
                 read_skipped(kept)
         else:  # Some bytes of gzip's header have no meaning.
             assert read_skipped(kept) == whole
+
+
+def write_records(kept, folder):
+    """Write the samples of a copy's and a backup's records."""
+    import os
+
+    from edgek.storage.offsite import saved_attributes
+    from edgek.storage.worker.attributes import ACL, DEVICE, OWNER
+    from edgek.storage.worker.transfer import damage, skipped
+
+    lacks = {b"data/dev/urandom": {DEVICE}, b"data/photo": {b"security.NTACL", ACL}}
+    skipped.write_skipped(folder, lacks | {b"data/r\xe9sum\xe9\n2": {OWNER}})
+    damage.refetch(kept, [os.fsdecode(b"odd\n\xff"), "null"])
+    os.chdir(folder)
+    saved_attributes.write(
+        {b"data/scan\xff": {b"security.NTACL": b"\0\1", b"user.unreadable": None}}
+    )
+
+
+@pytest.mark.skipif(not release.is_available(), reason="needs the releases in git")
+def test_the_samples_are_what_their_release_writes(kept, tmp_path):
+    release.call(release.LEVEL_7, tmp_path, write_records, kept, tmp_path)
+    assert (kept / "refetch").read_bytes() == (FIXTURES / "copies/refetch").read_bytes()
+    for sample in (FIXTURES / "copies/skipped", FIXTURES / "backup" / layout.ATTRIBUTES):
+        written = (tmp_path / sample.name).read_bytes()
+        assert gzip.decompress(written) == gzip.decompress(sample.read_bytes())
+
+
+def test_a_record_of_attributes_is_read_whole():
+    with (FIXTURES / "backup" / layout.ATTRIBUTES).open("rb") as file:
+        found = dict(saved_attributes.read(file))
+    assert found == {b"data/scan\xff": {b"security.NTACL": b"\0\1", b"user.unreadable": None}}
 
 
 def test_a_garbled_record_of_attributes_is_refused():

@@ -12,6 +12,7 @@ import pytest
 
 from edgek.storage.copies.results import VERSION
 from edgek.storage.worker import results, wire
+from tests.support import release
 from tests.support.paths import ROOT
 from tests.support.storage import disks
 from tests.support.storage.copy_workers import frames
@@ -336,6 +337,23 @@ def test_the_stream_of_this_version_is_unchanged(copy):
     assert copy.receive(0, frames(io.BytesIO(FIXTURE.read_bytes())))
 
     expect_whole(copy)
+
+
+@pytest.mark.skipif(not release.is_available(), reason="needs the releases in git")
+@pytest.mark.parametrize("commit", release.since(release.LEVEL_7))
+@pytest.mark.parametrize("turns", [("receive", "send"), ("send", "receive")], ids=["up", "down"])
+def test_each_version_resumes_the_copy_that_the_other_began(copy, tmp_path, commit, turns):
+    release.export(commit, tmp_path)
+    write(copy, "deep/large", 8 * MB)
+    (copy.source / "latest").symlink_to("deep/large")
+    copy.trees = {turns[0]: tmp_path}
+    assert not copy.run(at(8, cut))
+
+    copy.trees = {turns[1]: tmp_path}
+    assert copy.run()
+
+    expect_whole(copy)
+    assert len(copy.stream) < 5 * MB
 
 
 @pytest.mark.parametrize(

@@ -18,7 +18,7 @@ from tests.unit.status.behaviours.delivered.case import WARNING, every_case
 from tests.unit.status.behaviours.delivered.table import NO_CASE, PAGE, render
 
 CASES = every_case()
-# Those that 784faac8 gives for the cases. A Notifier would send a cause again if its id changed.
+# Those that ccbb7f917 gives for the cases. A Notifier would send a cause again if its id changed.
 RELEASED_IDS = json.loads((FIXTURES / "cause-ids.json").read_text())
 
 
