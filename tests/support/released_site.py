@@ -60,7 +60,7 @@ def used_site():
 
 def cause_ids():
     """Return the ids of the alarms that the release raises for each case of a verdict."""
-    from edgek.status.behaviours.registry import BEHAVIOURS, settled, summary
+    from edgek.status.behaviours.registry import summary
     from tests.support.objects.storagekit import three_nodes
     from tests.unit.status.behaviours.delivered.case import every_case
 

@@ -9,12 +9,11 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.workload import WORKLOADS
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.admission.chain import sample_pod
 from edgek.controllers.claims import matching
 from edgek.controllers.claims.protection import consumers
-from edgek.controllers.claims.replicas import is_lost
 from edgek.controllers.claims.space import storage_on
 from edgek.controllers.scheduling.affinity import admits
 from edgek.controllers.storage import move_checks, recovery
@@ -44,7 +43,9 @@ def node_for(key: ObjectKey, me: str, snapshot: Snapshot) -> str:
             not node.is_part_time(),
         )
 
-    usable = [node for node in snapshot.list(Node) if _can_store(claim, node, snapshot)]
+    reachable = hosts.reachable(snapshot)
+    nodes = (node for node in snapshot.list(Node) if node.key.name in reachable)
+    usable = [node for node in nodes if _can_store(claim, node, snapshot)]
     return max(usable, key=rank).key.name if usable else me
 
 
@@ -64,6 +65,6 @@ def _nodes_of(found: Iterable[PersistentVolumeClaim], snapshot: Snapshot) -> set
 def _can_store(claim: PersistentVolumeClaim, node: Node, snapshot: Snapshot) -> bool:
     class_name = recovery.class_name(claim, snapshot)
     of_class, storage = claims.storage_class(class_name, snapshot), storage_on(node, class_name)
-    if is_lost(node.key.name, snapshot) or storage is None or storage.problem:
+    if storage is None or storage.problem:
         return False
     return of_class is None or matching.allows(of_class, node)

@@ -10,9 +10,8 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.steps import Command, edgek
-from edgek.cluster.cache import claims
+from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.claims.replicas import is_lost
 from edgek.controllers.storage import move, move_checks
 from edgek.util.classes import frozen
 
@@ -43,11 +42,9 @@ def _known_moves(_: Snapshot) -> dict[tuple[ObjectKey, ...], Move | None]:
 
 
 def _find(pod: Pod, volumes: Sequence[PersistentVolume], snapshot: Snapshot) -> Move | None:
-    nodes = {node.key.name for node in snapshot.list(Node)}
+    nodes = {node.key.name for node in snapshot.list(Node)} & hosts.reachable(snapshot)
     sources = {volume.node() for volume in volumes}
-    if any(name not in nodes or is_lost(name, snapshot) for name in sources):
-        return None
-    if any(move.move_of(volume) for volume in volumes):
+    if not sources <= nodes or any(move.move_of(volume) for volume in volumes):
         return None
     if len(sources) == 1 and not move_checks.why_unschedulable([pod], min(sources), snapshot):
         return None
