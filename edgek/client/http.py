@@ -23,12 +23,18 @@ from edgek.client.failure import Failure, tolerating
 SOCKET_DEFAULT = "/run/edgek/edgek.sock"
 CONNECT_TIMEOUT_S = 5.0
 ANSWER_TIMEOUT_S = 60.0  # of silence; streams have no limit but the server's bookmarks
+# After this silence, a second connection shows whether the agent works on the request or is stuck.
+SILENCE_S, CHECK_S = 2.0, 1.5
 REUSE_S = 5.0  # After a longer pause, the agent or a router may be about to drop the connection.
 PROGRESS_HEADER = "edgek-progress"  # as in `util/progress.py`, which is slow to import
 WAIT_S_MAX = 86_400.0  # the kernel counts milliseconds in 31 bits
 READ_BYTES = 65_536
 HEAD_BYTES_MAX = 65_536
 MERGE_PATCH = "application/merge-patch+json"
+STUCK_HINT = (
+    "if its host is not just busy, run `sudo systemctl restart edgek` there, which stops no "
+    "container. Its log is in `journalctl -u edgek`"
+)
 
 
 class Answer:
@@ -87,6 +93,7 @@ class Client:
         self._buffer = b""
         self._last: Answer | None = None
         self._sent_at = 0.0
+        self._has_warned = False
 
     def request(
         self,
@@ -136,6 +143,8 @@ class Client:
                 _require_text(body)
             head += f"content-length: {len(body)}\r\n"
         data = head.encode("latin-1") + b"\r\n" + (body or b"")
+        if len(data) > READ_BYTES:  # Sending it may block.
+            self._warn_if_stuck()
         connected = self._ready_for_request()
         connected.settimeout(ANSWER_TIMEOUT_S)
         try:
@@ -144,6 +153,7 @@ class Client:
             pass  # The response says why.
         except OSError as error:
             raise self._lost(error) from error
+        self._await_answer()
         self._last = self._read_head()
         return self._last
 
@@ -154,6 +164,7 @@ class Client:
         head += "content-type: application/x-tar\r\n\r\n"
         try:
             chunk = next(chunks, b"")  # The producer may take longer to start than the agent waits.
+            self._warn_if_stuck()
             connected = self._ready_for_request()
             connected.settimeout(None)
             with suppress(ConnectionError, *self._refused_early()):  # The response says why.
@@ -214,11 +225,37 @@ class Client:
             return False
         return time.monotonic() - self._sent_at < REUSE_S and not self._is_readable()
 
-    def _is_readable(self) -> bool:
+    def _is_readable(self, within_s: float = 0) -> bool:
         """An idle connection has something to read only if the agent has closed it."""
         with selectors.DefaultSelector() as selector:
             selector.register(self._connected(), selectors.EVENT_READ)
-            return bool(selector.select(0))
+            return bool(selector.select(within_s))
+
+    def _await_answer(self) -> None:
+        """Wait for the first byte. A busy agent may still answer after the warning."""
+        deadline = time.monotonic() + ANSWER_TIMEOUT_S
+        while not self._is_readable(SILENCE_S):
+            if time.monotonic() >= deadline:
+                raise self._timed_out()
+            self._warn_if_stuck()
+
+    def _warn_if_stuck(self) -> None:
+        if not self._has_warned and not self.another()._answers_at_once():
+            self._has_warned = True
+            text = f"the agent on {self.path} does not answer, and this command waits for it"
+            caller.current.warn(f"{text}\n  {STUCK_HINT}")
+
+    def _answers_at_once(self) -> bool:
+        """Only silence counts. The caller's own request reports any other failure."""
+        try:
+            self._connected().sendall(f"{self._head('GET', '/livez')}\r\n".encode("latin-1"))
+            return self._is_readable(CHECK_S)
+        except Failure as failure:
+            return failure.reason != "Timeout"
+        except OSError:
+            return True
+        finally:
+            self.close()
 
     def raw(self) -> tuple[socket.socket, bytes]:
         """After a 101 response, return the socket and the bytes already read from it."""
@@ -308,16 +345,16 @@ class Client:
         try:
             data = self._connected().recv(READ_BYTES)
         except TimeoutError as error:
-            raise Failure(
-                f"read answer: the agent on {self.path} did not answer in {ANSWER_TIMEOUT_S:.0f} s",
-                "see its log: journalctl -u edgek",
-                reason="Timeout",
-            ) from error
+            raise self._timed_out() from error
         except OSError as error:
             raise self._lost(error) from error
         if not data:
             raise self._lost(None)
         self._buffer += data
+
+    def _timed_out(self) -> Failure:
+        message = f"the agent on {self.path} did not answer in {ANSWER_TIMEOUT_S:.0f} s"
+        return Failure(f"read answer: {message}", STUCK_HINT, reason="Timeout")
 
     # --- connecting ------------------------------------------------------------------------
 
@@ -342,7 +379,7 @@ class Client:
             made.close()
             raise Failure(
                 f"connect to {self.path}: not accepted within {CONNECT_TIMEOUT_S:.0f} s",
-                "the agent is overloaded or stuck; see its log: journalctl -u edgek",
+                STUCK_HINT,
                 reason="Timeout",
             ) from error
         except PermissionError as error:

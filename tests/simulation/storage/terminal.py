@@ -81,6 +81,7 @@ def run(agent: Agent, command: str, stdin: io.StringIO | None = None) -> Result:
     surroundings = Patched((
         (Client, "_connect", connect), (destination, "remote", lambda: None),
         (Client, "_is_readable", lambda client: client._socket.ended or agent.gone),
+        (Client, "_await_answer", lambda _: None), (Client, "_warn_if_stuck", lambda _: None),
         (time, "sleep", partial(_wait, agent)), (time, "time", agent.wall),
         (time, "monotonic", lambda: world.net.now),
         (sys, "stdin", stdin or io.StringIO()), (sys, "stdout", output), (sys, "stderr", notes),

@@ -3,6 +3,8 @@
 import os
 import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from unittest.mock import Mock
 
 import pytest
@@ -11,6 +13,7 @@ from edgek.cli import root
 from edgek.client import caller
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from tests.support.polling import until
 
 
 @pytest.fixture
@@ -94,6 +97,7 @@ def test_an_interrupted_answer_is_not_taken_for_the_next(monkeypatch, first, err
         sockets = [Mock(recv=Mock(side_effect=each)) for each in (reads, [second])]
         client = Client("socket")
         monkeypatch.setattr(client, "_connect", Mock(side_effect=sockets))
+        monkeypatch.setattr(client, "_await_answer", Mock())
         with pytest.raises((KeyboardInterrupt, Failure)):
             client.request("GET", "/first").body()
         assert client.request("GET", "/second").body() == b"second"
@@ -146,6 +150,7 @@ def test_a_connection_is_not_trusted_after_a_pause(monkeypatch):
     sockets = [Mock(recv=Mock(return_value=OK + b"\r\n")) for _ in range(2)]
     client = Client("socket")
     monkeypatch.setattr(client, "_connect", Mock(side_effect=sockets))
+    monkeypatch.setattr(client, "_await_answer", Mock())
     for _ in sockets:
         client.request("POST", "/", b"{}")
     assert [each.sendall.call_count for each in sockets] == [1, 1]
@@ -213,3 +218,74 @@ def test_an_agent_that_hangs_is_named(tmp_path, monkeypatch):
         first.connect(path)
         with pytest.raises(Failure, match="not accepted within 1 s"):
             Client(path).request("GET", "/")
+
+
+@pytest.fixture
+def silent(tmp_path, monkeypatch):
+    """A socket whose agent accepts nothing by itself, a client of it, and the client's warnings."""
+    monkeypatch.setattr("edgek.client.http.SILENCE_S", 0.02)
+    monkeypatch.setattr(caller, "current", Mock(wraps=caller.Caller()))
+    with socket.socket(socket.AF_UNIX) as listener, ThreadPoolExecutor() as pool:
+        listener.bind(os.fspath(tmp_path / "s"))
+        listener.listen()
+        listener.settimeout(20)
+        with closing(Client(os.fspath(tmp_path / "s"))) as client:
+            yield listener, client, pool
+
+
+def answer(stream):
+    with stream:
+        request = stream.recv(65536)
+        stream.sendall(OK + b"content-length: 2\r\n\r\n{}")
+    return request
+
+
+def test_a_silent_agent_is_told_once_and_its_late_answer_is_taken(silent, monkeypatch):
+    listener, client, pool = silent
+    monkeypatch.setattr("edgek.client.http.CHECK_S", 0.02)
+    asked = pool.submit(client.get, "/status")
+    until(lambda: caller.current.warn.called, "the warning")
+    assert answer(listener.accept()[0]).startswith(b"GET /status ")
+    assert asked.result() == {}
+    ((text,),) = (call.args for call in caller.current.warn.call_args_list)
+    assert "does not answer" in text
+    assert "sudo systemctl restart edgek" in text
+
+
+def test_an_agent_that_works_long_on_a_request_draws_no_warning(silent, monkeypatch):
+    listener, client, pool = silent
+    monkeypatch.setattr("edgek.client.http.CHECK_S", 20)
+    asked = pool.submit(client.get, "/long")
+    first = listener.accept()[0]
+    for _ in range(2):
+        assert answer(listener.accept()[0]).startswith(b"GET /livez ")
+    answer(first)
+    listener.close()
+    assert asked.result() == {}
+    assert not caller.current.warn.called
+
+
+def test_an_agent_that_never_answers_is_given_up_with_the_remedy(silent, monkeypatch):
+    _, client, _ = silent
+    monkeypatch.setattr("edgek.client.http.CHECK_S", 0.02)
+    monkeypatch.setattr("edgek.client.http.ANSWER_TIMEOUT_S", 0.2)
+    with pytest.raises(Failure, match="did not answer") as caught:
+        client.get("/status")
+    assert caught.value.reason == "Timeout"
+    assert "sudo systemctl restart edgek" in caught.value.hint
+
+
+@pytest.mark.parametrize("how", ["request", "upload"])
+def test_a_silent_agent_is_told_before_a_large_body_blocks(silent, monkeypatch, how):
+    listener, client, pool = silent
+    monkeypatch.setattr("edgek.client.http.CHECK_S", 0.02)
+    body = bytes(8 << 20)
+    if how == "upload":
+        sent = pool.submit(client.upload, "/images", iter([body]))
+    else:
+        sent = pool.submit(client.request, "POST", "/apply", body)
+    try:
+        until(lambda: caller.current.warn.called, "the warning")
+    finally:
+        listener.close()
+    assert isinstance(sent.exception(), Failure)
