@@ -105,6 +105,7 @@ from edgek.util.watchdog import run_watchdog
 
 if TYPE_CHECKING:
     from edgek.agent.path_probes import PathProber
+    from edgek.agent.port_probes import PortProber
     from edgek.autoscaling.task import Loops
     from edgek.controllers.certificates.task import Jobs
     from edgek.host.runtime.interface import Runtime
@@ -257,6 +258,7 @@ class _Agent:
             Peer(name=name, node_id=node_id, level=LEVEL, witness=config.witness, since_s=now)
         )
         self.paths = OnDemand(self._build_path_prober)
+        self.ports = OnDemand(self._build_port_prober)
         self.pods_started = trio.Event()
         self.on_stop: list[StopHook] = []
 
@@ -312,6 +314,7 @@ class _Agent:
             handlers[transfers.VOLUMES] = partial(transfers.serve_volumes, self._volumes)
         await infra.start(peers.run, handlers)
         await infra.start(cluster.run)
+        infra.start_soon(self._probe_ports)
         await infra.start(levels.run, store, membership, health)
         self.on_stop.append(cluster.pause)
         await infra.start(leases.run)
@@ -361,7 +364,7 @@ class _Agent:
                 volumes=self._volumes,
                 autoscaling=self._loops,
                 tags=self.tags.get,
-                pod_paths=(lambda s: self.paths.get().ask(s)) if self.config.network else None,
+                pod_paths=self._ask_paths if self.config.network else None,
             )
         return context
 
@@ -440,6 +443,19 @@ class _Agent:
     async def _probe_paths(self) -> None:
         assert self.report.dataplane is not None
         await (await self.paths.wait(self.tasks.started.wait)).run(self.report.dataplane)
+
+    async def _ask_paths(self, seconds: float) -> dict[str, dict[str, Any]]:
+        if seconds and self.ports.built is not None:
+            self.ports.built.probe_soon()
+        return await self.paths.get().ask(seconds)
+
+    async def _probe_ports(self) -> None:
+        await (await self.ports.wait(self.tasks.started.wait)).run()
+
+    def _build_port_prober(self) -> PortProber:
+        from edgek.agent.port_probes import PortProber
+
+        return PortProber(self.cluster)
 
     def _build_path_prober(self) -> PathProber:
         from edgek.agent.path_probes import PathProber

@@ -13,10 +13,10 @@ from attrs import asdict, define, has
 from edgek import __version__
 from edgek.agent.clustering import Cluster
 from edgek.agent.leases import Leases
-from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.machinery.fields import camel
 from edgek.api.meta import ObjectKey
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.claims import older_members
 from edgek.cluster.replication.backlog import Behind
@@ -70,8 +70,9 @@ class Report:
         if self.cluster is not None:
             made["cluster"] = _plain(self.cluster.statistics())
             # After a start, gossip knows only the members that it has heard from.
-            stored = self.cache.snapshot.list(Member)
-            made["cluster"]["members"] = sum(not m.metadata.deletion_timestamp for m in stored)
+            names = sorted(hosts.members(self.cache.snapshot))
+            made["cluster"]["members"] = len(names)
+            made["cluster"]["hosts"] = {n: hosts.state(n, self.cache.snapshot).value for n in names}
         pressure = disk_pressure.pressure_messages(self.cache.snapshot)
         if pressure:
             made["pressure"] = pressure

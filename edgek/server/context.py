@@ -14,6 +14,7 @@ from edgek.api.kinds.rbac import ClusterRole
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
+from edgek.cluster.cache import port_reports
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.node_liveness import present_node, present_pod
 from edgek.cluster.store.api import Document, Revision, Store, Write
@@ -148,7 +149,8 @@ def shown(context: Context, doc: Document) -> Document:
     GitSources. Never use the result as the base of a write."""
     presence = context.cache.presence
     if doc["kind"] == Node.KIND:
-        return _with_port(present_node(doc, presence), context.config.api_port)
+        doc = port_reports.present_node(present_node(doc, presence), context.cache.snapshot)
+        return _with_port(doc, context.config.api_port)
     if presence.away and doc["kind"] == Pod.KIND:
         return present_pod(doc, presence)
     if presence.away and doc["kind"] == "GitSource":

@@ -27,6 +27,14 @@ DIAL_TIMEOUT_S = 10.0  # with TLS and the other side's "ready"
 READY_BYTES_MAX = 4096  # a refusal takes about 300 bytes
 
 
+class NoConnection(PeerUnavailable):
+    """The peer's port has not accepted a TCP connection."""
+
+
+class NoAnswer(PeerUnavailable):
+    """The peer's host has accepted the connection, and its agent has not answered in time."""
+
+
 @define(eq=False, repr=False, slots=False)
 class Dialer:
     """One per agent. `now` gives seconds since the epoch."""
@@ -36,6 +44,11 @@ class Dialer:
     _cluster_id: str
     _now: Callable[[], float]
     _on_removed: Callable[[str], None] = lambda _by: None
+    _on_failure: Callable[[str], None] = lambda _name: None
+
+    def listen_failures(self, listener: Callable[[str], None]) -> None:
+        """Calls `listener(peer name)` whenever a peer's port accepts no connection."""
+        self._on_failure = listener
 
     def listen_removed(self, listener: Callable[[str], None]) -> None:
         """Calls `listener(peer name)` whenever a peer refuses this node as no longer a member."""
@@ -48,13 +61,17 @@ class Dialer:
         if not peer.address or not peer.peer_port:
             raise PeerUnavailable(f"talk to {peer.name}: its address is not known yet")
         with trio.move_on_after(DIAL_TIMEOUT_S):
-            transport = await connect(who, peer.address, peer.peer_port)
+            try:
+                transport = await connect(who, peer.address, peer.peer_port)
+            except NoConnection:
+                self._on_failure(peer.name)
+                raise
             try:
                 return await self._secure(transport, peer, protocol, who)
             except BaseException:
                 await trio.aclose_forcefully(transport)
                 raise
-        raise PeerUnavailable(f"talk to {who}: no answer in {DIAL_TIMEOUT_S:.0f} s")
+        raise NoAnswer(f"talk to {who}: no answer in {DIAL_TIMEOUT_S:.0f} s")
 
     async def _secure(
         self, transport: trio.SocketStream, peer: Peer, protocol: str, who: str
@@ -114,14 +131,14 @@ class Dialer:
 
 
 async def connect(who: str, address: str, port: int) -> trio.SocketStream:
-    """TCP. Raises PeerUnavailable."""
+    """TCP. Raises NoConnection."""
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
             stream = await trio.open_tcp_stream(address, port)
         enable_keepalive(stream.socket)
         return stream
     except trio.TooSlowError as error:
-        raise PeerUnavailable(
+        raise NoConnection(
             f"connect to {who}: no answer in {CONNECT_TIMEOUT_S:.0f} s",
             hint="check that the host is up and that firewalls allow TCP to its peer_port",
         ) from error
@@ -129,6 +146,6 @@ async def connect(who: str, address: str, port: int) -> trio.SocketStream:
         cause = getattr(error.__cause__, "exceptions", (error,))[0]  # trio's repeats the address
         number = getattr(cause, "errno", None) or 0
         text = os.strerror(number) if number > 0 else str(error)
-        raise PeerUnavailable(
+        raise NoConnection(
             f"connect to {who}: {text}", hint="check that an agent listens on that port"
         ) from error

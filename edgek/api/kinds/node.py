@@ -12,7 +12,7 @@ from edgek.api.grant import Grant
 from edgek.api.kind import Kind
 from edgek.api.kinds import hostports
 from edgek.api.machinery.rules import Findings, qualified_problem
-from edgek.api.meta import PRIMITIVE, Condition, Object, merged, wire
+from edgek.api.meta import PRIMITIVE, Condition, Object, get_condition, merged, wire
 from edgek.api.podspec.validation import EFFECTS
 from edgek.api.quantity import Resources
 from edgek.util.classes import evolve, field, frozen
@@ -41,6 +41,9 @@ OLD_CONTAINERS_STOPPED, PROJECTS = "OldContainersStopped", "projects"
 STORES_EQUAL = "StoresEqual"  # only while this store differs from another member's
 NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries
 PODS_REACH_PEERS = "PodsReachPeers"  # only while a probe of the path to another host's pods fails
+# Only while a probe of another member's ports fails. Its facts and the index go by that name.
+AGENT_REACHES_PEERS, UNREACHED_INDEX = "AgentReachesPeers", "unreached"
+HOST_IS_ON = "HostIsOn"  # never stored: clients see it on an unreachable Node whose host is on
 MANIFESTS_APPLIED = "ManifestsApplied"
 MANIFEST_PENDING = "ManifestPending"  # its reason while the file is only waiting
 MANIFEST_CONFLICT, MANIFEST_MOVED = "ManifestConflict", "ManifestMoved"
@@ -255,11 +258,19 @@ def _validate(found: Findings, node: Node) -> None:
         found.one_of(f"{at}.effect", taint.effect, EFFECTS)
 
 
+def _unreached(node: Node) -> tuple[str, ...]:
+    failed = get_condition(node.status.conditions, AGENT_REACHES_PEERS)
+    return tuple(failed.facts) if failed else ()
+
+
 KIND = Kind(
     Node,
     short=("no",),
     namespaced=False,
     allocation=("spec.podCIDR", "spec.podCIDRs"),
     validate=_validate,
-    indexes={"podCIDR": lambda node: filter(None, (node.spec.pod_cidr,))},
+    indexes={
+        "podCIDR": lambda node: filter(None, (node.spec.pod_cidr,)),
+        UNREACHED_INDEX: _unreached,
+    },
 )

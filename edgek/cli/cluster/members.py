@@ -32,8 +32,10 @@ def members(form: str, watch: bool) -> None:
 
     \b
     restarting  Its agent was stopped cleanly, and its pods keep serving.
-    off         It is a part-time host, and does not answer.
-    suspect     It has not answered recently.
+    off         It is a part-time host, and nothing answers at its address.
+    suspect     It has not answered recently. If only its agent is silent,
+                its pods run on, but have no DNS.
+    unknown     This agent has just started, and knows of it only from others.
     unheard     It has not been heard from since this agent started.
     adrift      It answers, but receives no objects from any host.
                 Check that its peer_port (TCP 7373) is open.
@@ -58,7 +60,11 @@ def _follow(client: Client, shown: dict[str, Any], form: str) -> None:
 
 
 def _states(response: dict[str, Any]) -> list[tuple[str, ...]]:
-    return [(row["name"], row["state"], row["address"]) for row in response["members"]]
+    return [(row["name"], _state(row, response), row["address"]) for row in response["members"]]
+
+
+def _state(row: dict[str, Any], response: dict[str, Any]) -> str:
+    return "off" if row["name"] in response.get("off", ()) else str(row["state"])
 
 
 def _show(response: dict[str, Any], form: str) -> None:
@@ -69,7 +75,7 @@ def _show(response: dict[str, Any], form: str) -> None:
     more = ("INCARNATION", "RTT", "VERSION", "NODE ID", "ADMITTED BY", "LEVEL")
     rows: list[tuple[str, ...]] = [(*head, *(more if form == "wide" else ()), "POD PATH")]
     for row in response["members"]:
-        shown = row | {"state": "off"} if row["name"] in response.get("off", ()) else row
+        shown = row | {"state": _state(row, response)}
         cells = _cells(shown, response["me"]) + (_more(row) if form == "wide" else ())
         rows.append((*cells, row.get("podPath", {}).get("state", "-")))
     output.write(output.table(rows))

@@ -13,7 +13,7 @@ from typing import Any
 
 from edgek.cli.output import project_page
 from edgek.client.causes import SHOWN_MAX, cause_lines, named, object_lines
-from edgek.util.humanize import binary_size, counted
+from edgek.util.humanize import binary_size, counted, first_few
 
 Part = Any
 HEAD_WIDTH = 12
@@ -220,15 +220,28 @@ def _dns(part: Part) -> list[str]:
 
 
 def _cluster(part: Part) -> list[str]:
-    counts = (part.get("gossip") or {}).get("counts") or {}
-    members, live = max(counts.get("members", 1), part.get("members", 1)), counts.get("live", 1)
+    members, live, suspects = _members(part)
     if members <= 1 and "replication" not in part:
         out = ["single node (to add a host, run edgek node add USER@HOST)"]
+    elif suspects:  # Their stores may lack changes that count as sent.
+        verb = "is" if len(suspects) == 1 else "are"
+        names = first_few(suspects[:SHOWN_MAX], len(suspects))
+        out = [f"{live} of {counted(members, 'member')} live, {names} {verb} suspect"]
     else:
         step = _sync_state(part.get("replication") or {}, is_cut_off=live == 1 < members)
         out = [f"{live} of {counted(members, 'member')} live, {step}"]
     problem = (part.get("listener") or {}).get("problem")
     return [*out, *([problem] if problem else []), *_peer_troubles(part.get("replication") or {})]
+
+
+def _members(part: Part) -> tuple[int, int, list[str]]:
+    """Return the number of members, that of the live ones, and the names of the suspects."""
+    states = part.get("hosts")
+    if not states:  # The agent of 2026.12.6 sends only gossip's counts.
+        counts = (part.get("gossip") or {}).get("counts") or {}
+        return max(counts.get("members", 1), part.get("members", 1)), counts.get("live", 1), []
+    live = sum(state in ("alive", "restarting") for state in states.values())
+    return len(states), live, [name for name, state in states.items() if state == "suspect"]
 
 
 def _pressure(part: Part) -> list[str]:

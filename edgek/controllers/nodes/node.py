@@ -24,6 +24,7 @@ from edgek.api.core import Node, NodeAddress, NodeStatus, NodeSystemInfo
 from edgek.api.grant import HOST_NETWORK, Grant
 from edgek.api.kinds import hostports
 from edgek.api.kinds.node import (
+    AGENT_REACHES_PEERS,
     ANNOUNCING,
     API_PORT_OPEN,
     BACKED_UP,
@@ -69,6 +70,7 @@ from edgek.host.facts.health import (
     NETWORK,
     PATHS,
     PIDS,
+    PORTS,
     ROOM,
     RUNTIME,
     STORE,
@@ -232,6 +234,7 @@ def _with_reports(status: NodeStatus, health: HealthRegistry, now: float) -> Nod
         DISKS_HAVE_ROOM: parts.get(ROOM),
         OLD_CONTAINERS_STOPPED: parts.get(DOCKER, PartHealth(ok=True)),
         PODS_REACH_PEERS: parts.get(PATHS),
+        AGENT_REACHES_PEERS: parts.get(PORTS),
         STORES_EQUAL: parts.get(COMPARISON, PartHealth(ok=True)),
     }
     for type_, report in problems.items():

@@ -17,6 +17,7 @@ MEMORY, PIDS = "memory", "pids"
 ROOM = "room"  # It is not ok while a disk is full. DISK warns earlier.
 INGRESS, BACKENDS, DNS, MULTICAST = "ingress", "backends", "dns", "multicast"
 PATHS = "paths"  # from this host's pods to those of other hosts
+PORTS = "ports"  # from this host's agent to those of other hosts
 DOCKER = "docker"  # It is not ok while Docker runs a container of an adopted project.
 NEARLY_FULL = "DiskIsNearlyFull"  # the reason of a DiskPressure that is still False
 HIDES_LAN = "RangeHidesLan"  # the reason of a network that works, inside a wider LAN

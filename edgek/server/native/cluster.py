@@ -29,7 +29,7 @@ from typing import Any
 import trio
 
 from edgek.api.meta import ObjectKey
-from edgek.cluster.cache import hosts, part_time
+from edgek.cluster.cache import hosts, port_reports
 from edgek.config import Config
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRoute
 from edgek.server.context import Cluster, Context, admission, commit
@@ -59,11 +59,12 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
                 await cluster.joined()
             return Reply.json(cluster.describe())
         case "GET", "membership", ():
-            off = sorted(part_time.absent(context.cache.snapshot))
+            off = sorted(port_reports.switched_off(context.cache.snapshot))
             asked_s = max(0, min(request.query.integer("probe") or 0, PROBE_S_MAX))
             paths = await context.pod_paths(asked_s) if context.pod_paths else {}
             listed = cluster.members(trio.current_time())
             for row in listed["members"]:
+                row["state"] = _shown_state(row, hosts.state(row["name"], context.cache.snapshot))
                 if row["name"] in paths:
                     row["podPath"] = paths[row["name"]]
             return Reply.json({**listed, "off": off})
@@ -138,6 +139,15 @@ async def _successor(context: Context, method: str, old: str, request: Request) 
             writes = list(replacement.hand_over_data(old, new, volumes, snapshots, snapshot))
         await commit(context, writes)
     return Reply.json(replacement.inventory(old, snapshot))
+
+
+def _shown_state(row: dict[str, Any], state: hosts.HostState) -> str:
+    """Return the state that controllers and verdicts see. Gossip's word says more about a host
+    that is alive, such as "indirect", and about one that is not, such as "left" or "unheard"."""
+    is_hearsay = state is hosts.HostState.UNKNOWN and row["state"] in ("alive", "suspect")
+    if is_hearsay or state in (hosts.HostState.SUSPECT, hosts.HostState.RESTARTING):
+        return state.value
+    return str(row["state"])
 
 
 async def _tokens(

@@ -43,7 +43,6 @@ from edgek.server.statuses import of_error, warning_headers
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers.describe import describe
 from edgek.util import memory
-from edgek.util.humanize import ago
 from edgek.util.timeslice import TimeSlice, pause_after
 
 if TYPE_CHECKING:
@@ -344,21 +343,30 @@ async def _status(context: Context, request: Request) -> Answer:
 async def explanation(
     context: Context, request: Request, kind: Kind, key: ObjectKey, probe_s: float = 0
 ) -> dict[str, Any]:
-    """The document of `why`. A Node's waits `probe_s` for new probes. Raises NotFound."""
-    ask = context.pod_paths if kind.name == "Node" else None
-    paths = await ask(probe_s) if ask else {}
+    """The document of `why`. A Node's and a Service's wait `probe_s` for new probes of the pods'
+    paths. Raises NotFound."""
+    probed = await _probed_paths(context, key, probe_s)
     answer = insight.why(context, kind, key)
-    for peer, path in paths.items():
-        if key.name in (peer, context.config.node_name):
-            age_s = path["ageSeconds"]
-            age = "" if age_s is None else f" The last probe was {ago(age_s)} ago."
-            answer["lines"] += [path["message"][0] + age, *path["message"][1:]]
+    answer["lines"] += probed
     answer["lines"] += await insight.host_path_warnings(context, request, key)
     if kind.cls in AUTOSCALERS:
         from edgek.server import autoscaling
 
         await autoscaling.add_to_why(context, request, key, answer)
     return answer
+
+
+async def _probed_paths(context: Context, key: ObjectKey, probe_s: float) -> list[str]:
+    """A path's fault names addresses and the Services of all namespaces, as its Node does."""
+    if context.pod_paths is None or key.kind not in ("Node", "Service"):
+        return []
+    if not context.may("get", key if key.kind == "Node" else ObjectKey("Node", "", "")):
+        return []
+    from edgek.status.explain import paths  # An idle agent does not need its memory.
+
+    hosts = paths.hosts_of(key, context.cache.snapshot)
+    results = await context.pod_paths(probe_s) if hosts else {}
+    return paths.lines(key, hosts, context.config.node_name, results)
 
 
 async def _describe(context: Context, request: Request, kind: Kind, key: ObjectKey) -> Reply:

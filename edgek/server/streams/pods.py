@@ -32,7 +32,7 @@ from edgek.api.advice import command, namespace_words
 from edgek.api.core import Namespace
 from edgek.api.pod import Pod
 from edgek.api.steps import edgek
-from edgek.cluster.cache import part_time
+from edgek.cluster.cache import port_reports
 from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.errors import BadRequest, EdgekError, PeerUnavailable
 from edgek.host.runtime.exec.overrides import Overrides, rules_of
@@ -104,7 +104,7 @@ def _log(context: Context, route: Route, request: Request) -> Stream:
     pod, container = pod_and_container(context, route, query)
     since = _since(query, context.now())
     if node := forward.elsewhere(context, request, pod):
-        if node in part_time.absent(context.cache.snapshot):
+        if node in port_reports.switched_off(context.cache.snapshot):
             raise _switched_off(pod, node)
         return forward.stream(context, request, node)
     chunks = context.pod_io.logs(

@@ -15,6 +15,7 @@ from edgek.api.kinds.node import (
     API_PORT_OPEN,
     BACKED_UP,
     DISKS_HAVE_ROOM,
+    HOST_IS_ON,
     IMAGES_IMPORTED,
     MANIFEST_CONFLICT,
     MANIFEST_MOVED,
@@ -29,11 +30,12 @@ from edgek.api.kinds.node import (
     STORES_EQUAL,
 )
 from edgek.api.kinds.persistentvolumeclaim import FAILED_OVER_FROM, PersistentVolumeClaim
-from edgek.api.meta import get_condition
+from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.steps import Step, edgek, sudo_edgek
-from edgek.cluster.cache import part_time
+from edgek.cluster.cache import hosts, part_time, port_reports
+from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims.space import room_bytes
@@ -94,9 +96,19 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
             return Settled(UNSETTLED, reason, since_s, remedy=ways, topic="removed")
         from edgek.status.explain import absences  # An idle agent does not need its memory.
 
-        if node.is_part_time():
-            return absences.of_part_time_node(name, snapshot, now)
-        return evolve(absences.of_node(name, snapshot, now), warnings=tuple(_label_warnings(node)))
+        verdict = absences.of_unreachable_node(node, snapshot, now)
+        return evolve(verdict, warnings=(*verdict.warnings, *_label_warnings(node)))
+    verdict = _as_reported(node, ready, snapshot, now)
+    if hosts.state(name, snapshot) is not HostState.ALIVE or port_reports.about(name, snapshot):
+        from edgek.status.explain import contact  # An idle agent does not need its memory.
+
+        verdict = contact.with_doubts(verdict, node, snapshot, now)
+    return verdict
+
+
+def _as_reported(node: Node, ready: Condition, snapshot: Snapshot, now: float) -> Settled:
+    """Return the verdict that follows from the Node's own status."""
+    name = node.metadata.name
     since_s = seconds_since(ready.last_transition_time, now)
     reason = f"{ready.reason}: {ready.message}"
     if disk_pressure.is_failing(node):
@@ -332,7 +344,8 @@ def node_state(doc: Document) -> str:
     """ "Ready", "NotReady,DiskPressure", "NotReady,SchedulingDisabled"."""
     conditions = {c["type"]: c["status"] for c in doc.get("status", {}).get("conditions") or ()}
     state = {"True": "Ready", "False": "NotReady"}.get(conditions.get("Ready", ""), "Unknown")
-    if state == "Unknown" and doc.get("metadata", {}).get("labels", {}).get(PART_TIME) == "true":
+    is_part_time = doc.get("metadata", {}).get("labels", {}).get(PART_TIME) == "true"
+    if state == "Unknown" and is_part_time and HOST_IS_ON not in conditions:
         state = "Off"
     if conditions.get("DiskPressure") == "True":
         state += ",DiskPressure"

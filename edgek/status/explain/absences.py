@@ -18,7 +18,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import KINDS
 from edgek.api.steps import Command, Step, Steps, edgek, remedy_of
-from edgek.cluster.cache import claims, node_liveness, part_time
+from edgek.cluster.cache import claims, node_liveness, part_time, port_reports
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import known_copies
 from edgek.controllers.partition import home
@@ -35,11 +35,28 @@ from edgek.controllers.settled import (
     seconds_since,
 )
 from edgek.projects import wording
-from edgek.status.explain import failovers, remedies
+from edgek.status.explain import contact, failovers, remedies
 from edgek.util.classes import evolve
 
 _WITH_SCHEDULE = ("CronJob", "BackupSchedule")  # Their own verdicts know when a run is due.
+_BRING_BACK = Step("bring it back: check its power, its network and its agent")
 LONG_OFF_S = 7 * 86400.0  # A part-time host that is off for longer may have been forgotten.
+
+
+def of_unreachable_node(node: Node, snapshot: Snapshot, now: float) -> Settled:
+    """If probes show that the host is on, their finding comes first."""
+    name = node.metadata.name
+    found = contact.of_running_host(name, snapshot, now)
+    if node.is_part_time():
+        return found or of_part_time_node(name, snapshot, now)
+    away = of_node(name, snapshot, now)
+    if found is None or found.told is None or away.told is None:
+        return away
+    facts = " ".join(filter(None, (found.told.now, away.told.now)))
+    told = evolve(away.told, happened=found.told.happened, now=facts)
+    steps = (*found.steps, *(step for step in away.steps if step != _BRING_BACK))
+    reason = f"{away.reason}; {found.reason}"
+    return evolve(away, reason=reason, told=told, remedy=steps, topic=found.topic)
 
 
 def of_part_time_node(node: str, snapshot: Snapshot, now: float) -> Settled:
@@ -93,7 +110,7 @@ def _ways_without(
     node: str, stranded: list[PersistentVolumeClaim], failover_helps: bool, snapshot: Snapshot
 ) -> Iterator[Step]:
     """Its claims are listed only as what an absent node affects, so its steps include theirs."""
-    back = Step("bring it back: check its power, its network and its agent")
+    back = _BRING_BACK
     failover = Step("switch it off and run", edgek("node", "failover", node))
     if node in snapshot.presence.off:
         yield back
@@ -132,7 +149,7 @@ def excused(
 
     `hosts_of` returns the `awaited_hosts` of another object's verdict.
     """
-    absent = part_time.absent(snapshot)
+    absent = port_reports.switched_off(snapshot)
     if not absent or snapshot.presence.removed:
         return verdict
     if node := _own_node(obj):  # What fails on a host that is on is a problem, whatever its cause.
@@ -175,7 +192,7 @@ def undecided_s(obj: Object, snapshot: Snapshot, now: float) -> float:
 def overdue(obj: Object, reason: str, since_s: float, snapshot: Snapshot) -> Settled:
     """Return the verdict of an object whose decision is overdue."""
     node = home.home_of(obj, snapshot)
-    is_reported = node in snapshot.presence.away.keys() - part_time.absent(snapshot)
+    is_reported = node in snapshot.presence.away.keys() - port_reports.switched_off(snapshot)
     causes = (ObjectKey(Node.KIND, "", node),) if is_reported else ()
     remedy = way_on(obj, snapshot)
     return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=causes, topic=f"home {node}")

@@ -4,22 +4,25 @@ from __future__ import annotations
 
 import re
 import shlex
+from collections.abc import Mapping
 from typing import Any
 
 from edgek.api import levels
 from edgek.api.apps import EndpointSlice
 from edgek.api.cluster import Member
+from edgek.api.core import Service
 from edgek.api.kinds.node import PODS_REACH_PEERS, Node
-from edgek.api.meta import Condition, get_condition
+from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.steps import Command, Expanded, Step, Steps, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told, seconds_since
 from edgek.network.path_probe import FAULTS, LOSES_LARGE, NAT, NOT_RUN, OK, RETRYING, Path, Record
 from edgek.util.classes import evolve
-from edgek.util.humanize import first_few
+from edgek.util.humanize import ago, first_few
 
 _RESTART = "in agent.toml on both hosts, and restart their agents"
-_VPN = f"connect the hosts by a VPN, set node_ip to the host's address in the VPN {_RESTART}"
+VPN = f"connect the hosts by a VPN, set node_ip to the host's address in the VPN {_RESTART}"
 _UNFILTER = "turn off the check of source addresses for both hosts in the switch or the cloud"
 _PERMANENT = ", and add both to the hosts' network settings, since a boot undoes them"
 _PRIVATE = re.compile(r"(10|172\.(1[6-9]|2\d|3[01])|192\.168)\.")  # RFC 1918
@@ -67,6 +70,28 @@ def document(
     return {"state": state, "ageSeconds": age_s, "message": lines}
 
 
+def hosts_of(key: ObjectKey, snapshot: Snapshot) -> set[str]:
+    """Return the hosts whose paths concern a Node or a Service."""
+    found = snapshot.find(key)
+    if isinstance(found, Service) and len(snapshot.list(Node)) > 1:
+        endpoints = (it for each in owned_slices(found, snapshot) for it in each.endpoints)
+        return {endpoint.node_name for endpoint in endpoints if endpoint.node_name}
+    return {key.name} if isinstance(found, Node) else set()
+
+
+def lines(key: ObjectKey, hosts: set[str], me: str, results: Mapping[str, Any]) -> list[str]:
+    """Return the lines of `why`, from the `document` of each peer. Of the paths from a Service's
+    pods on this host to mere clients, only those that may be broken are named."""
+    found = []
+    for peer, path in results.items():
+        is_notable = key.kind == Node.KIND or path["state"] not in (OK, NOT_RUN)
+        if peer in hosts or (me in hosts and is_notable):
+            age_s = path["ageSeconds"]
+            age = "" if age_s is None else f" The last probe was {ago(age_s)} ago."
+            found += [path["message"][0] + age, *path["message"][1:]]
+    return found
+
+
 def faults_of(name: str, snapshot: Snapshot) -> dict[str, Path]:
     """Return the faults that a Node reports, by peer, as far as this release knows them."""
     failed, faults = _condition(name, PODS_REACH_PEERS, snapshot), {}
@@ -93,10 +118,10 @@ def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, S
         steps: Steps = (evolve(_lower_mtu(name, path.there, path), then=last),)
     elif path.state == NAT or (theirs.state == NAT if theirs else may_be_nat):
         now = f"Host {peer if path.state == NAT else name} seems to be behind NAT."
-        steps = Step(_VPN), Step(f"open edgek's ports {between}", condition="if there is no NAT")
+        steps = Step(VPN), Step(f"open edgek's ports {between}", condition="if there is no NAT")
     elif path.port:
         now = f"Their tunnel's packets (UDP {path.port}) do not arrive."
-        steps = Step(f"open UDP {path.port} {between}"), Step(_VPN, condition="if there is NAT")
+        steps = Step(f"open UDP {path.port} {between}"), Step(VPN, condition="if there is NAT")
     else:
         now = "Packets with the pods' addresses do not arrive, as when a switch filters them."
         steps = Step(f'set network_encryption = "wireguard" {_RESTART}'), Step(_UNFILTER)

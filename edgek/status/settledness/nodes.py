@@ -6,7 +6,7 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, get_condition
-from edgek.cluster.cache import part_time
+from edgek.cluster.cache import part_time, port_reports
 from edgek.cluster.cache.snapshot import Snapshot
 
 WINDOW_S = 1800.0
@@ -18,7 +18,8 @@ class Absences:
     """Counts each absence when it ends, because only then is it known whose it was. A node that is
     cut off sees all others as away, but it counts the absence as its own, as the others do.
     An absence that begins while either of the two hosts is joining does not count, nor does a
-    stall that membership expected, nor one that part-time hosts cause."""
+    stall that membership expected, nor one that part-time hosts cause. If probes have found the
+    cause of a host's absences, its verdict tells that instead."""
 
     def __init__(self, me: str, snapshot: Snapshot) -> None:
         self._me, self._snapshot = me, snapshot
@@ -42,6 +43,9 @@ class Absences:
                 returned.add(self._me)
         for name in returned - marked:
             key = ObjectKey(Node.KIND, "", name)
+            if any(report.is_confirmed for report in port_reports.about(name, self._snapshot)):
+                self._snapshot.history.forget(key, "away")
+                continue
             series = self._snapshot.history.series(key, "away", "NodeFlapping", WINDOW_S)
             series.what = "the host comes and goes: it lost contact with the cluster"
             series.remedy = (

@@ -353,6 +353,7 @@ async def serving(
     volumes=None,
     port=None,
     tags=None,
+    pod_paths=None,
     node="n1",
     level=trio.lowlevel.checkpoint,
     now=time.time,
@@ -371,7 +372,7 @@ async def serving(
             await nursery.start(cache.run, store)
             context = Context(
                 made, store, cache, pod_io, status, level, now, cluster=cluster, remote=remote,
-                volumes=volumes, port=port, tags=tags,
+                volumes=volumes, port=port, tags=tags, pod_paths=pod_paths,
             )  # fmt: skip
             server = await nursery.start(task.run, context)
             world = ApiServer(made, store, cache, pod_io, server, nursery)

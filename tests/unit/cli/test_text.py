@@ -322,6 +322,12 @@ def test_a_status_counts_the_members_that_gossip_has_not_heard_from():
     assert "1 of 3 members live, no other store to compare with" in page
 
 
+def test_a_status_calls_neither_a_suspect_nor_an_unknown_member_live():
+    states = {"a": "alive", "b": "suspect", "c": "unknown", "d": "restarting"}
+    cluster = {"gossip": {"counts": {"members": 4, "live": 4}}, "hosts": states, "replication": {}}
+    assert "Cluster:     2 of 4 members live, b is suspect" in lines(SAID | {"cluster": cluster})
+
+
 def test_a_status_calls_no_store_in_sync_that_it_cannot_reach():
     cluster = {
         "gossip": {"counts": {"members": 3, "live": 3}},

@@ -13,13 +13,15 @@ const LINKS = {
   suspect: ["warn", "no recent answer"],
   restarting: ["warn", "its agent restarts"],
   adrift: ["bad", "receives no objects"],
+  unknown: ["warn", "not heard from yet"],
   unheard: ["bad", "not heard from yet"],
   dead: ["bad", "no answer"],
   left: ["muted", "it has left"],
 };
 const cores = (n) => `${+n.toFixed(2)}`;
 
-const absence = (node) => (node.metadata.labels?.["edgek.dev/part-time"] === "true" ? "Off" : "Unreachable");
+const isPartTime = (node) => node.metadata.labels?.["edgek.dev/part-time"] === "true";
+const absence = (node) => (isPartTime(node) && !condition(node, "HostIsOn") ? "Off" : "Unreachable");
 
 /** A host's Ready condition in a word. */
 export const hostState = (node) => ({ True: "Ready", Unknown: absence(node) })[condition(node, "Ready")?.status] ?? "Not ready";
