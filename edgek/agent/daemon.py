@@ -52,6 +52,8 @@ from edgek.cluster.security import clone_detection, identity, wirekey
 from edgek.cluster.security.nodekey import Identity
 from edgek.cluster.security.trust import Trust, choose_address, chosen_network
 from edgek.cluster.store.disk.lmdb import LmdbStore, open_store
+from edgek.cluster.turns.task import Turns
+from edgek.cluster.turns.wire import PROTOCOL as TURNS
 from edgek.config import Config, Encryption
 from edgek.controllers.ipam.delegation import MemberSelf, PendingAllocations
 from edgek.controllers.ipam.grant import MemberAdmission
@@ -301,11 +303,13 @@ class _Agent:
         self.report = Report(store, cache, health, config.witness, cluster=cluster, fencing=leases)
         if config.network and not config.witness:
             await correct_stale_statuses(cache.snapshot, store, config.node_name, plugged())
-        self.context = self._make_context(store, admin)
+        turns = Turns(store, membership, peers.open, infra)
+        self.context = self._make_context(store, admin, turns)
         api = await infra.start(server.run, self.context)
         handlers: dict[str, Handler] = {
             SYNC: cluster.serve_sync,
             FENCE: leases.serve,
+            TURNS: lambda stream, peer: turns.serve(stream, peer.name),
             HTTP: lambda stream, peer: api.attend(stream, Client(node=peer.name)),
         }
         if not config.witness:
@@ -342,7 +346,7 @@ class _Agent:
         peers.dialer.listen_removed(self.membership.hear_removed)
         return peers
 
-    def _make_context(self, store: LmdbStore, admin: ClusterAdmin) -> Context:
+    def _make_context(self, store: LmdbStore, admin: ClusterAdmin, turns: Turns) -> Context:
         """Gather what the handlers of the API use."""
         context = Context(
             self.config,
@@ -356,6 +360,7 @@ class _Agent:
             replicas=lambda: self.report.pods.storage.replicas.built if self.report.pods else None,
             port_obstacle=lambda pod: it.foresee(pod) if (it := self.report.dataplane) else "",
             port=Port(self.trust, self.health, self._api_addresses),
+            turns=turns,
         )
         if not self.config.witness:
             context = evolve(

@@ -16,7 +16,7 @@ from attrs import evolve
 from edgek.cluster.store.authors import WRITER
 from edgek.controllers.access.principal import AUTHENTICATED, PRINCIPAL_HEADER
 from edgek.errors import EdgekError, Forbidden
-from edgek.server import audit, routes, statuses
+from edgek.server import audit, edits, routes, statuses
 from edgek.server.context import Context, kind_of
 from edgek.server.http.messages import Answer, Handler, Reply, Request
 from edgek.server.http.negotiate import APPLY, media_type
@@ -96,7 +96,7 @@ async def dispatch(context: Context, route: Route, request: Request) -> Answer:
 
         context = endpoints.context_for(context, route)
     verb = _converting(route.converted) if route.converted else _verb(route, request)
-    return await _with_duplicate_keys(verb, context, route, request)
+    return await _with_duplicate_keys(partial(edits.serve, verb), context, route, request)
 
 
 _LOCALHOST = re.compile(r"(?:localhost|127\.0\.0\.1|\[::1\])(?::\d+)?")

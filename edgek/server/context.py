@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Protocol
 
 import trio
@@ -17,8 +18,9 @@ from edgek.api.registry import KINDS, Kind
 from edgek.cluster.cache import port_reports
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.node_liveness import present_node, present_pod
-from edgek.cluster.store.api import Document, Revision, Store, Write
+from edgek.cluster.store.api import Document, Revision, Store, Write, Written
 from edgek.config import Config
+from edgek.controllers.admission import gate
 from edgek.controllers.admission.batch import Batch
 from edgek.errors import BadRequest, NotFound, UnknownRoute
 from edgek.server.http.messages import Request
@@ -30,6 +32,7 @@ from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
     from edgek.cluster.security.authority import Authority
+    from edgek.cluster.turns.task import Turn, Turns
     from edgek.controllers.access.authorizer import Rights
     from edgek.images.store import ImageStore
     from edgek.images.tags.checks import Checker
@@ -91,6 +94,8 @@ class Context:
     port_obstacle: Callable[[Pod], str] = lambda _: ""  # why a new pod would wait on this node
     port: Port | None = None  # None if this agent has no TLS port
     rights: Rights | None = None  # of this request's client; None for the socket and for members
+    turns: Turns | None = None
+    turn: Turn | None = None  # of this request, if it may write
 
     def may(self, verb: str, key: ObjectKey) -> bool:
         """Whether the client has this permission. An empty name stands for every object."""
@@ -230,5 +235,21 @@ async def caught_up(context: Context) -> None:
 async def commit(context: Context, writes: Sequence[Write]) -> None:
     """Commit the writes, and wait until the cache shows them."""
     if writes:
-        await context.store.commit(writes)
+        await commit_edit(context, writes)
         await context.cache.wait_revision(context.store.revision())
+
+
+async def commit_edit(context: Context, writes: Sequence[Write]) -> Sequence[Written]:
+    """Like `store.commit`, once it is this request's turn (`edits.py`)."""
+    async with _in_turn(context, writes):
+        return await context.store.commit(writes)
+
+
+async def commit_admitted(context: Context, writes: Sequence[Write]) -> Sequence[Written]:
+    """Like `commit_edit`, for writes that quotas count. Raises OverLimit."""
+    async with _in_turn(context, writes):
+        return await gate.commit(context.store, context.cache, writes)
+
+
+def _in_turn(context: Context, writes: Sequence[Write]) -> AbstractAsyncContextManager[None]:
+    return nullcontext() if context.turn is None else context.turn.taken(writes)

@@ -10,9 +10,11 @@ from typing import Any
 import click
 
 from edgek.cli import options
+from edgek.cli.console import Terminal
 from edgek.cli.output import difference
 from edgek.cli.output import formats as output
 from edgek.client import kinds, targets
+from edgek.client.console import require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -42,6 +44,7 @@ edgek conflicts --dismiss deploy/web
     metavar="N",
     help="Which of several lost values, as listed.",
 )
+@click.option("-y", "--yes", is_flag=True, help="Restore it although later edits are undone.")
 @click.option(
     "-o", "--output", "form", type=click.Choice(["json"]), help="Print the values in full."
 )
@@ -52,6 +55,7 @@ def conflicts(
     dismiss: str,
     register: str,
     number: int,
+    yes: bool,
     form: str | None,
     watch: bool,
     namespace: str,
@@ -60,17 +64,18 @@ def conflicts(
 
     If two hosts change the same part of an object without seeing each other's change, for example
     during a network partition, one value wins. This command shows how the values that lost differ:
-    "-" marks what is in effect, and "+" what was lost.
+    "-" marks what is in effect, and "+" what was lost. A person's edit stays listed until it is
+    restored, made again or dismissed, or its object is deleted.
     """
     if about and dismiss:
         raise Failure("--restore and --dismiss exclude each other", "give one of them")
     client = Client()
     response = client.get(PATH)
     if dismiss:
-        _dismiss(client, _rows(response), dismiss, register, namespace)
+        _dismiss(client, response, dismiss, register, namespace)
         return
     if about:
-        _restore(client, _rows(response), about, register, number, namespace)
+        _restore(client, _rows(response), about, register, number, namespace, yes=yes)
         return
     _show(response, form)
     if watch:
@@ -94,6 +99,11 @@ def _show(response: dict[str, Any], form: str | None) -> None:
         return
     for row in _rows(response):
         output.write("".join(f"{line}\n" for line in _lines(row)))
+    dropped = response.get("dropped", ())  # An agent of 2026.12.6 does not say.
+    for row in dropped:
+        where = f" -n {row['namespace']}" if row["namespace"] else ""
+        about = f"{row['kind'].lower()}/{row['name']}{where}"
+        output.write(f"{about}  earlier lost edits that could not be kept: {row['count']}\n")
     for row in response["aside"]:
         where = f" -n {row['namespace']}" if row["namespace"] else ""
         output.write(
@@ -111,7 +121,7 @@ def _show(response: dict[str, Any], form: str | None) -> None:
         output.write(f"to restore a lost value: {restoring(response['items'][0])}\n")
     if response.get("deleted"):
         output.write(f"to get back the edit of a deleted object, {CREATE_AGAIN}\n")
-    if not _rows(response) and not response["aside"] and not homeless:
+    if not (_rows(response) or response["aside"] or homeless or dropped):
         output.write("no conflicts\n")
 
 
@@ -135,7 +145,8 @@ def _lines(row: dict[str, Any]) -> Iterator[str]:
     yield f"{row['kind'].lower()}/{row['name']}{where}  {row['register']}"
     yield f"  {'deleted' if is_deleted else 'kept':7} by {kept['node']} at {kept['time']}"
     for number, lost in enumerate(row["lost"], 1):
-        yield f"  lost {number}  by {lost['node']} at {lost['time']}"
+        since = " (the object was edited since)" if lost.get("editedSince") else ""
+        yield f"  lost {number}  by {lost['node']} at {lost['time']}{since}"
         found = list(difference.lines(kept["value"], lost["value"], hide_values=is_secret))
         yield from (f"    {line}" for line in found[:LINES_MAX])
         if is_secret and is_deleted:
@@ -146,14 +157,13 @@ def _lines(row: dict[str, Any]) -> Iterator[str]:
             yield "    to see the values in full: edgek conflicts -o json"
 
 
+def _about(target: targets.Target, rows: list[Any], namespace: str) -> list[Any]:
+    key = target.kind.name, namespace if target.kind.namespaced else "", target.name
+    return [row for row in rows if (row["kind"], row["namespace"], row["name"]) == key]
+
+
 def _rows_of(target: targets.Target, rows: list[Any], register: str, namespace: str) -> list[Any]:
-    where = namespace if target.kind.namespaced else ""
-    mine = [
-        row
-        for row in rows
-        if (row["kind"], row["namespace"], row["name"]) == (target.kind.name, where, target.name)
-        and register in ("", row["register"])
-    ]
+    mine = [row for row in _about(target, rows, namespace) if register in ("", row["register"])]
     if not mine:
         raise Failure(f"{target} has no such conflict", "edgek conflicts lists them")
     return mine
@@ -161,14 +171,24 @@ def _rows_of(target: targets.Target, rows: list[Any], register: str, namespace: 
 
 def _post(client: Client, row: dict[str, Any], version: dict[str, Any]) -> None:
     body = {k: row[k] for k in ("kind", "namespace", "name", "register", "uid") if k in row}
+    if version.get("editedSince"):
+        body["replaces"] = row["kept"]["id"]
     client.post(PATH, body | {"id": version["id"]})
 
 
-def _dismiss(client: Client, rows: list[Any], about: str, register: str, namespace: str) -> None:
-    target = targets.one([about])
+def _dismiss(
+    client: Client, response: dict[str, Any], about: str, register: str, namespace: str
+) -> None:
+    target, rows = targets.one([about]), _rows(response)
+    dropped = [] if register else _about(target, response.get("dropped", []), namespace)
+    for row in dropped:
+        client.post(PATH, {k: row[k] for k in ("kind", "namespace", "name")} | {"dropped": True})
+        output.write(f"{target}: the lost edits that could not be kept are dismissed\n")
+    if dropped and not _about(target, rows, namespace):
+        return
     mine = _rows_of(target, rows, register, namespace)
     edits = [row for row in mine if any(lost.get("byPerson") for lost in row["lost"])]
-    if not edits:
+    if not edits and not dropped:
         raise Failure(f"{target} has no lost edit to dismiss", "edgek status warns of those")
     for row in edits:
         _post(client, row, row["lost"][0] if "uid" in row else row["kept"])
@@ -176,7 +196,14 @@ def _dismiss(client: Client, rows: list[Any], about: str, register: str, namespa
 
 
 def _restore(
-    client: Client, rows: list[Any], about: str, register: str, number: int, namespace: str
+    client: Client,
+    rows: list[Any],
+    about: str,
+    register: str,
+    number: int,
+    namespace: str,
+    *,
+    yes: bool,
 ) -> None:
     target = targets.one([about])
     mine = [row for row in _rows_of(target, rows, register, namespace) if "uid" not in row]
@@ -188,5 +215,22 @@ def _restore(
     lost = mine[0]["lost"]
     if number > len(lost):
         raise Failure(f"{target} {mine[0]['register']} has {len(lost)} lost values, not {number}")
-    _post(client, mine[0], lost[number - 1])
-    output.write(f"{target} {mine[0]['register']} restored\n")
+    row, version = mine[0], lost[number - 1]
+    if version.get("editedSince"):
+        console = Terminal()
+        say_lines(console, _undoing(target, row, version))
+        require_consent(console, "Restore it?", yes=yes)
+    _post(client, row, version)
+    output.write(f"{target} {row['register']} restored\n")
+
+
+def _undoing(target: targets.Target, row: dict[str, Any], lost: dict[str, Any]) -> Iterator[str]:
+    """The whole difference, since the person must agree to all of it."""
+    kept, is_secret = row["kept"], row["kind"] == "Secret"
+    yield f"{target} was edited since, last by {kept['node']} at {kept['time']}."
+    yield f'The restore changes its {row["register"]}: "-" is undone, and "+" comes back.'
+    for line in difference.lines(kept["value"], lost["value"], hide_values=is_secret):
+        yield f"    {line}"
+    if lost["value"] is None:
+        yield "    + (removed)"
+    yield "What it replaces is then listed as a lost edit."

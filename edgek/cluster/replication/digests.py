@@ -1,8 +1,9 @@
 """Hashes what two stores must have in common if their logs are equal. This module is pure.
 
 That is each visible object's incarnation, generation and values with their stamps. Everything else
-may differ: statuses wait in memory, each node drops tombstones and clock-skew flags by itself, and
-parked records are not shown. Secrets are hashed as plaintext, whatever key seals them on disk.
+may differ: statuses wait in memory, each node drops tombstones and clock-skew flags by itself,
+parked records are not shown, and a member of 2026.12.6 does not store lost edits.
+Secrets are hashed as plaintext, whatever key seals them on disk.
 Events are not replicated, so they are not compared.
 """
 
@@ -15,7 +16,7 @@ from typing import Any
 import orjson
 
 from edgek.cluster.replication.log import Position
-from edgek.cluster.replication.registers import decode_record
+from edgek.cluster.replication.registers import LOST, decode_record
 from edgek.cluster.replication.wire import HASH_BYTES
 
 
@@ -28,7 +29,7 @@ def of_record(body: bytes) -> str:
     registers = {
         name: [(value, *stamp) for value, stamp in register.versions()]
         for name, register in record.registers.items()
-        if name != "status"
+        if name not in ("status", LOST)
     }
     return _hash((record.uid, record.born, record.generation, registers))
 

@@ -9,11 +9,12 @@ removal) and a stamp, which is the HLC timestamp and dot of the write that set i
 one write share one stamp. `replaced` is the causal context: the highest dot that the register has
 seen from each *other* origin. Earlier dots of the value's own origin are implied, because an origin
 writes sequentially. `losers` are concurrent values that `merge.py` ranked lower. A later write
-replaces them all.
+replaces them all, and moves people's edits among them to the register LOST (`store/lost_edits.py`).
 
 The encoding is JSON with a shared table of stamps: {"uid", "n", "born", "gen": {origin: count},
 "marks": [[wall_ms, counter, node, epoch, seq]], "regs": {name: [value, stamp index, replaced?,
-losers?]}}. A log entry may end in "whole": true, which older versions of edgek ignore.
+losers?]}}. A log entry may end in "whole": true, which older versions of edgek ignore. The row of
+LOST stands beside "regs", under "lost", so that 2026.12.6 ignores it too.
 
 Source: dotted version vector sets (Almeida, Baquero, Gonçalves, Preguiça 2014), riak_dt.
 """
@@ -31,6 +32,8 @@ from edgek.util.classes import frozen
 Vector = Mapping[str, int]  # origin ("node.epoch") -> highest seq
 NOTHING: Vector = {}
 SUSPECTS = b'"suspects":'  # appears in every encoded record that has flags
+LOST = "lost"
+HAS_LOST = b'"lost":[{'  # appears in every encoded record that has that register
 _UID, _WHOLE = b'{"uid":"', b',"whole":true}'
 
 
@@ -122,11 +125,12 @@ State = Record | Tombstone
 
 @frozen
 class Conflict:
-    """A user's value that lost to a concurrent one. It is kept until the next write."""
+    """A user's value that lost to a concurrent one, and the value that is in effect."""
 
     register: str
     kept: Version
     lost: Version
+    is_earlier: bool = False  # The register has been written since the value lost.
 
 
 USER_REGISTERS = ("spec", "scale", "labels/", "annotations/")  # users are shown their conflicts
@@ -229,6 +233,8 @@ def encode(state: State) -> bytes:
         "marks": [(*m,) for m in index],
         "regs": regs,
     }
+    if LOST in regs:
+        doc[LOST] = regs.pop(LOST)
     if state.suspects:
         doc["suspects"] = [tuple(m) for m in sorted(state.suspects)]
     return _fitted(doc)
@@ -264,6 +270,8 @@ def decode(data: bytes | memoryview) -> State:
         return Tombstone(doc["uid"], doc["n"], dead, doc["at"], *vectors)
     stamps = [WriteStamp._make(m) for m in doc["marks"]]
     regs: dict[str, Register] = {}
+    if LOST in doc:
+        doc["regs"][LOST] = doc[LOST]
     for name, row in doc["regs"].items():
         if len(row) == 2:
             regs[name] = Register(row[0], stamps[row[1]])

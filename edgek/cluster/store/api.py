@@ -172,11 +172,22 @@ class PutEvent:
 @frozen
 class Restore:
     """Writes again either value of a conflict (`replica.conflicts`), identified by its register
-    and stamp. Raises NotFound if the register no longer has that value."""
+    and stamp. The value in effect dismisses the others. Raises NotFound if there is no such value.
+
+    If the register was written since the value lost, it raises Conflict unless `replaces` is the
+    stamp of the value in effect, which then becomes a lost edit."""
 
     key: ObjectKey
     register: str
     stamp: WriteStamp
+    replaces: WriteStamp | None = None
+
+
+@frozen
+class DismissDropped:
+    """Ends the count of the object's lost edits that exceeded the limits (`lost_edits.py`)."""
+
+    key: ObjectKey
 
 
 @frozen
@@ -191,7 +202,8 @@ class DismissEdit:
 Write = Create | Replace | Apply | PutStatus | Scale | Bind | Allocate | Delete | PutEvent | Restore
 
 
-AnyWrite = Write | DismissEdit | ForeignWrite  # what others wrote: replication/foreign.py
+Dismissal = DismissEdit | DismissDropped
+AnyWrite = Write | Dismissal | ForeignWrite  # what others wrote: replication/foreign.py
 
 
 @frozen
@@ -291,7 +303,7 @@ class Store(Protocol):
         """The write that gave an object its content, or NO_STAMP if the object is not stored."""
         ...
 
-    def commit(self, writes: Sequence[Write | DismissEdit]) -> Awaitable[Sequence[Written]]:
+    def commit(self, writes: Sequence[Write | Dismissal]) -> Awaitable[Sequence[Written]]:
         """All or nothing, one transaction, synced before it returns if any write is durable.
         Raises the first write's error (`.index` names which); then nothing was applied.
         Raises TooManyRequests when the writer's queue is at its limit,

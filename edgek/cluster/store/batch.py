@@ -11,7 +11,7 @@ an encoding error fails only the commit that caused it.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from hashlib import sha1
 from typing import Any, NamedTuple, Protocol
 
@@ -19,8 +19,9 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.creations import CREATED, created, witnessed
 from edgek.cluster.replication.hlc import ZERO, Hlc, Stamp
 from edgek.cluster.replication.log import Position
-from edgek.cluster.replication.merge import merge, prune
+from edgek.cluster.replication.merge import join, merge, prune
 from edgek.cluster.replication.registers import (
+    LOST,
     Record,
     Register,
     State,
@@ -31,10 +32,13 @@ from edgek.cluster.replication.registers import (
     replaced_stamp,
     write,
 )
+from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import Document, Event, EventType, Revision, Written
 from edgek.cluster.store.authors import EDITED, author_of, edit_marks, is_person, register_for
+from edgek.cluster.store.deleted_edits import Row, made_again
 from edgek.cluster.store.documents import Shape, is_user_object, materialise, shape_of, timestamp
 from edgek.cluster.store.layout import encode_key
+from edgek.cluster.store.lost_edits import LostEdit
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.util.classes import define, evolve, field, frozen
 
@@ -148,6 +152,14 @@ class View(Protocol):
 
     def flagged(self) -> Iterator[bytes]:
         """Keys of stored objects that have a clock-skew flag. It scans all records."""
+        ...
+
+    def deleted_edits(self, key: ObjectKey) -> Iterator[Row]:
+        """The edits that lost to earlier deletions of that name."""
+        ...
+
+    def common_level(self) -> int:
+        """The highest feature level that every member has."""
         ...
 
     def ring(self) -> Mapping[ObjectKey, None]:
@@ -282,10 +294,16 @@ class Batch:
         durable: bool = True,
         raise_generation: bool = False,
         above: Stamp = ZERO,
+        keeps_losers: bool = True,
     ) -> Written:
         """Write those registers with a stamp later than `above`. Empty `values` change nothing."""
         if not values:
             return Written(Revision(self.origin.prefix | old.revision), old.doc, changed=False)
+        if keeps_losers and LOST not in values and lost_edits.is_concerned(old.record, values):
+            values = {**values, **self.lost_edits_after(key, old, values)}
+        if durable and "status" not in values:
+            for row in self.earlier_edits(key, old.record):
+                self.dismiss(key, row.deletion.uid, made_again(row, old.record))
         if durable and (by := register_for(self.writer, key.kind, old.record, values)):
             values = {**values, by: None, **edit_marks(self.writer, values)}
         stamp = self.next_stamp(durable, max(above, replaced_stamp(old.record, values)))
@@ -293,6 +311,21 @@ class Batch:
         if durable and _completes_deletion(record, values, self.now):
             return self.delete(key, old, record, stamp)
         return self._stage(key, encode_key(key), old, record, delta, stamp)
+
+    def lost_edits_after(
+        self, key: ObjectKey, old: Live, values: Mapping[str, Any], *undone: LostEdit
+    ) -> dict[str, Any]:
+        """The register LOST if a write of `values` changes it. It also keeps the `undone` edits."""
+        record = old.record
+        new = [*lost_edits.erased_by(record, values), *undone]
+        is_shown = is_user_object(key.kind, record.value("spec"))
+        if new and not (is_shown and self.view.common_level() >= lost_edits.LEVEL):
+            new = []
+        ending = lost_edits.fulfilled_by(record, values)
+        if not new and not ending:
+            return {}
+        kept = lost_edits.of(record).without(ending).adding(new, self.origin.node)
+        return {LOST: kept.as_value()}
 
     def delete(
         self, key: ObjectKey, old: Live, last: Record, stamp: WriteStamp | None = None
@@ -320,6 +353,22 @@ class Batch:
             Change(event, key_bytes, self.revision, old, None, encode(last), tombstone, seq)
         )
         return Written(revision, doc, deleted=True)
+
+    def earlier_edits(self, key: ObjectKey, record: Record) -> Iterable[Row]:
+        """The edits that lost to the deletions of the record's earlier incarnations."""
+        has_earlier = record.n > 0 and is_user_object(key.kind, record.value("spec"))
+        return self.view.deleted_edits(key) if has_earlier else ()
+
+    def dismiss(self, key: ObjectKey, uid: str, stamps: Collection[WriteStamp]) -> None:
+        """Give up those edits of a deleted incarnation, and all earlier ones of their hosts."""
+        dead = self.tombstone(uid)
+        if dead is None or not stamps:
+            return
+        for stamp in stamps:
+            dead = evolve(dead, dismissed=join(dead.dismissed, {stamp.origin: stamp.seq}))
+        self.note(encode_key(key), dead)
+        self.revision += 1
+        self.put_tombstone(encode_key(key), dead.uid, dead.n, encode(dead))
 
     def note(self, key_bytes: bytes, delta: State) -> None:
         """Add an entry to this node's log that changes no document."""

@@ -35,6 +35,7 @@ from edgek.cluster.replication.log import Position
 from edgek.cluster.replication.registers import SUSPECTS, Record, Tombstone, decode, decode_record
 from edgek.cluster.store import layout, rows
 from edgek.cluster.store.batch import Batch, Live, Origin, merged_tombstone
+from edgek.cluster.store.deleted_edits import Row, undismissed
 from edgek.cluster.store.documents import materialise
 from edgek.cluster.store.group import Group, Pending, Request, note_pending
 from edgek.cluster.store.history import (
@@ -351,6 +352,18 @@ class _GroupView:
         for key_bytes, data in self.reader.range(layout.RECORDS, b"", b"\xff" * 8):
             if SUSPECTS in data:
                 yield key_bytes
+
+    def deleted_edits(self, key: ObjectKey) -> Iterator[Row]:
+        return undismissed(self.reader, key)
+
+    def common_level(self) -> int:
+        found = [levels.LEVEL]
+        for _, data in self.reader.range(layout.RECORDS, *layout.kind_range("Member")):
+            member = decode_record(layout.decode_record_value(data)[2])
+            if member.value("deletion") is None:
+                text = member.value(f"annotations/{levels.ANNOTATION}") or ""
+                found.append(levels.advertised({levels.ANNOTATION: text}))
+        return min(found)
 
     def ring(self) -> Mapping[ObjectKey, None]:
         return self.core.ring if self.group.ring is None else self.group.ring

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, cast
 
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cluster.replication.registers import Record
+from edgek.cluster.replication.registers import LOST, Record
 from edgek.cluster.store.api import MANAGERS, Document
 from edgek.util.classes import field, frozen
 
@@ -225,7 +225,7 @@ def materialise(key: ObjectKey, record: Record, resource_version: int) -> dict[s
     overlays: list[tuple[str, Any]] = []
     for name, register in record.registers.items():
         value = register[0]
-        if value is None:
+        if value is None or name == LOST:
             continue
         if name == "spec":
             doc.update(value)

@@ -29,6 +29,7 @@ from edgek.cluster.replication.hlc import ZERO
 from edgek.cluster.replication.merge import covers, merge
 from edgek.cluster.replication.orphaned_writes import overtaken
 from edgek.cluster.replication.registers import (
+    LOST,
     NO_STAMP,
     Record,
     Register,
@@ -41,6 +42,7 @@ from edgek.cluster.replication.registers import (
     encode_whole,
     seen,
 )
+from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import Event, EventType, Revision
 from edgek.cluster.store.authors import author_of, is_by_person
 from edgek.cluster.store.batch import Batch, Change, Live, held, is_due
@@ -112,6 +114,9 @@ def _note_lost_edits(batch: Batch, key: ObjectKey, record: Record, known: Vector
         if edits:
             first, *others = edits
             lost[name] = Register(first.value, first.stamp, register.replaced, tuple(others))
+    earlier = record.registers.get(LOST)
+    if earlier is not None and not all(covers(known, stamp) for _, stamp in earlier.versions()):
+        lost[LOST] = lost_edits.without_values(earlier) if key.kind == "Secret" else earlier
     if lost:
         batch.deleted_edits.append((key, evolve(record, registers=lost)))
         batch.merged = True

@@ -1,8 +1,9 @@
 """Implements the writes of `store/api.py` as pure functions over a view of the stored state.
 
 It covers Create, Replace, Apply, PutStatus, Scale, Bind, Allocate, Delete and PutEvent. `adopt.py`
-plans writes from other nodes. Each write stages its changes in a `Batch` and sees what earlier
-writes staged. A write stamps only the registers whose values change.
+plans writes from other nodes, and `restoring.py` those about lost edits. Each write stages its
+changes in a `Batch` and sees what earlier writes staged. A write stamps only the registers whose
+values change.
 """
 
 from __future__ import annotations
@@ -22,8 +23,7 @@ from edgek.cluster.replication.foreign import (
     Repeat,
     ShowStatus,
 )
-from edgek.cluster.replication.merge import join
-from edgek.cluster.replication.registers import Record, encode
+from edgek.cluster.replication.registers import Record
 from edgek.cluster.store.adopt import (
     absorb,
     adopt,
@@ -42,13 +42,13 @@ from edgek.cluster.store.api import (
     Bind,
     Create,
     Delete,
+    DismissDropped,
     DismissEdit,
     Document,
     PutEvent,
     PutStatus,
     Replace,
     Restore,
-    Revision,
     Scale,
     Written,
 )
@@ -67,8 +67,8 @@ from edgek.cluster.store.documents import (
 )
 from edgek.cluster.store.layout import encode_key
 from edgek.cluster.store.reopen import reopen
-from edgek.errors import AlreadyExists, BadRequest, Conflict, EdgekError, NotFound
-from edgek.util.classes import evolve
+from edgek.cluster.store.restoring import dismiss_dropped, dismiss_edit, restore
+from edgek.errors import AlreadyExists, BadRequest, Conflict, EdgekError
 
 _ABSENT = object()  # the value of a key that a mapping does not have
 
@@ -117,8 +117,16 @@ def _with_uids(batch: Batch, value: Any, referents: Mapping[str, ObjectKey]) -> 
 
 
 def _replace(batch: Batch, w: Replace) -> Written:
-    shape = shape_for(w.key)
     old = batch.existing("replace", w.key, w.uid, w.expected)
+    values, raises = replaced_values(w, old)
+    _track_owners(batch, w, old, values)
+    durable = not shape_for(w.key).volatile
+    return batch.update(w.key, old, values, durable=durable, raise_generation=raises)
+
+
+def replaced_values(w: Replace, old: Live) -> tuple[dict[str, Any], bool]:
+    """The registers that the write changes, and whether the generation increases."""
+    shape = shape_for(w.key)
     now_is = _stored(old, shape)
     had_read = now_is if w.base is None or w.base is old.doc else split(w.base, shape)
     wants = split(w.doc, shape)
@@ -142,20 +150,18 @@ def _replace(batch: Batch, w: Replace) -> Written:
         dict.fromkeys(now_is.finalizers, True),
     )
     values.update(_reallocated(old, shape, w.doc, w.base or old.doc))
-    _track_owners(batch, w, old, values)
-    return batch.update(w.key, old, values, durable=not shape.volatile, raise_generation=raises)
+    return values, raises
 
 
 def _apply(batch: Batch, w: Apply) -> Written:
     shape = shape_for(w.key)
     key_bytes = encode_key(w.key)
     old = batch.live(w.key, key_bytes)
-    parts = split(w.doc, shape)
-    records = {f"annotations/{name}": text for name, text in w.records.items()}
     if old is None:
         if w.expected is not None:
             raise Conflict(f"apply {w.key}: it was deleted since it was read")
-        values = _values(parts, status=False) | records
+        parts = split(w.doc, shape)
+        values = _values(parts, status=False) | _records(w)
         if applied := _applied(parts):
             values["applied"] = applied
         written = batch.create(w.key, key_bytes, shape, values)
@@ -163,7 +169,16 @@ def _apply(batch: Batch, w: Apply) -> Written:
             batch.touch_ring(w.key)
         return written
     batch.check(old, "apply", w.key, None, w.expected)
-    values = {}
+    values, raises = applied_values(w, old)
+    _track_owners(batch, w, old, values)
+    return batch.update(w.key, old, values, durable=not shape.volatile, raise_generation=raises)
+
+
+def applied_values(w: Apply, old: Live) -> tuple[dict[str, Any], bool]:
+    """The registers that the write changes, and whether the generation increases."""
+    shape = shape_for(w.key)
+    parts = split(w.doc, shape)
+    values: dict[str, Any] = {}
     raises = _apply_payload(values, parts, old.record)
     if parts.scale is not None and parts.scale != old.record.value("scale"):
         values["scale"] = parts.scale
@@ -183,14 +198,17 @@ def _apply(batch: Batch, w: Apply) -> Written:
     applied = _applied(parts)
     if applied != before:
         values["applied"] = applied
-    values.update(records)
+    values.update(_records(w))
     values.update(_reallocated(old, shape, w.doc))
-    _track_owners(batch, w, old, values)
-    return batch.update(w.key, old, values, durable=not shape.volatile, raise_generation=raises)
+    return values, raises
+
+
+def _records(w: Apply) -> dict[str, str]:
+    return {f"annotations/{name}": text for name, text in w.records.items()}
 
 
 def _track_owners(
-    batch: Batch, w: Replace | Apply | Scale | Restore, old: Live, values: dict[str, Any]
+    batch: Batch, w: Replace | Apply | Scale, old: Live, values: dict[str, Any]
 ) -> None:
     """Add the change of ownership to the registers that a write sets."""
     if getattr(w, "managed_fields", None) is not None or (values and has_managers(old.record)):
@@ -284,6 +302,8 @@ def _delete(batch: Batch, w: Delete) -> Written:
     if shape.volatile:
         return batch.delete(w.key, old, old.record)
     record = old.record
+    for row in batch.earlier_edits(w.key, record):
+        batch.dismiss(w.key, row.deletion.uid, [version.stamp for _, version in row.edits])
     values: dict[str, Any] = {
         f"finalizers/{f}": True for f in w.add_finalizers if record.value(f"finalizers/{f}") is None
     }
@@ -321,34 +341,6 @@ def _put_event(batch: Batch, w: PutEvent) -> Written:
     return written
 
 
-def _restore(batch: Batch, w: Restore) -> Written:
-    old = batch.existing("restore", w.key, None, None)
-    register = old.record.registers.get(w.register)
-    if register is not None and register.losers and register.stamp == w.stamp:
-        return batch.update(w.key, old, {w.register: register.value})
-    lost = [v for v in register.losers if v.stamp == w.stamp] if register is not None else []
-    if not lost:
-        raise NotFound(
-            f"restore {w.key}: {w.register} has no such value",
-            hint="the field has been written again; run `edgek conflicts` for the current list",
-        )
-    raises = w.register in ("spec", "scale")
-    values = {w.register: lost[0].value}
-    _track_owners(batch, w, old, values)
-    return batch.update(w.key, old, values, raise_generation=raises)
-
-
-def _dismiss_edit(batch: Batch, w: DismissEdit) -> Written:
-    key_bytes, dead = encode_key(w.key), batch.tombstone(w.uid)
-    if dead is None or batch.uid(w.key, dead.n) != w.uid:
-        raise NotFound(f"dismiss the edit of {w.key}: no such deletion is known")
-    dead = evolve(dead, dismissed=join(dead.dismissed, {w.stamp.origin: w.stamp.seq}))
-    batch.note(key_bytes, dead)
-    batch.revision += 1
-    batch.put_tombstone(key_bytes, dead.uid, dead.n, encode(dead))
-    return Written(Revision(batch.origin.prefix | batch.revision), {})
-
-
 _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Create: _create,
     Replace: _replace,
@@ -359,8 +351,9 @@ _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Allocate: _allocate,
     Delete: _delete,
     PutEvent: _put_event,
-    Restore: _restore,
-    DismissEdit: _dismiss_edit,
+    Restore: restore,
+    DismissEdit: dismiss_edit,
+    DismissDropped: dismiss_dropped,
     Adopt: adopt,
     Absorb: absorb,
     Purge: purge,

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.replication import log
@@ -24,18 +23,17 @@ from edgek.cluster.replication.foreign import (
     SnapshotItem,
 )
 from edgek.cluster.replication.log import NOWHERE, Position
-from edgek.cluster.replication.registers import Conflict, Record, conflicts, decode_record
-from edgek.cluster.store import adopt, layout
-from edgek.cluster.store.api import Document
-from edgek.cluster.store.batch import Live
-from edgek.cluster.store.core import Core
+from edgek.cluster.replication.registers import HAS_LOST, Conflict, Record, decode_record
+from edgek.cluster.store import adopt, edit_stamps, layout, lost_edits
+from edgek.cluster.store.api import Create, Document, Restore, Write
+from edgek.cluster.store.batch import Live, shape_for
+from edgek.cluster.store.core import Core, decode_live
+from edgek.cluster.store.deleted_edits import DeletedEdit, outstanding
 from edgek.cluster.store.documents import is_user_object, shape_of
+from edgek.cluster.store.edit_stamps import EditStamps
 from edgek.cluster.store.group import Group
 from edgek.cluster.store.history import Meta
 from edgek.cluster.store.layout import Reader
-
-if TYPE_CHECKING:
-    from edgek.cluster.store.deleted_edits import DeletedEdit
 
 PENDING_STATUSES_MAX = 65_536  # objects whose status lives in memory; about 1 kB each, shared
 # In the order in which a state moves, so that one that moves during a snapshot is not missed.
@@ -184,24 +182,27 @@ class ReplicaSide:
         """The conflicts of that object that users are shown."""
         record = self.record(key)
         by_user = record is not None and is_user_object(key.kind, record.value("spec"))
-        return conflicts(record) if record is not None and by_user else ()
+        return lost_edits.shown(record) if record is not None and by_user else ()
 
     def all_conflicts(self) -> Iterator[tuple[ObjectKey, tuple[Conflict, ...]]]:
         """The conflicts of all objects that have any, in key order."""
+        for key, record in self.with_lost_values():
+            if found := lost_edits.shown(record):
+                yield key, found
+
+    def with_lost_values(self) -> Iterator[tuple[ObjectKey, Record]]:
+        """Users' objects that may have conflicts or lost edits, in key order."""
         reader, _, _ = self._present()
         for key, data in reader.range(layout.RECORDS, b"", b"\xff" * 8):
-            if b"]]]" not in data:  # how a row with losers ends
+            if b"]]]" not in data and HAS_LOST not in data:  # A row with losers ends with "]]]".
                 continue
             record = decode_record(layout.decode_record_value(data)[2])
             name = layout.decode_key(key)
-            found = conflicts(record)
-            if found and is_user_object(name.kind, record.value("spec")):
-                yield name, found
+            if is_user_object(name.kind, record.value("spec")):
+                yield name, record
 
     def deleted_edits(self) -> list[DeletedEdit]:
         """People's edits that lost to a deletion, in key order."""
-        from edgek.cluster.store.deleted_edits import outstanding
-
         return sorted(outstanding(self._present()[0]), key=lambda edit: edit.key)
 
     def record(self, key: ObjectKey) -> Record | None:
@@ -209,6 +210,32 @@ class ReplicaSide:
         reader, _, _ = self._present()
         data = reader.get(layout.RECORDS, layout.encode_key(key))
         return None if data is None else decode_record(layout.decode_record_value(data)[2])
+
+    def edit_stamps(self, key: ObjectKey) -> EditStamps:
+        """The edits of that object that this store knows."""
+        if (record := self.record(key)) is not None:
+            return edit_stamps.of_record(record)
+        row = self._present()[0].get(layout.INCARNATIONS, layout.encode_key(key))
+        return EditStamps(-1 if row is None else layout.decode_deletion(row)[0], None)
+
+    def stamps_before(self, write: Write) -> EditStamps | None:
+        """The `edit_stamps` of the write's object, or None if the write needs no turn. That is so
+        if it is no edit, changes nothing, or expects a revision that has passed."""
+        key = write.key
+        if not isinstance(write, edit_stamps.EDITS) or shape_for(key).volatile:
+            return None
+        data = self._present()[0].get(layout.RECORDS, layout.encode_key(key))
+        if data is None:
+            return self.edit_stamps(key)
+        expected = None if isinstance(write, Create | Restore) else write.expected
+        if expected is not None and str(expected) != self._resource_version(key):
+            return None
+        old = decode_live(key, data, 0)
+        return edit_stamps.of_record(old.record) if edit_stamps.changes(write, old) else None
+
+    def _resource_version(self, key: ObjectKey) -> str:
+        doc = self._get(key)
+        return "" if doc is None else str(doc["metadata"]["resourceVersion"])
 
     def record_of(self, obj: Object) -> Record | None:
         """The stored record, or None if the object's uid or annotations are out of date."""

@@ -13,7 +13,7 @@ from attrs import evolve
 from edgek.cluster.replication import log as replication_log
 from edgek.cluster.replication.merge import join, merge
 from edgek.cluster.replication.registers import Register, decode, encode, seen
-from edgek.cluster.store import layout
+from edgek.cluster.store import deleted_edits, layout
 from edgek.cluster.store.batch import Change, Live, Origin
 from edgek.cluster.store.group import Group, Pending, note_pending
 from edgek.cluster.store.layout import Txn, encode_log_entry, u64
@@ -79,8 +79,6 @@ def put_records(
 def put_tombstones(txn: Txn, group: Group) -> None:
     """Write the tombstones of this group's local and adopted deletions, and what lost to them."""
     for key, edit in group.deleted_edits:
-        from edgek.cluster.store import deleted_edits  # Most agents never need it.
-
         deleted_edits.put(txn, key, edit)
     for key_bytes, uid_, n, revision, body in group.tombstones:
         uid = uid_.encode()

@@ -6,6 +6,10 @@ objects whose namespace was deleted on another side of a partition (`homeless`).
 
 People's edits that lost, also to a deletion (`deleted`), are warnings in `status`. A POST ends one:
 it writes the version with that `id` again, or with `uid` gives up that edit of a deleted object.
+A version that is `editedSince` is written only if `replaces` is the id of the one in effect.
+
+`dropped` counts, for each object, the lost edits that exceeded its limit. A POST with
+`"dropped": true` ends that count.
 """
 
 from __future__ import annotations
@@ -19,13 +23,13 @@ from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.steps import Step, edgek, remedy_of
 from edgek.cluster.replication.registers import Conflict, Record, Version, WriteStamp
-from edgek.cluster.store.api import DismissEdit, Restore
+from edgek.cluster.store import lost_edits
+from edgek.cluster.store.api import DismissDropped, DismissEdit, Restore
 from edgek.cluster.store.authors import is_by_person
 from edgek.controllers.lifecycle.orphans import orphaned
-from edgek.controllers.runtime.conflict_events import has_controller
 from edgek.controllers.settled import WARNING, Cause
 from edgek.errors import BadRequest
-from edgek.server.context import Context, admission, find_kind
+from edgek.server.context import Context, admission, commit_edit, find_kind
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import read_body
 
@@ -48,13 +52,16 @@ async def serve(context: Context, request: Request) -> Reply:
 def warnings(context: Context) -> Iterator[Cause]:
     """One for each object that the client may get, and of which a person's edit has lost."""
     reasons: dict[ObjectKey, str] = {}
-    for row in (*_deleted(context), *_conflicts(context)):
+    records = _records(context)
+    for row in _dropped(records):
+        key = ObjectKey(row["kind"], row["namespace"], row["name"])
+        reasons[key] = f"edits lost to other changes, and {row['count']} of them could not be kept"
+    for row in (*_deleted(context), *_conflicts(context, records)):
         key = ObjectKey(row["kind"], row["namespace"], row["name"])
         if lost := next((it for it in row["lost"] if it["byPerson"]), None):
-            winner = "its deletion" if "uid" in row else "another change"
             reasons[key] = (
                 f"an edit made on {lost['node']} at {lost['time']} is not in effect, "
-                f"because it lost to {winner} on {row['kept']['node']}"
+                f"because it lost to {_winner(row, lost)}"
             )
     for key, reason in sorted(reasons.items()):
         where = ("-n", key.namespace) if key.namespace else ()
@@ -70,24 +77,43 @@ def warnings(context: Context) -> Iterator[Cause]:
         yield Cause(key, key, WARNING, reason, remedy_of(steps), topic=topic, steps=steps)
 
 
+def _winner(row: dict[str, Any], lost: dict[str, Any]) -> str:
+    if "uid" in row:
+        return f"its deletion on {row['kept']['node']}"
+    if lost.get("editedSince"):  # The value in effect is no longer the one that it lost to.
+        return "another change"
+    return f"another change on {row['kept']['node']}"
+
+
 def _listed(context: Context) -> dict[str, Any]:
-    items = list(islice(_conflicts(context), LISTED_MAX + 1))
+    records = _records(context)
+    items = list(islice(_conflicts(context, records), LISTED_MAX + 1))
     deleted = list(islice(_deleted(context), LISTED_MAX + 1))
     return {
         "items": items[:LISTED_MAX],
         "deleted": deleted[:LISTED_MAX],
+        "dropped": list(islice(_dropped(records), LISTED_MAX)),
         "aside": _visible(context, cast("LmdbStore", context.store).replica.parked()),
         "homeless": _visible(context, orphaned(context.cache.snapshot)),
         "more": max(len(items), len(deleted)) > LISTED_MAX,
     }
 
 
-def _conflicts(context: Context) -> Iterator[dict[str, Any]]:
-    replica, names = cast("LmdbStore", context.store).replica, _node_names(context)
-    for key, found in replica.all_conflicts():
-        doc, record = context.store.get(key), replica.record(key)
-        if doc and record and not has_controller(doc) and _may_get(context, key):
-            yield from _registers(key, record, found, names)
+def _records(context: Context) -> dict[ObjectKey, Record]:
+    found = cast("LmdbStore", context.store).replica.with_lost_values()
+    return {key: record for key, record in found if _may_get(context, key)}
+
+
+def _conflicts(context: Context, records: dict[ObjectKey, Record]) -> Iterator[dict[str, Any]]:
+    names = _node_names(context)
+    for key, record in records.items():
+        yield from _registers(key, record, names)
+
+
+def _dropped(records: dict[ObjectKey, Record]) -> Iterator[dict[str, Any]]:
+    for key, record in records.items():
+        if count := lost_edits.of(record).dropped_count:
+            yield {**key._asdict(), "count": count}
 
 
 def _deleted(context: Context) -> Iterator[dict[str, Any]]:
@@ -114,12 +140,10 @@ def _visible(context: Context, keys: Iterable[ObjectKey]) -> list[dict[str, str]
     return [key._asdict() for key in islice(allowed, LISTED_MAX)]
 
 
-def _registers(
-    key: ObjectKey, record: Record, found: tuple[Conflict, ...], names: dict[str, str]
-) -> Iterator[dict[str, Any]]:
+def _registers(key: ObjectKey, record: Record, names: dict[str, str]) -> Iterator[dict[str, Any]]:
     """One row for each register, with the value that was kept and those that lost."""
     by_register: dict[str, list[Conflict]] = {}
-    for conflict in found:
+    for conflict in lost_edits.shown(record):
         by_register.setdefault(conflict.register, []).append(conflict)
     for register, rows in by_register.items():
         yield {
@@ -127,12 +151,15 @@ def _registers(
             **key._asdict(),
             "register": register,
             "kept": _version(rows[0].kept, names),
-            "lost": [
-                _version(row.lost, names)
-                | {"byPerson": is_by_person(record, register, row.lost.stamp)}
-                for row in rows
-            ],
+            "lost": [_lost(record, row, names) for row in rows],
         }
+
+
+def _lost(record: Record, conflict: Conflict, names: dict[str, str]) -> dict[str, Any]:
+    version = _version(conflict.lost, names)
+    if conflict.is_earlier:
+        return version | {"byPerson": True, "editedSince": True}
+    return version | {"byPerson": is_by_person(record, conflict.register, conflict.lost.stamp)}
 
 
 def _version(version: Version, names: dict[str, str]) -> dict[str, Any]:
@@ -157,12 +184,17 @@ async def _restore(context: Context, request: Request) -> Reply:
     body = await read_body(request)
     if not isinstance(body, dict):
         raise BadRequest("read body: expected an object")
-    fields = {k: body.get(k, "") for k in ("kind", "namespace", "name", "register", "id")}
+    fields = {
+        k: body.get(k, "") for k in ("kind", "namespace", "name", "register", "id", "replaces")
+    }
     if not all(isinstance(v, str) for v in fields.values()):
-        raise BadRequest("read body: kind, namespace, name, register and id must be strings")
+        raise BadRequest(f"read body: {', '.join(fields)} must be strings")
     kind = find_kind(fields["kind"])
     namespace = fields["namespace"] if kind.namespaced else ""
     key = ObjectKey(kind.name, namespace, fields["name"])
+    if body.get("dropped") is True:
+        await context.store.commit([DismissDropped(key)])
+        return Reply.json({})
     if uid := body.get("uid"):
         wanted = fields["id"], uid, key.kind
         if all(
@@ -173,7 +205,9 @@ async def _restore(context: Context, request: Request) -> Reply:
         return Reply.json({})
     if (old := context.store.get(key)) is not None:  # Otherwise the store raises NotFound.
         await admission(context).admit(old, old, subresource="restore")
-    (written,) = await context.store.commit([Restore(key, fields["register"], _mark(fields["id"]))])
+    replaces = _mark(fields["replaces"]) if fields["replaces"] else None
+    write = Restore(key, fields["register"], _mark(fields["id"]), replaces)
+    (written,) = await commit_edit(context, [write])
     return Reply.json(written.doc)
 
 

@@ -25,12 +25,19 @@ from edgek.api.stored import project_record
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.store.api import Apply, Document, Listing, Write, Written
 from edgek.cluster.store.preview import applied, without_omitted
-from edgek.controllers.admission import gate
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
 from edgek.projects.wording import has_compose
-from edgek.server.context import Context, admission, caught_up, named, not_found, shown
+from edgek.server.context import (
+    Context,
+    admission,
+    caught_up,
+    commit_admitted,
+    named,
+    not_found,
+    shown,
+)
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
 from edgek.server.native import conflicts, insight
 from edgek.server.native.planning import lacks_of_valid, plan
@@ -130,7 +137,7 @@ async def _apply(context: Context, request: Request) -> Reply:
             by_hand=True,
             first_images=_first_images(body),
         )
-    written = await gate.commit(context.store, context.cache, [*first, *writes]) if writes else []
+    written = await commit_admitted(context, [*first, *writes]) if writes else []
     written = written[len(first) :]
     await all_addressed(context, [item.key for item in items if item.key.kind == "Service"])
     outcomes: list[dict[str, Any]] = [{}] * len(items)

@@ -24,7 +24,7 @@ from edgek.projects import wording
 from edgek.projects.project import Project, updatable
 from edgek.projects.updates import probation
 from edgek.projects.updates.triggers import start_update
-from edgek.server.context import Context, caught_up, dry_run
+from edgek.server.context import Context, caught_up, commit_edit, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.retries import with_retries
 from edgek.server.routes import Route
@@ -116,7 +116,7 @@ async def _take(context: Context, request: Request) -> None:
     if result.writes and not dry_run(request):
         said = ((n.about, n.type, n.reason, n.message) for n in result.notices)
         events = (event_document(*s, component="update", host=node, now=now) for s in said)
-        await context.store.commit([*result.writes, *map(put_event, events)])
+        await commit_edit(context, [*result.writes, *map(put_event, events)])
         await caught_up(context)
 
 

@@ -29,7 +29,7 @@ from edgek.host.runtime.credentials import Credentials, credentials_for
 from edgek.projects.project import Project, compose_name
 from edgek.projects.updates.records import pulled
 from edgek.projects.updates.triggers import on_apply
-from edgek.server.context import Context, caught_up
+from edgek.server.context import Context, caught_up, commit_edit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.image_updates import require_rollback_rights
@@ -81,7 +81,7 @@ async def _pull(context: Context, request: Request, service: ObjectKey) -> Docum
         name = request.query.get("image")
         now = context.now()
         writes = pulled.record(namespace, name, answer["digest"], answer["id"], snapshot, now)
-        await context.store.commit(writes)
+        await commit_edit(context, writes)
     return {**answer, "node": node}
 
 

@@ -14,7 +14,7 @@ from edgek.controllers.runtime.events import event_document, put_event
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.workloads import rebalancing
 from edgek.errors import Conflict, NotFound
-from edgek.server.context import Context, caught_up, dry_run
+from edgek.server.context import Context, caught_up, commit_edit, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.routes import Route
 from edgek.util.timeslice import TimeSlice
@@ -45,7 +45,7 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
             writes = chain.controller_writes([create(plan.new_pod(workload, move, node))], snapshot)
             said = workload, "Normal", "Moving", f"Moving {text}"
             event = event_document(*said, component="rebalancing", host=node, now=now)
-            await context.store.commit([*writes, put_event(event)])
+            await commit_edit(context, [*writes, put_event(event)])
     stuck = [
         p.key for p in rebalancing.unfinished(snapshot) if namespace in (None, p.key.namespace)
     ]

@@ -26,7 +26,7 @@ from edgek.cluster.security import api_certificates
 from edgek.cluster.store.api import Create, Delete, Document, Replace, Write, key_in
 from edgek.errors import AlreadyExists, BadRequest, Conflict, NotFound, Unavailable
 from edgek.server import logins
-from edgek.server.context import Context, admission, not_found
+from edgek.server.context import Context, admission, commit_edit, not_found
 from edgek.server.http.messages import Reply, Request
 from edgek.server.known_users import CLOCK_MIN_S, is_expired
 from edgek.server.port import Port
@@ -75,7 +75,7 @@ async def _create(context: Context, body: dict[str, Any]) -> Reply:
     writes.append(Create(key_in(binding), binding))
     trust = context.port.trust
     certificate = api_certificates.for_user(trust.authority, name, public_key)
-    await context.store.commit(writes)
+    await commit_edit(context, writes)
     with trio.move_on_after(OPEN_WAIT_S):
         await context.port.tried.wait()
     answer = {
@@ -155,7 +155,7 @@ async def _revoke(context: Context, name: str) -> Reply:
     writes = [_unbind(binding, name) for binding in bindings]
     if user is not None:
         writes.append(Delete(key_in(user), uid=user["metadata"]["uid"]))
-    await context.store.commit(writes)
+    await commit_edit(context, writes)
     return Reply.json({"name": name, "bindings": [str(key_in(binding)) for binding in bindings]})
 
 

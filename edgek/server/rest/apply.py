@@ -23,7 +23,6 @@ from edgek.api.records import records_in
 from edgek.api.registry import KINDS
 from edgek.api.stored.home import HOME_KEYS
 from edgek.cluster.store.api import Create, Document, Replace, Scale
-from edgek.controllers.admission import gate
 from edgek.controllers.admission.autoscaled import why_ignored
 from edgek.controllers.lifecycle.namespace import completed
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound
@@ -31,6 +30,7 @@ from edgek.server import statuses
 from edgek.server.context import (
     Context,
     admission,
+    commit_admitted,
     dry_run,
     fetch,
     key_of,
@@ -117,7 +117,7 @@ async def apply_scale(context: Context, route: Route, request: Request) -> Reply
             entries = _entries(_owners(old, config, options), old, new, config, options)
             if not options.dry:
                 write = Scale(key_of(route), replicas, None, revision_of(old), "", entries)
-                new = dict((await gate.commit(context.store, context.cache, [write]))[0].doc)
+                new = dict((await commit_admitted(context, [write]))[0].doc)
         except _Conflicts as conflicts:
             return statuses.reply(conflicts.args[0])
         except Conflict:
@@ -150,9 +150,7 @@ async def _create(context: Context, route: Route, doc: Document, options: _Optio
     headers = statuses.warning_headers(batch.warnings)
     if options.dry:
         return Reply.json(_with_entries(new, entries), 201, headers)
-    (written,) = await gate.commit(
-        context.store, context.cache, [Create(key_of(route), completed(new), entries)]
-    )
+    (written,) = await commit_admitted(context, [Create(key_of(route), completed(new), entries)])
     return Reply.json(await addressed(context, written.doc), 201, headers)
 
 
@@ -182,7 +180,7 @@ async def _update(
     if options.dry:
         return Reply.json(_with_entries(new, entries), 200, headers)
     write = Replace(key_of(route), admitted, revision_of(old), base=old, managed_fields=entries)
-    (written,) = await gate.commit(context.store, context.cache, [write])
+    (written,) = await commit_admitted(context, [write])
     return Reply.json(await addressed(context, written.doc), 200, headers)
 
 

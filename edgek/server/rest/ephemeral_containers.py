@@ -14,7 +14,16 @@ from edgek.api.decoding.decode import examine, invalid
 from edgek.api.pod import Pod
 from edgek.cluster.store.api import Document, Replace
 from edgek.errors import BadRequest, Conflict, FieldError
-from edgek.server.context import Context, admission, dry_run, fetch, key_of, kind_of, revision_of
+from edgek.server.context import (
+    Context,
+    admission,
+    commit_edit,
+    dry_run,
+    fetch,
+    key_of,
+    kind_of,
+    revision_of,
+)
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
@@ -51,7 +60,7 @@ async def ephemeral_containers(context: Context, route: Route, request: Request)
         uid = old["metadata"].get("uid")
         write = Replace(key_of(route), new, expected=revision_of(old), uid=uid, base=old)
         try:
-            (written,) = await context.store.commit([write])
+            (written,) = await commit_edit(context, [write])
         except Conflict:
             continue
         return Reply.json(written.doc, 200, warning_headers(warnings))

@@ -16,9 +16,16 @@ from edgek.api.patch import merge as patches
 from edgek.api.presentation import present
 from edgek.api.registry import Kind
 from edgek.cluster.store.api import Document, Replace
-from edgek.controllers.admission import gate
 from edgek.errors import BadRequest, Conflict, Unsupported
-from edgek.server.context import Context, admission, dry_run, key_of, kind_of, revision_of
+from edgek.server.context import (
+    Context,
+    admission,
+    commit_admitted,
+    dry_run,
+    key_of,
+    kind_of,
+    revision_of,
+)
 from edgek.server.http.messages import Reply, Request
 from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.rest.allocation_wait import addressed
@@ -70,7 +77,7 @@ async def patch(context: Context, route: Route, request: Request) -> Reply:
             managed_fields=await edited_owners(context, request, old, doc, admitted),
         )
         try:
-            (written,) = await gate.commit(context.store, context.cache, [write])
+            (written,) = await commit_admitted(context, [write])
         except Conflict:
             continue
         return Reply.json(await addressed(context, written.doc), 200, headers)

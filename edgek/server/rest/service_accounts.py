@@ -21,9 +21,16 @@ from edgek.api.registry import KINDS
 from edgek.cluster.security import nodekey
 from edgek.cluster.store.api import Create, Document, Store
 from edgek.controllers.access import tokens
-from edgek.controllers.admission import gate
 from edgek.errors import AlreadyExists, BadRequest, Conflict, FieldError, Invalid, Unauthorized
-from edgek.server.context import Context, admission, dry_run, key_of, kind_of, not_found
+from edgek.server.context import (
+    Context,
+    admission,
+    commit_admitted,
+    dry_run,
+    key_of,
+    kind_of,
+    not_found,
+)
 from edgek.server.http.messages import Answer, Query, Reply, Request
 from edgek.server.http.negotiate import APPLY
 from edgek.server.rest.bodies import read_body
@@ -86,7 +93,7 @@ async def change_default(verb: Verb, context: Context, route: Route, request: Re
         return answer
     admitted = await admission(context).admit(doc, None)
     try:
-        (written,) = await gate.commit(context.store, context.cache, [Create(key, admitted)])
+        (written,) = await commit_admitted(context, [Create(key, admitted)])
     except AlreadyExists:
         return await verb(context, route, request)
     return Reply.json(written.doc, 200, answer.headers)

@@ -25,6 +25,7 @@ from edgek.server.context import (
     Context,
     admission,
     caught_up,
+    commit_edit,
     dry_run,
     fetch,
     key_of,
@@ -71,7 +72,7 @@ async def status(context: Context, route: Route, request: Request) -> Reply:
         if not writes or dry_run(request):
             return Reply.json(result, 200, headers)
         try:
-            written = await context.store.commit(writes)
+            written = await commit_edit(context, writes)
         except Conflict:
             if route.verb == "replace":
                 break
@@ -105,7 +106,7 @@ async def scale(context: Context, route: Route, request: Request) -> Reply:
             key_of(route), replicas, old["metadata"].get("uid"), expected, manager_of(request)
         )
         try:
-            (written,) = await context.store.commit([write])
+            (written,) = await commit_edit(context, [write])
         except Conflict:
             if route.verb == "replace":
                 break
@@ -134,7 +135,7 @@ async def finalize(context: Context, route: Route, request: Request) -> Reply:
     if dry_run(request):
         return Reply.json(preview(admitted, old))
     write = Replace(key_of(route), admitted, expected, meta["uid"], old, manager_of(request))
-    (written,) = await context.store.commit([write])
+    (written,) = await commit_edit(context, [write])
     return Reply.json(written.doc)
 
 
@@ -158,7 +159,7 @@ async def evict(context: Context, route: Route, request: Request) -> Reply:
             return Reply.json({**statuses.success(), "code": 201}, 201, headers)
         deletion = disrupt(pod, "EvictionByEvictionAPI", options.write(key_of(route), doc))
         try:
-            await context.store.commit([*spent, *deletion])
+            await commit_edit(context, [*spent, *deletion])
         except Conflict:  # another eviction spent it: count again
             continue
         return Reply.json({**statuses.success(), "code": 201}, 201, headers)

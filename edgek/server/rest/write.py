@@ -20,7 +20,6 @@ from edgek.api.results import discarding
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Create, Delete, Document, Replace, Revision, key_in
 from edgek.cluster.store.preview import with_assigned
-from edgek.controllers.admission import gate
 from edgek.controllers.admission.reserved import is_ensured
 from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
@@ -31,6 +30,8 @@ from edgek.server.context import (
     Context,
     admission,
     built_in,
+    commit_admitted,
+    commit_edit,
     dry_run,
     fetch,
     key_of,
@@ -100,9 +101,7 @@ async def _create(context: Context, route: Route, request: Request, doc: Documen
         meta = {**admitted["metadata"], **made, "generation": 1}
         return Reply.json({**admitted, "metadata": meta}, 201, headers)
     try:
-        (written,) = await gate.commit(
-            context.store, context.cache, [Create(key, completed(admitted))]
-        )
+        (written,) = await commit_admitted(context, [Create(key, completed(admitted))])
     except AlreadyExists as error:
         raise _NameTaken(kind, key.name) from error
     return Reply.json(await addressed(context, written.doc), 201, headers)
@@ -132,7 +131,7 @@ async def replace(context: Context, route: Route, request: Request) -> Reply:
         owners,
     )
     try:
-        (written,) = await gate.commit(context.store, context.cache, [write])
+        (written,) = await commit_admitted(context, [write])
     except Conflict as error:
         raise conflict(kind, route.name) from error
     return Reply.json(await addressed(context, written.doc), 200, headers)
@@ -151,7 +150,7 @@ async def delete(context: Context, route: Route, request: Request) -> Reply:
         gone = not (write.grace_s or write.add_finalizers or doc["metadata"].get("finalizers"))
     else:
         try:
-            (written,) = await context.store.commit([write])
+            (written,) = await commit_edit(context, [write])
         except Conflict as error:
             raise conflict(kind, route.name) from error
         doc, gone = written.doc, written.deleted
@@ -242,7 +241,7 @@ async def delete_collection(context: Context, route: Route, request: Request) ->
             break
         writes = [options.write(key_in(doc), doc) for doc in docs]
         try:
-            docs = [written.doc for written in await context.store.commit(writes)]
+            docs = [written.doc for written in await commit_edit(context, writes)]
         except NotFound:  # One was deleted meanwhile, so the whole commit failed.
             if attempt == DELETE_ATTEMPTS_MAX - 1:
                 raise

@@ -119,6 +119,10 @@ class ReplicationWorld:
         self._order += 1
         heapq.heappush(self._heap, (self.now + delay_s, self._order, what))
 
+    def next_s(self) -> float:
+        """When the next thing happens."""
+        return self._heap[0][0]
+
     def run(self, seconds: float, until: Callable[[], bool] | None = None) -> None:
         end = self.now + seconds
         spins = 0

@@ -350,7 +350,7 @@ async def test_conflicts_are_listed_and_a_lost_value_is_written_again():
     async with serving() as world:
         client = await world.client()
         assert (await client.ask("GET", CONFLICTS)).json() == {
-            "items": [], "deleted": [], "aside": [], "homeless": [], "more": False,
+            "items": [], "deleted": [], "dropped": [], "aside": [], "homeless": [], "more": False,
         }  # fmt: skip
         other = MemoryStore(cluster_id="c", node_key="other", clock=lambda: 1_790_000_005.0)
         for store in (world.store, other):

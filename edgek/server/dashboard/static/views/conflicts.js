@@ -50,6 +50,7 @@ function Conflict({ conflict: { apiVersion, kind, namespace, name, register, kep
           <${Side} tone="ok" title="Kept" version=${kept} lines=${left} differing=${onlyKept} Mark="ins" />
           <${Side} tone="bad" title="Lost" version=${loser} lines=${right} differing=${onlyLost} Mark="del" />
         </div>
+        ${loser.editedSince && html`<p class="notice warn">The object was edited since. A restore shows what it would undo, and asks.</p>`}
         <${Command} label="To restore the lost value:">${restore}${lost.length > 1 && ` --number ${n + 1}`}${namespace && ` -n ${namespace}`}<//>`;
     })}
   </section>`;
@@ -63,7 +64,8 @@ export default function Conflicts() {
   const events = useList(collection("/api/v1", "events", namespace) + CONFLICT_EVENTS);
   const { data, error } = useLive("/apis/edgek.dev/v1/conflicts?hideSecrets=true", [events.items, changes]);
   const chosen = (rows) => (rows ?? []).filter((row) => !namespace || !row.namespace || row.namespace === namespace);
-  const [items, aside, homeless, deleted] = [data?.items, data?.aside, data?.homeless, data?.deleted].map(chosen);
+  const [items, aside, homeless, deleted, dropped] =
+    [data?.items, data?.aside, data?.homeless, data?.deleted, data?.dropped].map(chosen);
   const note = (text) => (key) => html`<p class="notice warn">${key.kind} <${ObjectLink} ...${key} />: ${text}</p>`;
   return html`
     <div class="toolbar">
@@ -71,14 +73,16 @@ export default function Conflicts() {
       <span class="push"><${NamespacePicker} value=${namespace} onChange=${setNamespace} maySeeAll=${maySeeAll} /></span>
     </div>
     <p class="muted">If two hosts change the same part of an object without seeing each other, one value wins on
-      ${" "}every host. The other is listed here until that part is written again.</p>
+      ${" "}every host. A person's edit that lost is listed here until it is restored, made again or dismissed.</p>
     <${ErrorNote} error=${error} />
     ${!data && !error && html`<${Loading} />`}
-    ${data && !(items.length + aside.length + homeless.length + deleted.length) && html`<${Empty}>${events.forbidden
+    ${data && !(items.length + aside.length + homeless.length + deleted.length + dropped.length) && html`<${Empty}>${events.forbidden
       ? `Your role does not allow following conflicts in the namespace ${namespace}.`
       : `There are no conflicts${namespace && ` in the namespace ${namespace}`}${mayReadAll ? "" : " among the objects that your role may read"}.`}<//>`}
     ${deleted.map(({ kind, namespace, name, register }) =>
       note(`an edit of its ${register} lost to its deletion. The command below shows it.`)({ kind, namespace, name }))}
+    ${dropped.map(({ kind, namespace, name, count }) =>
+      note(`${count} of its earlier lost edits could not be kept.`)({ kind, namespace, name }))}
     ${aside.map(note("a change is not merged, because the object is missing."))}
     ${homeless.map(note("its namespace was deleted on another host. It stays until you delete it or create the namespace again."))}
     ${items.map((conflict) => html`<${Conflict} key=${[conflict.kind, conflict.namespace, conflict.name, conflict.register].join("/")}
