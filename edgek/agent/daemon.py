@@ -45,7 +45,7 @@ from edgek.api.levels import LEVEL
 from edgek.api.meta import ObjectKey
 from edgek.api.policies import WorkloadPolicy
 from edgek.api.registry import KINDS
-from edgek.cluster.cache import liveness_task
+from edgek.cluster.cache import hosts, liveness_task
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Peer
 from edgek.cluster.security import clone_detection, identity, wirekey
@@ -303,7 +303,9 @@ class _Agent:
         self.report = Report(store, cache, health, config.witness, cluster=cluster, fencing=leases)
         if config.network and not config.witness:
             await correct_stale_statuses(cache.snapshot, store, config.node_name, plugged())
-        turns = Turns(store, membership, peers.open, infra)
+        turns = Turns(
+            store, membership, lambda n: hosts.state(n, cache.snapshot), peers.open, infra
+        )
         self.context = self._make_context(store, admin, turns)
         api = await infra.start(server.run, self.context)
         handlers: dict[str, Handler] = {

@@ -170,7 +170,8 @@ def _rows_of(target: targets.Target, rows: list[Any], register: str, namespace: 
 
 
 def _post(client: Client, row: dict[str, Any], version: dict[str, Any]) -> None:
-    body = {k: row[k] for k in ("kind", "namespace", "name", "register", "uid") if k in row}
+    names = ["kind", "namespace", "name", "register", "uid"]
+    body = {name: row[name] for name in names if name in row}
     if version.get("editedSince"):
         body["replaces"] = row["kept"]["id"]
     client.post(PATH, body | {"id": version["id"]})

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from edgek.cluster.replication.registers import USER_REGISTERS, Record, Vector
+from edgek.cluster.replication.registers import USER_REGISTERS, Record, Vector, WriteStamp
 from edgek.cluster.store.api import Apply, Create, Delete, Replace, Restore, Scale, Write
 from edgek.cluster.store.batch import Live
 from edgek.cluster.store.plan import applied_values, replaced_values
@@ -34,7 +34,7 @@ class EditStamps(NamedTuple):
 
 
 def of_record(record: Record) -> EditStamps:
-    stamps = set()
+    stamps: set[WriteStamp] = set()
     seen: dict[str, int] = {}
     for name, register in record.registers.items():
         if name.startswith(_EDITED):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Callable, Collection, Container, Mapping
 
 from edgek.api.meta import ObjectKey
-from edgek.cluster.membership import State, View
+from edgek.cluster.cache.hosts import HostState
+from edgek.cluster.membership import View
 from edgek.cluster.ownership import weight
 from edgek.cluster.store.edit_stamps import EditStamps
 from edgek.cluster.turns.wire import LEVEL, Question
@@ -15,15 +16,16 @@ SILENCE_S = 1.0  # After this long, no answer counts as a yes.
 PATIENCE_S = 2.0  # for all the questions and pauses of one request
 PAUSE_FIRST_S = 0.002
 PAUSE_MAX_S = 0.1
+_ASKED = (HostState.ALIVE, HostState.UNKNOWN)  # Only this agent has yet to hear an unknown one.
 
 
-def arbiters(view: View, silent: Container[str]) -> list[str]:
+def arbiters(view: View, state_of: Callable[[str], HostState], silent: Container[str]) -> list[str]:
     """Return the members that may be asked. This host is always one of them."""
     others = [
         peer.name
         for peer in view.others()
         if peer.name in view.answering and peer.name not in silent
-        if peer.state is State.ALIVE and not peer.restarting and peer.level >= LEVEL
+        if state_of(peer.name) in _ASKED and peer.level >= LEVEL
     ]
     return [view.me, *others]
 

@@ -14,6 +14,7 @@ from functools import partial
 import trio
 
 from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.membership import Membership, Peer, View
 from edgek.cluster.store.api import Write
 from edgek.cluster.store.edit_stamps import EditStamps
@@ -40,6 +41,7 @@ class Turns:
         self,
         store: ReadSide,
         membership: Membership,
+        state_of: Callable[[str], HostState],
         dial: Dial,
         nursery: trio.Nursery,
         chance: Callable[[], float] = random.random,
@@ -49,6 +51,7 @@ class Turns:
         self.arbiter = Arbiter()
         self.under_way: dict[int, Turn] = {}  # this host's requests, by ticket
         self._membership = membership
+        self._state_of = state_of
         self._dial = dial
         self._nursery = nursery
         self._links: dict[str, Link] = {}
@@ -73,7 +76,8 @@ class Turns:
 
     def questions(self, ticket: int, objects: Objects) -> dict[str, Question]:
         silent = {member for member, link in self._links.items() if link.is_silent}
-        return asking.questions(ticket, objects, asking.arbiters(self._membership.view, silent))
+        members = asking.arbiters(self._membership.view, self._state_of, silent)
+        return asking.questions(ticket, objects, members)
 
     async def ask(self, questions: Mapping[str, Question]) -> list[str]:
         """Ask all those members at once, and return the ones that said no."""

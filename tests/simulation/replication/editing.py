@@ -17,6 +17,7 @@ import trio
 from edgek.api import levels
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.membership import Peer, State, View
 from edgek.cluster.store.api import Apply
 from edgek.cluster.turns.task import Turns
@@ -103,7 +104,8 @@ class Agent:
         self._listeners = []
         async with trio.open_nursery() as self.nursery:
             await self.nursery.start(cache.run, store)
-            self.turns = Turns(store, self, self._dial, self.nursery, self.site.rng.random)
+            chance = self.site.rng.random
+            self.turns = Turns(store, self, self._state_of, self._dial, self.nursery, chance)
             self.context = Context(
                 Config(node_name=self.name), store, cache, None, dict,
                 now=lambda: NOW + self.site.world.now,
@@ -126,6 +128,9 @@ class Agent:
             self.view = View(me=self.name, peers=peers)
             for listener in self._listeners:
                 listener(self.view)
+
+    def _state_of(self, name: str) -> HostState:
+        return HostState.ALIVE if self.view.peers[name].state is State.ALIVE else HostState.SUSPECT
 
     async def _dial(self, peer: Peer, _protocol: str) -> Pipe:
         other = self.site.agent(peer.name)

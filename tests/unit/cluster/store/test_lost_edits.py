@@ -4,9 +4,13 @@ from itertools import count, permutations
 
 import pytest
 
+from edgek.api import levels
 from edgek.api.meta import ObjectKey
-from edgek.cluster.store.api import Apply, Delete, DismissEdit, Restore
+from edgek.cluster.replication.registers import LOST
+from edgek.cluster.store import lost_edits
+from edgek.cluster.store.api import Apply, Delete, DismissDropped, DismissEdit, Restore
 from edgek.cluster.store.authors import WRITER, is_by_person
+from edgek.errors import Conflict
 from tests.fakes.store import MemoryStore
 from tests.support.cluster.replicas import dump, hand_over
 
@@ -113,3 +117,127 @@ def test_an_edit_that_lost_to_another_before_the_deletion_is_listed_everywhere(s
     b.commit_now([Delete(KEY)])
     meet(stores)
     assert lost(stores) == ["lost"] * 3
+
+
+def shown(store):
+    return [conflict.lost.value["data"]["k"] for conflict in store.replica.conflicts(KEY)]
+
+
+def lose(stores, value="lost", writer="client/ann"):
+    """That edit of the first store loses, and then the object is edited once more."""
+    a, b, c = stores
+    edit(a, value, writer)
+    edit(b, f"beats {value[:9]}")
+    meet(stores)
+    edit(c, f"after {value[:9]}")
+    meet(stores)
+
+
+@pytest.mark.parametrize("writer", WRITERS)
+def test_only_a_persons_lost_edit_outlasts_later_edits(stores, writer):
+    lose(stores, writer=writer)
+    edit(stores[1], "by a controller", "controller/x")
+    meet(stores)
+    assert [shown(store) for store in stores] == [["lost"] if WRITERS[writer] else []] * 3
+    assert "lost" not in str(stores[0].get(KEY))
+
+
+@pytest.mark.parametrize("way", ["restore", "write again", "dismiss", "delete"])
+def test_a_lost_edit_ends_on_every_host_when_somebody_deals_with_it(stores, way):
+    a, b, _ = stores
+    lose(stores)
+    (found,) = b.replica.conflicts(KEY)
+    if way == "restore":
+        b.commit_now([Restore(KEY, "spec", found.lost.stamp, found.kept.stamp)])
+    elif way == "write again":
+        edit(b, "lost")
+    elif way == "dismiss":
+        b.commit_now([Restore(KEY, "spec", found.kept.stamp)])
+        assert b.last_write(KEY) == found.kept.stamp, "it must not beat a concurrent edit"
+    else:
+        b.commit_now([Delete(KEY)])
+    meet(stores)
+    edit(a, "once more")
+    meet(stores)
+    assert [shown(store) for store in stores] == [["after lost"] if way == "restore" else []] * 3
+    assert lost(stores) == []
+
+
+def test_a_restore_must_name_the_later_edit_that_it_undoes(stores):
+    a, _, _ = stores
+    lose(stores)
+    (found,) = a.replica.conflicts(KEY)
+    edit(a, "newest")
+    for replaces in (None, found.kept.stamp):
+        with pytest.raises(Conflict, match="was edited since"):
+            a.commit_now([Restore(KEY, "spec", found.lost.stamp, replaces)])
+    assert a.get(KEY)["data"] == {"k": "newest"}
+
+
+def test_restoring_one_of_two_lost_edits_keeps_the_other(stores):
+    for store, value in zip(stores, ("first", "second", "wins"), strict=True):
+        edit(store, value)
+    meet(stores)
+    a = stores[0]
+    a.commit_now([Restore(KEY, "spec", a.replica.conflicts(KEY)[0].lost.stamp)])
+    assert (a.get(KEY)["data"]["k"], shown(a)) == ("second", ["first"])
+
+
+def test_a_dismissal_holds_although_another_host_adds_a_lost_edit_at_once(stores):
+    a, b, c = stores
+    lose(stores, "dismissed")
+    a.commit_now([Restore(KEY, "spec", a.last_write(KEY))])
+    edit(b, "new")
+    edit(c, "wins")
+    hand_over(b, c)
+    edit(c, "later")
+    meet(stores)
+    assert shown(a) == ["new"]
+
+
+@pytest.mark.parametrize(
+    ("size", "kept"), [(1, lost_edits.EDITS_MAX), (lost_edits.BYTES_MAX // 3, 2), (1 << 19, 1)]
+)
+def test_what_exceeds_the_limits_is_counted_until_that_is_dismissed(stores, size, kept):
+    values = [f"{n:02}" + "x" * size for n in range(kept + 3)]
+    for value in values:
+        lose(stores, value)
+    assert shown(stores[0]) == values[3:]
+    stores[0].commit_now([Restore(KEY, "spec", stores[0].last_write(KEY))])
+    meet(stores)
+    assert [lost_edits.of(store.replica.record(KEY)).dropped_count for store in stores] == [3] * 3
+    stores[1].commit_now([DismissDropped(KEY)])
+    meet(stores)
+    assert [lost_edits.of(store.replica.record(KEY)).dropped_count for store in stores] == [0] * 3
+
+
+@pytest.mark.parametrize("level", [7, 8])
+def test_lost_edits_are_stored_only_if_all_members_have_level_8(stores, level):
+    member = {"metadata": {"annotations": {levels.ANNOTATION: str(level)}}, "spec": {}}
+    stores[0].commit_now([Apply(ObjectKey("Member", "", "other"), member)])
+    lose(stores)
+    assert [LOST in store.replica.record(KEY).registers for store in stores] == [level == 8] * 3
+    assert {store.level for store in stores} == {1}, "the release must still open the store"
+
+
+@pytest.mark.parametrize("later", ["edit", "deletion"])
+def test_an_edit_that_lost_to_a_deletion_outlasts_what_a_newer_object_has_not_seen(stores, later):
+    a, b, _ = stores
+    edit(a, "old")
+    meet(stores)
+    edit(a, "lost")
+    b.commit_now([Delete(KEY)])
+    edit(b, "new")
+    if later == "deletion":
+        b.commit_now([Delete(KEY)])
+    meet(stores)
+    edit(a, "unrelated")
+    meet(stores)
+    assert lost(stores) == ["lost"] * 3
+    if later == "deletion":
+        a.commit_now([Delete(KEY)])
+    else:
+        edit(b, "lost")
+        edit(b, "changed on purpose")
+    meet(stores)
+    assert lost(stores) == []
