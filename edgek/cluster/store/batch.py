@@ -306,6 +306,8 @@ class Batch:
                 self.dismiss(key, row.deletion.uid, made_again(row, old.record))
         if durable and (by := register_for(self.writer, key.kind, old.record, values)):
             values = {**values, by: None, **edit_marks(self.writer, values)}
+            if is_person(self.writer):
+                values |= lost_edits.removal_mark(old.record, values)
         stamp = self.next_stamp(durable, max(above, replaced_stamp(old.record, values)))
         record, delta = write(old.record, values, stamp, raise_generation=raise_generation)
         if durable and _completes_deletion(record, values, self.now):

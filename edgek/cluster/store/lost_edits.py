@@ -10,6 +10,10 @@ therefore copies people's edits into the object's register LOST, whose value has
 
 LOST is part of the record. So it is replicated, deleted with its object, and sealed in a Secret.
 Its concurrent versions are joined when read. An edit that two hosts drop at once counts twice.
+
+An edit ends when it is made again. A lost spec does not say which fields its author changed, so all
+of its fields must be in effect. Further fields may be too, unless the edit could have been their
+removal. So a person's removal of a field stamps the register REMOVED, which has no value.
 """
 
 from __future__ import annotations
@@ -34,6 +38,7 @@ from edgek.cluster.replication.registers import (
 from edgek.cluster.store.authors import is_by_person
 from edgek.util.classes import evolve, frozen
 
+REMOVED = "removed"
 LEVEL = 8  # No edit is added while a member is older.
 EDITS_MAX = 32  # of one object
 BYTES_MAX = 256 << 10  # of their values together. The newest is kept whatever its size.
@@ -138,8 +143,9 @@ def erased_by(record: Record, values: Mapping[str, Any]) -> list[LostEdit]:
     return [
         LostEdit(conflict.register, *conflict.lost)
         for conflict in conflicts(record)
-        if conflict.register in values and conflict.lost.value != values[conflict.register]
+        if conflict.register in values
         if is_by_person(record, conflict.register, conflict.lost.stamp)
+        if not _fulfils(values[conflict.register], conflict.lost.value, record)
     ]
 
 
@@ -149,5 +155,30 @@ def fulfilled_by(record: Record, values: Mapping[str, Any]) -> list[LostEdit]:
         edit
         for edit in of(record).edits
         if edit.register in values
-        and edit.value in (values[edit.register], record.value(edit.register))
+        if _fulfils(values[edit.register], edit.value, record)
+        or edit.value == record.value(edit.register)
     ]
+
+
+def removal_mark(record: Record, values: Mapping[str, Any]) -> dict[str, None]:
+    """Return the register REMOVED if this write is the first to remove a field of the spec."""
+    if "spec" not in values or REMOVED in record.registers:
+        return {}
+    return {REMOVED: None} if _lacks_field(values["spec"], record.value("spec")) else {}
+
+
+def _fulfils(value: Any, lost: Any, record: Record) -> bool:
+    return bool(value == lost) or (REMOVED not in record.registers and _includes(value, lost))
+
+
+def _includes(whole: Any, part: Any) -> bool:
+    """Return whether `whole` has each field of `part`, with its value. A list is one value."""
+    if not (isinstance(whole, Mapping) and isinstance(part, Mapping)):
+        return bool(whole == part)
+    return all(name in whole and _includes(whole[name], value) for name, value in part.items())
+
+
+def _lacks_field(new: Any, old: Any) -> bool:
+    if not (isinstance(new, Mapping) and isinstance(old, Mapping)):
+        return False
+    return any(name not in new or _lacks_field(new[name], value) for name, value in old.items())

@@ -241,3 +241,23 @@ def test_an_edit_that_lost_to_a_deletion_outlasts_what_a_newer_object_has_not_se
         edit(b, "changed on purpose")
     meet(stores)
     assert lost(stores) == []
+
+
+@pytest.mark.parametrize("has_removed", [False, True])
+def test_adding_a_lost_key_again_ends_the_edit_unless_it_may_have_removed_one(stores, has_removed):
+    def set_keys(store, *keys):
+        token = WRITER.set("client/ann")
+        store.commit_now([Apply(KEY, {"data": dict.fromkeys(keys, "x")})])
+        WRITER.reset(token)
+
+    a, b, c = stores
+    set_keys(a, "old")
+    meet(stores)
+    set_keys(a, "mine", *(() if has_removed else ("old",)))
+    set_keys(b, "old", "theirs")
+    meet(stores)
+    set_keys(c, "old", "theirs", "unrelated")
+    assert c.replica.conflicts(KEY)
+    set_keys(c, "old", "theirs", "unrelated", "mine")
+    meet(stores)
+    assert bool(a.replica.conflicts(KEY)) == has_removed
