@@ -15,7 +15,13 @@ from edgek.controllers.claims import ephemeral
 from edgek.controllers.ipam import member
 from edgek.controllers.lifecycle import podgc
 from edgek.controllers.networking import service
-from edgek.controllers.nodes import disk_pressure, image_moves, taint_eviction, voter_warning
+from edgek.controllers.nodes import (
+    disk_pressure,
+    image_moves,
+    reboot_cordon,
+    taint_eviction,
+    voter_warning,
+)
 from edgek.controllers.nodes.node import make
 from edgek.controllers.partition import failover, switched_off
 from edgek.controllers.runtime.types import DONE, Controller, Result
@@ -37,6 +43,7 @@ def of_nodes(host: Host) -> Iterator[Controller]:
         grants=host.grants,
     )
     yield disk_pressure.make(host.config.node_name)
+    yield reboot_cordon.make(host.config.node_name, host.facts.info.boot_id)
 
 
 def of_members(host: Host) -> Iterator[Controller]:

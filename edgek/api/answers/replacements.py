@@ -9,8 +9,9 @@ BASE = "/apis/edgek.dev/v1/replacements"
 # Gone     The pod is being deleted, or no longer exists.
 # Moving   Its replacement has a node. The pod goes once that replacement is available.
 # Waiting  It can get a replacement first, but not yet.
+# Starting It is new and serves nobody yet. Once it does, it may get a replacement first.
 # Stays    It gets no replacement while it runs.
-State = Literal["Gone", "Moving", "Waiting", "Stays"]
+State = Literal["Gone", "Moving", "Waiting", "Starting", "Stays"]
 
 
 class Replacement(TypedDict):
@@ -19,6 +20,7 @@ class Replacement(TypedDict):
     node: str  # of the replacement
     name: str  # of the replacement, once it exists
     service: str  # the pod's workload, Compose service or own name, for people
+    hasOthers: bool  # Pods on other hosts do its work too, and its budget can spare it.
     servesAtHostAddress: bool  # Its clients would not find a replacement on another host.
 
 

@@ -6,6 +6,7 @@ from urllib.parse import urlencode
 
 import click
 
+from edgek.api.stored import reboots
 from edgek.cli import complete, options
 from edgek.cli.output import formats as output
 from edgek.client import kinds
@@ -44,13 +45,14 @@ def uncordon(nodes: tuple[str, ...], selector: str, dry_run: bool) -> None:
 def set_cordoned(client: Client, name: str, cordoned: bool, *, dry_run: bool = False) -> None:
     """Change the node and print the result. Raises Failure if there is no such node."""
     path = kinds.find("node").path(name=name)
-    was = bool((client.get(path).get("spec") or {}).get("unschedulable"))
+    node = client.get(path)
+    was = bool((node.get("spec") or {}).get("unschedulable"))
     word = "cordoned" if cordoned else "uncordoned"
-    if was is cordoned:
+    if was is cordoned and not reboots.cordoned_boot(node):  # A person takes over a reboot's.
         output.write(f"node/{name} already {word}\n")
         return
     at = f"{path}?dryRun=All" if dry_run else path
-    client.patch(at, {"spec": {"unschedulable": True if cordoned else None}})
+    client.patch(at, reboots.cordon_patch(is_on=cordoned))
     output.write(f"node/{name} {word}{' (dry run)' if dry_run else ''}\n")
 
 

@@ -1,4 +1,4 @@
-"""`edgek node`: adds hosts and upgrades them over SSH, and removes them from the cluster."""
+"""`edgek node`: adds, upgrades and reboots hosts over SSH, and removes them from the cluster."""
 
 from __future__ import annotations
 
@@ -32,13 +32,14 @@ edgek node add pi@raspberrypi --name attic
 edgek node add pi@new --replace cellar take the place of a dead host
 ./edgek-VERSION-ARCH node upgrade      upgrade every member to that file's version
 edgek node upgrade pi@attic --file ~/Downloads
+edgek node reboot --all                reboot every host, one at a time
 edgek node failover cellar             go on without a host that has died
 edgek node remove attic                on a terminal, it asks first
 edgek node remove attic --yes
 """)
 )
 def node() -> None:
-    """Add, upgrade, fail over and remove hosts.
+    """Add, upgrade, reboot, fail over and remove hosts.
 
     See also: edgek members, edgek get nodes, edgek cordon, edgek drain.
     """
@@ -48,6 +49,9 @@ _file_option = click.option(
     "--file",
     type=click.Path(exists=True, path_type=Path),
     help="The file edgek-VERSION-ARCH to install, or a folder of such files.",
+)
+_allow_unsettled_option = click.option(
+    "--allow-unsettled", is_flag=True, help="Accept what is not Settled at the start."
 )
 
 
@@ -134,7 +138,7 @@ def _replace(chosen: Options, form: str) -> None:
 
 @node.command(short_help="Upgrade the members over SSH, one at a time.")
 @click.argument("destinations", metavar="[[USER@]HOST]...", nargs=-1)
-@click.option("--allow-unsettled", is_flag=True, help="Accept what is not Settled at the start.")
+@_allow_unsettled_option
 @_file_option
 @options.timeout_option("5m")
 def upgrade(
@@ -150,6 +154,46 @@ def upgrade(
     found = builds.Builds(file)
     chosen = node_upgrade.Options(destinations, found, allow_unsettled, timeout_s)
     node_upgrade.upgrade(Client(), chosen, Terminal())
+
+
+@node.command(
+    short_help="Reboot hosts over SSH, one at a time.",
+    epilog=options.examples("""
+edgek node reboot attic
+edgek node reboot --all --dry-run      show what would move and what would pause
+edgek node reboot --all pi@attic       every host, with a login that differs
+"""),
+)
+@click.argument("hosts", metavar="[[USER@]HOST]...", nargs=-1, shell_complete=complete.nodes)
+@click.option("--all", "every", is_flag=True, help="Reboot every host that is on.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask if services must pause.")
+@click.option("--dry-run", is_flag=True, help="Only show the plan.")
+@_allow_unsettled_option
+@options.timeout_option("15m")
+def reboot(
+    hosts: tuple[str, ...],
+    every: bool,
+    yes: bool,
+    dry_run: bool,
+    allow_unsettled: bool,
+    timeout_s: float,
+) -> None:
+    """Reboot hosts one at a time, and this one last.
+
+    Pods that may run twice move away first. The others stop and start with their host: it names
+    those beforehand, and asks. After each host it waits for a new boot and for Settled, up to
+    --timeout. Part-time hosts that are off are passed over.
+
+    After an interruption, run the same command again. It skips the hosts that it has rebooted.
+    """
+    from edgek.procedures.reboot import procedure
+
+    if not (hosts or every):
+        raise click.UsageError("name the hosts, or give --all")
+    if every and not all("@" in host for host in hosts):
+        raise click.UsageError("with --all, name only the logins that differ, as USER@HOST")
+    chosen = procedure.Options(hosts, every, yes, dry_run, allow_unsettled, timeout_s)
+    procedure.reboot(Client(), chosen, Terminal())
 
 
 @node.command(short_help="Go on without a host that has died.")

@@ -34,6 +34,7 @@ from edgek.controllers.workloads import moves, replicaset, surplus
 from edgek.util.classes import frozen
 
 RETRY_S = 30.0  # A node on which a replacement has failed gets the next one no sooner.
+START_S = 300.0  # A pod that is not ready by then no longer counts as starting.
 _EXPECTED = (HostState.RESTARTING, HostState.UNKNOWN)
 
 
@@ -61,7 +62,9 @@ def decide(pod: Pod, snapshot: Snapshot, now: float) -> Decision:
     if snapshot.presence.behind or is_unsure(pod, snapshot.presence):
         return Decision("Waiting", "its state is not known here yet")
     if not hosts.is_serving(pod, snapshot):
-        return Decision("Stays", "it is not ready")
+        is_new = times.left_s(podstate.created_at(pod), START_S, now) > 0
+        is_well = not (podstate.is_failing(pod) or away_since(pod, snapshot.presence))
+        return Decision("Starting" if is_new and is_well else "Stays", "it is not ready")
     if owner.desired() == 0 or owner.metadata.deletion_timestamp:
         return Decision("Waiting", "it is about to be deleted")
     siblings = snapshot.owned(Pod, owner.metadata.uid or "")
@@ -80,6 +83,20 @@ def new_pod(pod: Pod, node: str, snapshot: Snapshot, now: float, node_name: str)
     assert owner is not None, "`decide` moves no pod without an owner"
     move = moves.Move(pod, node)
     return replicaset.moved_pod(owner, move, {DRAINED: "true"}, snapshot, now, node_name)
+
+
+def has_others(pod: Pod, snapshot: Snapshot, now: float) -> bool:
+    """Return whether the pod's workload would go on serving without the pod's node."""
+    owner = workload_of(pod, snapshot)
+    if owner is None or _has_data_on_node(pod, snapshot):
+        return False
+    siblings = filter(podstate.is_active, snapshot.owned(Pod, owner.metadata.uid or ""))
+    elsewhere = (p for p in siblings if p.spec.node_name != pod.spec.node_name)
+    return (
+        moves.may_run_twice(owner, pod, snapshot)
+        and any(hosts.is_serving(p, snapshot) for p in elsewhere)
+        and not disruption.may_evict(pod, snapshot, now).refusal
+    )
 
 
 def _has_data_on_node(pod: Pod, snapshot: Snapshot) -> bool:
@@ -143,7 +160,9 @@ def _will_free_quota(namespace: str, snapshot: Snapshot) -> bool:
 
 def _choose_node(pod: Pod, begun: Sequence[Pod], snapshot: Snapshot, now: float) -> Decision:
     nodes = snapshot.list(Node)
-    fit = _other_nodes(pod, [room_of(node, snapshot, without=pod) for node in nodes], snapshot)
+    # Spread constraints must hold once the other pods that are moving have left its node too.
+    leaving = {pod.metadata.uid, *_moving_with(pod, snapshot)}
+    fit = _other_nodes(pod, [room_of(n, snapshot).without(leaving) for n in nodes], snapshot)
     found = [name for name in fit if hosts.state(name, snapshot) is HostState.ALIVE]
     failed = {
         p.spec.node_name: p
@@ -157,10 +176,17 @@ def _choose_node(pod: Pod, begun: Sequence[Pod], snapshot: Snapshot, now: float)
         last = failed[found[0]]
         why = last.status.message or last.status.reason or last.status.phase
         return Decision("Waiting", f"its replacement has failed on {found[0]}: {why}", "", last)
-    rooms = [_room_soon(node, pod, snapshot) for node in nodes]
+    rooms = [_room_soon(node, snapshot).without(leaving) for node in nodes]
     if soon := fit or _other_nodes(pod, rooms, snapshot):
         return Decision("Waiting", f"{soon[0]} cannot take its replacement yet")
     return Decision("Stays", "no other host can take it")
+
+
+def _moving_with(pod: Pod, snapshot: Snapshot) -> set[str]:
+    """Return the uids of the pods on its node that have a replacement."""
+    near = snapshot.list(Pod, pod.key.namespace)
+    here = {p.metadata.uid or "" for p in near if p.spec.node_name == pod.spec.node_name}
+    return here & surplus.named(MOVED_FROM, filter(podstate.is_active, near))
 
 
 def _other_nodes(pod: Pod, rooms: Sequence[NodeUsage], snapshot: Snapshot) -> list[str]:
@@ -179,12 +205,11 @@ def _other_nodes(pod: Pod, rooms: Sequence[NodeUsage], snapshot: Snapshot) -> li
     ]
 
 
-def _room_soon(node: Node, pod: Pod, snapshot: Snapshot) -> NodeUsage:
+def _room_soon(node: Node, snapshot: Snapshot) -> NodeUsage:
     """Return the node's room once its agent has reported and its stopping pods are gone."""
     ready = get_condition(node.status.conditions, "Ready")
     is_starting = ready is not None and ready.reason == "AgentStarting"
     if is_starting or hosts.state(node.key.name, snapshot) in _EXPECTED:
         conditions = (Condition(type="Ready", status="True"),)
         node = evolve(node, status=evolve(node.status, conditions=conditions))
-    others = (p for p in snapshot.on_node(node.key.name) if p.key != pod.key)
-    return room(node, filter(podstate.is_active, others))
+    return room(node, filter(podstate.is_active, snapshot.on_node(node.key.name)))

@@ -12,6 +12,7 @@ import orjson
 import trio
 
 from edgek.api.document import Doc
+from edgek.api.stored import reboots
 from edgek.controllers.nodes import draining
 from edgek.errors import BadRequest, EdgekError
 from edgek.server.context import Context, named
@@ -40,7 +41,7 @@ async def serve(handle: Handle, context: Context, route: Route, request: Request
         raise BadRequest(f"drain node: expected a Node, got a {kind.name}")
     caller, node = Caller(handle, context, request), key.name
     await planned(caller, node, request.query)  # A bad query or a lacking role cordons nothing.
-    await caller.ask("PATCH", path_of(key), {"spec": {"unschedulable": True}})
+    await caller.ask("PATCH", path_of(key), reboots.cordon_patch(is_on=True))
     pods, refused = await planned(caller, node, request.query)
     if refused:
         raise BadRequest(refused[0], hint=refused[1])

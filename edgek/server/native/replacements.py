@@ -24,6 +24,16 @@ from edgek.server.context import Context, admission, caught_up, commit, dry_run,
 from edgek.server.http.messages import Reply, Request
 from edgek.server.routes import Route
 
+_GONE: Replacement = {
+    "state": "Gone",
+    "reason": "",
+    "node": "",
+    "name": "",
+    "service": "",
+    "hasOthers": False,
+    "servesAtHostAddress": False,
+}
+
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
     is_dry = dry_run(request)
@@ -31,14 +41,13 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
     snapshot, key = context.cache.snapshot, key_of(route)
     doc = context.store.get(key)  # The cache may lag, and must not make a pod seem gone.
     if doc is None or request.query.get("uid") not in ("", doc["metadata"]["uid"]):
-        return Reply.json(_answer(Decision("Gone"), "", at_host_address=False))
+        return Reply.json(_GONE)
     admission(context).admit_delete(doc, subresource=route.subresource)
     pod = fetch_pod(context, route)
     decision = drain_moves.decide(pod, snapshot, context.now())
     if decision.state == "Moving" and decision.replacement is None and not is_dry:
         decision = await _begin(context, pod, decision)
-    at_host_address = surplus.serves_at_host_address(pod)
-    return Reply.json(_answer(decision, _service(pod, snapshot), at_host_address=at_host_address))
+    return Reply.json(_answer(pod, decision, snapshot, context.now()))
 
 
 async def _begin(context: Context, pod: Pod, decision: Decision) -> Decision:
@@ -72,12 +81,13 @@ def _service(pod: Pod, snapshot: Snapshot) -> str:
     return f"{top.KIND.lower()} {top.key.namespace}/{top.key.name}"
 
 
-def _answer(decision: Decision, service: str, *, at_host_address: bool) -> Replacement:
+def _answer(pod: Pod, decision: Decision, snapshot: Snapshot, now: float) -> Replacement:
     return {
         "state": decision.state,
         "reason": decision.reason,
         "node": decision.node,
         "name": decision.replacement.key.name if decision.replacement else "",
-        "service": service,
-        "servesAtHostAddress": at_host_address,
+        "service": _service(pod, snapshot),
+        "hasOthers": drain_moves.has_others(pod, snapshot, now),
+        "servesAtHostAddress": surplus.serves_at_host_address(pod),
     }

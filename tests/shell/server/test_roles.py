@@ -81,6 +81,20 @@ async def test_administration_is_refused_even_with_admin_in_every_namespace():
             assert await it.code("all", method, target) == 403, target
 
 
+async def test_a_replacement_needs_the_right_to_evict_that_pod():
+    async with cluster() as it:
+        await it.put(pod(), pod("powerful", **HOST_PATH))
+        for user, namespace, name in (
+            ("vera", "shop", "x"), ("ed", "shop", "x"), ("ed", "bank", "x"),
+            ("ed", "shop", "powerful"),
+        ):  # fmt: skip
+            eviction = f"/api/v1/namespaces/{namespace}/pods/{name}/eviction?dryRun=All"
+            may_evict = await it.code(user, "POST", eviction, {}) == 201
+            code = await it.code(user, "POST", f"{NATIVE}/replacements/{namespace}/{name}")
+            assert code == (200 if may_evict else 403)
+        assert await it.code("vera", "POST", f"{NATIVE}/replacements/shop/x") == 403
+
+
 async def test_a_role_sees_only_the_data_of_its_namespaces():
     async with cluster() as it:
         await it.put(*(writer(f"/srv/{name}", namespace=name) for name in ("shop", "bank")))

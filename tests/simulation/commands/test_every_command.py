@@ -81,7 +81,8 @@ LEAVE_DATA_ALONE = {
         set env, set image, set resources, sync, update""",
     "They start, stop or place containers, whose volumes stay.": """
         compose create, compose kill, compose restart, compose start, compose stop, cordon,
-        rebalance, restart, rollout restart, scale, start, stop, taint, uncordon, volume resume""",
+        node reboot, rebalance, restart, rollout restart, scale, start, stop, taint, uncordon,
+        volume resume""",
     "They connect a person to a program or to the API.": """
         attach, compose exec, compose run, dashboard, debug, exec, port-forward, proxy, run""",
     "They set up a host, its grants or its credentials.": """

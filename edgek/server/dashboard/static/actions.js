@@ -139,7 +139,8 @@ function Undo({ object, onClose }) {
 function Cordon({ object, onClose }) {
   const [cordon] = useState(!object.spec?.unschedulable); // Another user's change must not reverse the dialog.
   const verb = cordon ? "Cordon" : "Uncordon";
-  const act = () => request("PATCH", pathOf(object), { spec: { unschedulable: cordon || null } }, MERGE_PATCH);
+  const metadata = { annotations: { "edgek.dev/reboot-cordon": null } }; // A person's cordon outlasts a reboot.
+  const act = () => request("PATCH", pathOf(object), { metadata, spec: { unschedulable: cordon || null } }, MERGE_PATCH);
   return html`<${ActionDialog} title="${verb} ${object.metadata.name}" verb=${verb} act=${act}
     command=${[verb.toLowerCase(), object.metadata.name]} onClose=${onClose}>
     <p>${cordon ? "No new pods are placed on it. Its present pods keep running." : "New pods may be placed on it again."}</p>

@@ -10,7 +10,7 @@ from edgek.cluster.cache.node_liveness import NodeLiveness, Suspect
 from edgek.cluster.cache.snapshot import workload_of
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.workloads import drain_moves, moves
-from tests.support.benches.spreading import FENCE, SCRATCH, budget, places, web
+from tests.support.benches.spreading import FENCE, RULE, SCRATCH, WEB, budget, places, running, web
 from tests.support.objects.storagekit import claim_spec, claim_yaml, manifest, on, three_nodes
 
 PORT = [{"name": "c", "image": "img:1", "ports": [{"containerPort": 80, "hostPort": 8080}]}]
@@ -107,7 +107,22 @@ def test_other_pods_get_no_replacement_first(manifests, reason):
 def test_a_pod_that_serves_nobody_is_not_waited_for():
     cluster = drained(web(1))
     cluster.run_pod(cluster.on("n2")[0], ready=False)
+    assert ask(cluster).state == "Starting"
+    cluster.advance(drain_moves.START_S)
     assert ask(cluster).state == "Stays"
+
+
+def test_a_spread_constraint_counts_the_other_moving_pods_as_gone():
+    cluster = running(web(4, topologySpreadConstraints=[{**RULE, "labelSelector": WEB}]))
+    node = max(("n1", "n2", "n3"), key=places(cluster).count)
+    cordon(cluster, node)
+    assert [ask(cluster, pod).state for pod in cluster.on(node)] == ["Moving", "Stays"]
+
+
+@pytest.mark.parametrize(("least", "has_others"), [(2, True), (3, False)])
+def test_other_pods_do_the_work_if_the_budget_can_spare_one(least, has_others):
+    cluster = running(web(3), budget(least))
+    assert drain_moves.has_others(cluster.on("n2")[0], cluster.snapshot, cluster.now) is has_others
 
 
 @pytest.mark.parametrize(
