@@ -103,6 +103,17 @@ def running(host):
     return processes, {each["containerID"]: each["restartCount"] for each in statuses}
 
 
+def sweep(name):
+    """Return the command of a Job whose one result is its name."""
+    options = f"-n lab --image {sample.IMAGE} --requests cpu=10m --results /out=results --follow"
+    return f"edgek create job {name} {options} -- sh -c 'echo {name} > /out/name'"
+
+
+def results(host):
+    host.run("edgek volume cp -n lab results:/ /root/results")
+    return host.run("find /root/results -name name -exec cat {} + | sort").split()
+
+
 def level(host):
     (only,) = json.loads(host.run("edgek members -o json"))["members"]
     return only["featureLevel"]
@@ -119,6 +130,7 @@ def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade
     point = json.loads(host.run("edgek project snapshot ledger -o json"))["point"]["name"]
     write(host, "second")
     login = Login(host.run)
+    host.run(f"edgek create namespace lab; {sweep('early')}")
     host.run("edgek apply -f -", queued_jobs.manifest(host.get("node pi")))
     until_equal(lambda: queued_jobs.places(host.run("edgek get jobs")), queued_jobs.NAMES[1:])
     host.run("edgek wait --for=condition=Ready pods -l job-name=pear --timeout=120s")
@@ -132,7 +144,7 @@ def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade
     assert f"edgek {__version__}" in host.run("edgek status || true")
     assert (host.uids(STORED), running(host)) == (uids, containers)
     until_equal(login.status, 200)
-    releases.assert_nothing_is_above(5, host)  # Restore points have that level.
+    releases.assert_nothing_is_above(7, host)  # A Job's results have that level.
 
     host.run(f"edgek {' '.join(queued_jobs.END_THE_FIRST)}")
     host.run(f"edgek project restore ledger {point} --yes")
@@ -140,6 +152,8 @@ def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade
     assert host.run("cat /home/pi/ledger/data/rows") == "first\n"
     host.run("edgek wait --for=condition=Complete jobs --all --timeout=120s")
     assert queued_jobs.starts(host.get("pods -l job-name")["items"]) == queued_jobs.NAMES
+    host.run(sweep("late"))
+    assert results(host) == ["early", "late"]
     host.run("edgek project dismiss ledger")
     host.settle()
 

@@ -111,7 +111,20 @@ TOUR_OF_LEVEL_6 = """
 0 project move --back NODE --dry-run
 1 user revoke login/missing
 """
-TOURS = TOUR, TOUR_OF_LEVEL_2, TOUR_OF_LEVEL_3, TOUR_OF_LEVEL_4, TOUR_OF_LEVEL_5, TOUR_OF_LEVEL_6
+TOUR_OF_LEVEL_7 = """
+0 create job NS --image=localhost/ledger:1 --completions=3 --requests=cpu=1 --dry-run -o json
+0 create job NS --image=localhost/ledger:1 --results=/out=results --dry-run -o json
+0 members -o wide
+"""
+TOURS = (
+    TOUR,
+    TOUR_OF_LEVEL_2,
+    TOUR_OF_LEVEL_3,
+    TOUR_OF_LEVEL_4,
+    TOUR_OF_LEVEL_5,
+    TOUR_OF_LEVEL_6,
+    TOUR_OF_LEVEL_7,
+)
 ROUTES_OF_LEVEL_5 = """
 apis/edgek.dev/v1/projects apis/edgek.dev/v1/projects/default/history?stores=replica
 apis/edgek.dev/v1/projects/default/readiness apis/edgek.dev/v1/projects/missing/activity
