@@ -102,6 +102,7 @@ class NodeLiveness:
     started: float = field(default=0.0, eq=False)  # when this agent started
     off: frozenset[str] = frozenset()  # those of `away` that a person has said to be switched off
     unknown: frozenset[str] = frozenset()  # They have not answered this newly started agent.
+    just_heard: frozenset[str] = frozenset()  # They were unknown less than BACK_S ago.
     suspect: Mapping[str, Suspect] = field(factory=dict)  # live nodes that have missed probes
 
     def stable_in_s(self, wait_s: float, now: float) -> float:
@@ -111,9 +112,10 @@ class NodeLiveness:
     def unsure(self) -> set[str]:
         """Return the nodes whose stored statuses may be stale for the next few seconds.
 
-        Those have just returned or are unknown. This one is among them if its agent just started.
+        Those may have just booted: a node that is back, and any node for an agent that has just
+        started, which cannot tell how long they have been up.
         """
-        return {*self.back, *self.unknown, self.starting} - {""}
+        return {*self.back, *self.unknown, *self.just_heard, self.starting} - {""}
 
     def differing(self, other: NodeLiveness) -> frozenset[str]:
         """Names of nodes that look different in the two."""
@@ -149,6 +151,8 @@ class LivenessTracker:
         self._live, self._changed = frozenset((me,)), started
         self._away: dict[str, Away] = {}
         self._back: dict[str, tuple[float, Back]] = {}  # name -> (until, back)
+        self._was_unknown: frozenset[str] = frozenset()
+        self._just_heard: dict[str, float] = {}  # name -> until
         self._cut_off: Away | None = None
         self._heard_half = False
         self._offset_s: float | None = None  # of the wall clock from the monotonic one
@@ -172,10 +176,12 @@ class LivenessTracker:
         names = ({*view.peers, *members}) - {self._me}
         off = said_off & (names - view.live)
         unknown = self._unknown(view, names - off, mono)
+        self._follow_first_answers(view, unknown, mono)
         self._follow_absences(view, names - unknown, wall, mono)
         self._follow_isolation(view, names - off, unknown, wall)
         starting = bool(names) and mono < self._starting_until
         dues = [until for until, _ in self._back.values()]
+        dues += self._just_heard.values()
         dues += [self._grace_until] if unknown else []
         dues += [self._starting_until] if starting else []
         self._due = min(dues, default=None)
@@ -195,6 +201,7 @@ class LivenessTracker:
             started=wall - (mono - self._started),
             off=off,
             unknown=unknown,
+            just_heard=frozenset(self._just_heard),
             suspect={p.name: Suspect(wall - (mono - p.since_s), p.busy) for p in suspects},
         )
 
@@ -203,6 +210,12 @@ class LivenessTracker:
             return frozenset()
         hearsay = {p.name for p in view.others() if p.hearsay and p.name in view.live}
         return frozenset(hearsay | (names - self._once_live))
+
+    def _follow_first_answers(self, view: View, unknown: frozenset[str], mono: float) -> None:
+        self._just_heard |= dict.fromkeys(self._was_unknown - unknown, mono + BACK_S)
+        heard = self._just_heard.items()
+        self._just_heard = {n: until for n, until in heard if n in view.live and until > mono}
+        self._was_unknown = unknown
 
     def _follow_absences(self, view: View, known: set[str], wall: float, mono: float) -> None:
         for name in self._away.keys() & view.live:

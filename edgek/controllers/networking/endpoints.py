@@ -14,13 +14,15 @@ A pod is listed while it has an address and has not terminated. Its conditions a
 
 A node that has just returned may have stale pod statuses. Until its agent has had time to update
 them, its pods serve only if no others do. The same holds for a node that is still unknown.
+An agent that has just started cannot tell which nodes have returned. It keeps the pods that served,
+and doubts any other that was ready before its start.
 
 Source: Kubernetes' staging/src/k8s.io/endpointslice.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from functools import partial
 
 import attrs
@@ -29,9 +31,10 @@ from edgek.api.apps import Endpoint, EndpointConditions, EndpointPort, EndpointS
 from edgek.api.core import Node, Service
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.service import ip_families
-from edgek.api.machinery import dualstack
+from edgek.api.machinery import dualstack, times
 from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, ObjectReference, StrMap
 from edgek.api.pod import Pod
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.index import SERVICE_NAME_LABEL
 from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
 from edgek.cluster.cache.snapshot import Snapshot
@@ -56,7 +59,9 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     if not service.spec.selector or service.spec.type == "ExternalName":
         # Delete the slices that were created for a selector. Users' own slices stay.
         return Result(writes=tuple(map(delete, owned_slices(service, snapshot))))
-    return Result(writes=tuple(slice_writes(service, snapshot)))
+    # The doubt about a host can end without a change of any object.
+    recheck_s = hosts.RECHECK_S if snapshot.presence.unsure() else None
+    return Result(writes=tuple(slice_writes(service, snapshot)), requeue_after_s=recheck_s)
 
 
 def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
@@ -92,7 +97,7 @@ def slice_writes(service: Service, snapshot: Snapshot) -> Iterator[Write]:
     for family in ip_families(service.spec):
         mine = [s for s in have if s.address_type == family]
         empty = partial(_new_slice, service, family, names)
-        want += _filled(service, mine, _grouped(service, snapshot, family), empty)
+        want += _filled(service, mine, _grouped(service, mine, snapshot, family), empty)
     before = {s.metadata.name: s for s in have}
     for slice_ in want:
         old = before.pop(slice_.metadata.name, None)
@@ -124,11 +129,15 @@ def address_of(pod: Pod, family: str) -> str:
     return next((ip.ip for ip in pod.status.pod_ips if dualstack.family(ip.ip) == family), "")
 
 
-def _grouped(service: Service, snapshot: Snapshot, family: str) -> dict[Ports, dict[str, Endpoint]]:
+def _grouped(
+    service: Service, have: Sequence[EndpointSlice], snapshot: Snapshot, family: str
+) -> dict[Ports, dict[str, Endpoint]]:
     """ports -> pod uid -> endpoint."""
     groups: dict[Ports, dict[str, Endpoint]] = {}
     pods = selected_pods(service, snapshot)
-    serving = {pod.metadata.uid for pod in serving_pods(pods, snapshot.presence)}
+    listed = (endpoint for slice_ in have for endpoint in slice_.endpoints)
+    served = {it.target_ref.uid for it in listed if it.target_ref and it.conditions.serving}
+    serving = {pod.metadata.uid for pod in serving_pods(pods, snapshot.presence, served)}
     for pod in pods:
         address = address_of(pod, family)
         if address and not podstate.is_terminal(pod):
@@ -138,15 +147,31 @@ def _grouped(service: Service, snapshot: Snapshot, family: str) -> dict[Ports, d
     return groups
 
 
-def serving_pods(pods: Sequence[Pod], presence: NodeLiveness) -> list[Pod]:
-    """Return the ready pods on reachable nodes.
+def serving_pods(
+    pods: Sequence[Pod], presence: NodeLiveness, served: Set[str | None] | None = None
+) -> list[Pod]:
+    """Return the ready pods on reachable nodes. A doubtful one counts only if no other is ready.
 
-    Those on unknown nodes, or nodes that have just returned, count only if no other pod is ready.
+    `served` has the uids of the pods that served until now, if that is known.
     """
+    unsure = presence.unsure()
+
+    def is_doubtful(pod: Pod) -> bool:
+        if pod.spec.node_name in presence.back or pod.spec.node_name in presence.unknown:
+            return True
+        if served is None or pod.metadata.uid in served or pod.spec.node_name not in unsure:
+            return False
+        return _ready_since(pod) < presence.started  # It may be from before its host's boot.
+
     ready = [p for p in pods if podstate.is_ready(p) and away_since(p, presence) is None]
-    doubtful = {*presence.back, *presence.unknown}
-    known = [p for p in ready if p.spec.node_name not in doubtful]
+    known = [p for p in ready if not is_doubtful(p)]
     return known if any(podstate.is_active(p) for p in known) else ready
+
+
+def _ready_since(pod: Pod) -> float:
+    ready = podstate.ready_condition(pod)
+    since = ready.last_transition_time if ready is not None else None
+    return times.to_epoch(since) if since is not None else 0.0
 
 
 def _endpoint(service: Service, pod: Pod, address: str, *, serving: bool) -> Endpoint:

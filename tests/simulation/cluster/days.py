@@ -4,7 +4,8 @@ Storms hide what such days must not cost, because anything may be excused there.
 the first host, which stays on, asks every Service all the time:
 
     served       each endpoint that the client's host would use is a pod that answers, and there is
-                 one. That is excused only after a host with a pod of that Service has lost power
+                 one. That is excused only after a host with a pod of that Service has lost power or
+                 its agent was killed, which the others cannot tell apart
 """
 
 from __future__ import annotations
@@ -88,6 +89,7 @@ class Days:
         if self.rng.random() < 0.5:
             self.world.upgrade(machine, self.rng.uniform(1.0, 4.0))
         elif machine.agent is not None:
+            self._excuse(machine)
             self.world.stop(machine, power=False)
             self.world.start_later(machine, self.rng.uniform(1.0, 2.0))
 
@@ -103,11 +105,13 @@ class Days:
             self.world.start_later(machine, self.rng.uniform(0.0, 12.0))
 
     def _switch_off(self, machine: Machine) -> None:
-        if machine.agent is None:
-            return
+        if machine.agent is not None:
+            self._excuse(machine)
+            self.world.stop(machine, power=True)
+
+    def _excuse(self, machine: Machine) -> None:
         for box in machine.containers.values():
             self._excused_until[box.pod.metadata.labels["app"]] = self.world.net.now + HEALED_S
-        self.world.stop(machine, power=True)
 
     def _drain(self) -> None:
         cordon(self._anyone(), self.rng.choice(self.others).name, True)
