@@ -23,7 +23,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.stored.home import oldest
 from edgek.cluster import majority
-from edgek.cluster.cache.node_liveness import NodeLiveness, is_unsure
+from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.cache.snapshot import Snapshot
 
 RECHECK_S = 1.0  # A host can become dependable without a change of any object.
@@ -98,14 +98,16 @@ def is_serving(pod: Pod, snapshot: Snapshot) -> bool:
     return podstate.is_ready(pod) and is_reachable(pod.spec.node_name or "", snapshot)
 
 
-def is_dependable(pod: Pod, snapshot: Snapshot) -> bool:
-    """Return whether the pod's status is current enough to stop another pod because of it.
+def are_dependable(pods: Iterable[Pod], snapshot: Snapshot) -> bool:
+    """Return whether the pods' statuses are current enough to stop another pod because of them.
 
-    Its host must be alive, and must have had time to report after its start or return.
+    Each host must be alive, and must have had time to report. Pods on hosts that are away do not
+    matter, because no controller counts them as ready.
     """
     presence = snapshot.presence
-    is_alive = _seen(pod.spec.node_name or "", presence) is HostState.ALIVE
-    return is_alive and not is_unsure(pod, presence)
+    names = {pod.spec.node_name for pod in pods if pod.spec.node_name} - presence.away.keys()
+    are_alive = all(_seen(name, presence) is HostState.ALIVE for name in names)
+    return are_alive and names.isdisjoint(presence.unsure())
 
 
 # --- majorities of the members ---------------------------------------------------------------

@@ -21,7 +21,7 @@ Source: Kubernetes' pkg/controller/daemon.
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import partial
 from itertools import count
 
@@ -82,7 +82,7 @@ def reconcile_set(ds: DaemonSet, snapshot: Snapshot, now: float, me: str) -> Res
     if ds.metadata.deletion_timestamp is not None:
         return Result(put_status(ds, step.status()))
     refused = refusal(ds, snapshot)
-    step.plan(snapshot.presence.unsure(), may_create=not refused)
+    step.plan(snapshot.presence.unsure(), snapshot.presence.suspect, may_create=not refused)
     made = [_new_pod(step, node, n, snapshot) for node, n in step.creations[:BURST_PODS]]
     room = chain.Room(snapshot)
     for fitting, pod in enumerate(made):
@@ -147,8 +147,11 @@ class _Step:
         self.deletions: list[Pod] = []
         self.waits_s: list[float] = []
 
-    def plan(self, stale: set[str], *, may_create: bool) -> None:
-        """`stale` names the nodes whose pods or statuses may not have arrived yet."""
+    def plan(self, stale: set[str], suspect: Container[str], *, may_create: bool) -> None:
+        """`stale` names the nodes whose pods or statuses may not have arrived yet.
+
+        They count against the limit, as do the `suspect` ones, because their pods may be down.
+        """
         outdated: list[tuple[DaemonNode, Pod]] = []
         busy = 0  # nodes that use up maxSurge or maxUnavailable
         for node in self.nodes:
@@ -162,7 +165,8 @@ class _Step:
                 self._replace_missing(node, active, may_create)
                 if len(active) == 1 and not self._is_current(active[0]):
                     outdated.append((node, active[0]))
-            busy += not node.excluded and self._is_busy(node, active)
+            is_doubtful = node.name in stale or node.name in suspect
+            busy += not node.excluded and (is_doubtful or self._is_busy(node, active))
         if may_create:  # Old pods are better than none.
             self._roll(outdated, busy)
 

@@ -230,8 +230,7 @@ class Rollout:
         snapshot = self.snapshot
         pods = (pod for uid in self.stored for pod in snapshot.owned(Pod, uid))
         ready = (pod for pod in pods if podstate.is_active(pod) and podstate.is_ready(pod))
-        counted = (pod for pod in ready if away_since(pod, snapshot.presence) is None)
-        if all(hosts.is_dependable(pod, snapshot) for pod in counted):
+        if hosts.are_dependable(ready, snapshot):
             return False
         self.due_s = hosts.RECHECK_S
         return True

@@ -37,6 +37,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import LabelSelector, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.stored.update_record import as_run, update_of
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.claims import pinned_node
 from edgek.cluster.cache.node_liveness import BACK_S, away_since, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot
@@ -343,6 +344,9 @@ def _next_outdated(state: State, step: Plan) -> Sequence[Pod]:
         unborn = 0 if state.ordered else unhealthy.count(None)
         return broken[: max(0, most - len(trying) - unborn)]
     if state.ordered and (unhealthy or state.surplus()):
+        return ()
+    if not hosts.are_dependable(state.pods.values(), state.snapshot):
+        step.delays_s.append(hosts.RECHECK_S)
         return ()
     return [p for p in outdated if state.is_reachable(p)][: max(0, most - len(unhealthy))]
 

@@ -70,8 +70,7 @@ def can_replace(staying: Sequence[Pod], victims: Sequence[Pod], snapshot: Snapsh
     """Return whether the victims may go. One that serves needs the others' hosts to be alive."""
     if not any(hosts.is_serving(pod, snapshot) for pod in victims):
         return True
-    counted = (pod for pod in staying if away_since(pod, snapshot.presence) is None)
-    return all(hosts.is_dependable(pod, snapshot) for pod in counted)
+    return hosts.are_dependable(staying, snapshot)
 
 
 def _is_moving_in(pod: Pod, by_uid: Mapping[str | None, Pod], snapshot: Snapshot) -> bool:

@@ -24,6 +24,7 @@ from edgek.errors import EdgekError
 from edgek.pods.plan import DRAIN_FAR_S
 from tests.simulation.cluster import manifests
 from tests.simulation.cluster.agent import Agent, Machine
+from tests.simulation.cluster.drains import Drain
 from tests.simulation.cluster.part_time import label, record_levels
 from tests.simulation.cluster.world import ClusterWorld
 from tests.simulation.controllers.host import Broken
@@ -55,6 +56,7 @@ class Days:
         self.requests = 0
         self._excused_until: dict[str, float] = {}  # by Service
         self._version = 1
+        self._drains: list[Drain] = []
 
     def live(self) -> None:
         agent = self.server.agent
@@ -114,9 +116,12 @@ class Days:
             self._excused_until[box.pod.metadata.labels["app"]] = self.world.net.now + HEALED_S
 
     def _drain(self) -> None:
-        cordon(self._anyone(), self.rng.choice(self.others).name, True)
+        """The server stays open, so that every pod has somewhere to go."""
+        self._drains.append(Drain(self._anyone(), self.rng.choice(self.others).name))
 
     def _uncordon(self) -> None:
+        while self._drains:
+            self._drains.pop().interrupt()
         for machine in self.others:
             cordon(self.server.agent, machine.name, False)
 

@@ -54,7 +54,8 @@ def ready_pod(host):
 def test_each_host_has_one_state(peer, at, state):
     snapshot = seen(peer, at=at)
     assert hosts.state("n1", snapshot) is state
-    assert hosts.is_dependable(ready_pod("n1"), snapshot) == (state is HostState.ALIVE)
+    is_certain = state in (HostState.ALIVE, HostState.AWAY)
+    assert hosts.are_dependable([ready_pod("n1")], snapshot) == is_certain
     is_gone = state in (HostState.UNKNOWN, HostState.AWAY)
     assert hosts.is_serving(ready_pod("n1"), snapshot) != is_gone
 
@@ -75,8 +76,16 @@ def test_a_death_just_after_the_start_is_not_delayed():
 def test_the_pods_of_a_host_that_is_back_become_dependable_after_a_while():
     tracker, pod = LivenessTracker("n0", 0.0), ready_pod("n1")
     seen(DEAD, at=LATER, tracker=tracker)
-    assert not hosts.is_dependable(pod, seen(HEARD, at=2 * LATER, tracker=tracker))
-    assert hosts.is_dependable(pod, seen(HEARD, at=2 * LATER + BACK_S, tracker=tracker))
+    assert not hosts.are_dependable([pod], seen(HEARD, at=2 * LATER, tracker=tracker))
+    assert hosts.are_dependable([pod], seen(HEARD, at=2 * LATER + BACK_S, tracker=tracker))
+
+
+def test_a_host_that_first_answers_late_may_have_just_booted():
+    tracker, pod = LivenessTracker("n0", 0.0), ready_pod("n1")
+    seen(None, at=0.0, tracker=tracker)
+    assert not hosts.are_dependable([pod], seen(HEARD, at=7.0, tracker=tracker))
+    assert tracker.due() == 7.0 + BACK_S
+    assert hosts.are_dependable([pod], seen(HEARD, at=7.0 + BACK_S, tracker=tracker))
 
 
 @pytest.mark.parametrize("other", [None, HEARSAY])
