@@ -6,6 +6,7 @@ Nothing here is stored or replicated. Every node sees every change, so all reach
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Iterator
 from typing import Any
 
@@ -110,6 +111,14 @@ class Memory:
 class History:
     def __init__(self) -> None:
         self._objects: dict[ObjectKey, Memory] = {}  # the least recently changed comes first
+
+    def copy(self) -> History:
+        """Return one for reading, which later transitions leave alone."""
+        other = History()
+        for key, memory in self._objects.items():
+            series = {topic: copy.copy(each) for topic, each in memory.series.items()}
+            other._objects[key] = Memory(series, memory.dismissed_at, memory.never_ready)
+        return other
 
     def of(self, key: ObjectKey) -> Memory:
         """Return the object's memory for reading. It is empty if nothing is remembered."""

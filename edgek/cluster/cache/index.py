@@ -6,11 +6,12 @@ entry is stored as that entry and becomes a set at two. Most lists have one entr
 would use more memory than the objects themselves.
 
 All access is synchronous in trio's thread, so code sees a consistent state until it awaits, and
-must read again afterwards.
+must read again afterwards. A long reader takes a `frozen` index instead.
 """
 
 from __future__ import annotations
 
+import copy
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
@@ -47,11 +48,24 @@ class Table:
         self.indexes: dict[str, Values] = {"owner": owner_uids, **KINDS.of(cls).indexes}
         # index -> value -> the one member, or the set of members
         self.postings: dict[str, dict[str, Name | set[Name]]] = {i: {} for i in self.indexes}
+        self.memos: dict[int, dict[object, Any]] = {}  # by the identity of a stored object
+        self.is_shared = False  # A frozen index has it too, so only a copy may be changed.
+
+    def copy(self) -> Table:
+        other = copy.copy(self)
+        other.objects, other.order = self.objects.copy(), self.order.copy()
+        other.postings = {
+            index: {value: it.copy() if isinstance(it, set) else it for value, it in found.items()}
+            for index, found in self.postings.items()
+        }
+        other.memos, other.is_shared = self.memos.copy(), False
+        return other
 
     def put(self, name: Name, obj: Object) -> Object | None:
         prev = self.objects.get(name)
         if prev is None:
             insort(self.order, name)
+        self.memos.pop(id(prev), None)
         self.objects[name] = obj
         for index, values in self.indexes.items():
             old = set(values(prev)) if prev is not None else set()
@@ -68,6 +82,7 @@ class Table:
         prev = self.objects.pop(name, None)
         if prev is None:
             return None
+        self.memos.pop(id(prev), None)
         del self.order[bisect_left(self.order, name)]
         for index, values in self.indexes.items():
             for value in set(values(prev)):
@@ -136,12 +151,27 @@ class Index:
 
     def put(self, obj: Object) -> Object | None:
         """Store the object and return its previous state."""
-        self._derived.clear()
-        return self._tables[obj.KIND].put(_name(obj), obj)
+        return self._to_change(obj.KIND).put(_name(obj), obj)
 
     def pop(self, key: ObjectKey) -> Object | None:
+        return self._to_change(key.kind).pop((key.namespace, key.name))
+
+    def _to_change(self, kind: str) -> Table:
         self._derived.clear()
-        return self._tables[key.kind].pop((key.namespace, key.name))
+        if self._tables[kind].is_shared:
+            self._tables[kind] = self._tables[kind].copy()
+        return self._tables[kind]
+
+    def frozen(self) -> Index:
+        """Return the present state, which later changes leave alone, for a reader that awaits.
+
+        The two share each table until its next change."""
+        for table in self._tables.values():
+            table.is_shared = True
+        other = copy.copy(self)
+        other._tables, other._derived = self._tables.copy(), {}
+        other.history = self.history.copy()
+        return other
 
     # --- reading -----------------------------------------------------------------------------
 
@@ -198,6 +228,17 @@ class Index:
         if known is None or known[0] is not self.presence:
             known = self._derived[build] = self.presence, build(self)
         return cast("V", known[1])
+
+    def memo(self, build: Callable[[T], V], obj: T) -> V:
+        table = self._tables[obj.KIND]
+        known = table.memos.get(id(obj))
+        if known is None:
+            if table.objects.get(_name(obj)) is not obj:
+                return build(obj)
+            known = table.memos[id(obj)] = {}
+        if build not in known:
+            known[build] = build(obj)
+        return cast("V", known[build])
 
     def all(self) -> Iterator[Object]:
         for table in self._tables.values():

@@ -56,6 +56,10 @@ class Snapshot(Protocol):
         """Return `build(snapshot)`, which is computed again only after a change."""
         ...
 
+    def memo(self, build: Callable[[T], V], obj: T) -> V:
+        """Return `build(obj)`, which is computed once for each stored version of the object."""
+        ...
+
     def owns(self, obj: Object) -> bool:
         """Return whether this node owns the object, for reconciles that batch other objects.
 

@@ -30,7 +30,7 @@ from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import OverLimit
 from edgek.controllers.runtime.events import TokenBucket
 from edgek.controllers.runtime.sharding import Ownership
-from edgek.controllers.runtime.types import Controller, Notice, Result
+from edgek.controllers.runtime.types import Controller, Group, Notice, Result
 from edgek.controllers.runtime.workqueue import QUEUE_KEYS_MAX, Queued, WorkQueue
 from edgek.errors import AlreadyExists, Conflict, EdgekError, NotFound
 from edgek.util.backoff import next_backoff_s
@@ -114,7 +114,7 @@ class Loop:
         self.controller = controller
         self.snapshot = snapshot
         self.ownership: Ownership | None = None  # None: this node owns everything
-        self.queue: WorkQueue[ObjectKey] = WorkQueue(keys_max=keys_max)
+        self.queue: WorkQueue[ObjectKey | Group] = WorkQueue(keys_max=keys_max)
         self._kinds = {cls.KIND: keys_of for cls, keys_of in controller.watches.items()}
         self._sweep: list[Object] = []  # the objects that `sync` has yet to queue, in reverse
         self._writers: dict[ObjectKey, TokenBucket] = {}
@@ -157,7 +157,18 @@ class Loop:
             self._feed(now)
         elif self.queue.take_overflow():
             self.sync(now)
-        return self.queue.take(now)
+        while (key := self.queue.take(now)) is not None and not isinstance(key, ObjectKey):
+            self._add_members(key, now)
+            self.queue.done(key, now)
+        return key
+
+    def _add_members(self, group: Group, now: float) -> None:
+        try:
+            for key in filter(self.is_owned, group(self.snapshot)):
+                self.queue.add(key, now)
+        except Exception:  # A bug in one controller's mapping must not affect the others.
+            self._bugs += 1
+            log.exception("controller.map_bug controller=%s", self.controller.name)
 
     def is_owned(self, key: ObjectKey) -> bool:
         """Return False if another node owns the key, or none does while membership settles.
@@ -179,7 +190,10 @@ class Loop:
         """
         self._reconciles += 1
         try:
-            result = self.controller.reconcile(self.snapshot, key, wall)
+            if among := self.controller.reconcile_among:
+                result = among(self.snapshot, key, wall, self.queue.ready)
+            else:
+                result = self.controller.reconcile(self.snapshot, key, wall)
             self.queue.discard(result.also_done)
             if any(isinstance(write, Create) for write in result.writes):
                 admitted = chain.controller_writes(result.writes, self.snapshot)
@@ -243,10 +257,10 @@ class Loop:
             flapping=tuple(self._flapping),
         )
 
-    def _keys(self, obj: Object, prev: Object | None) -> dict[ObjectKey, None]:
+    def _keys(self, obj: Object, prev: Object | None) -> dict[ObjectKey | Group, None]:
         """List the keys in order, without duplicates."""
         keys_of = self._kinds[obj.KIND]
-        keys: dict[ObjectKey, None] = {}
+        keys: dict[ObjectKey | Group, None] = {}
         try:
             keys = dict.fromkeys(keys_of(obj, self.snapshot))
             if prev is not None:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Hashable
+from collections.abc import Container, Hashable
 from itertools import takewhile
 from typing import Generic, TypeVar
 
@@ -100,6 +100,10 @@ class WorkQueue(Generic[K]):
         if key in self._dirty:
             self._dirty.discard(key)
             self.add(key, now)
+
+    @property
+    def ready(self) -> Container[K]:
+        return self._queued
 
     def discard(self, keys: frozenset[K]) -> None:
         """Drop those of the keys that are ready."""

@@ -31,7 +31,7 @@ from edgek.controllers.disruption import may_evict
 from edgek.controllers.runtime.writes import revision
 from edgek.controllers.scheduler.architectures import built_for
 from edgek.controllers.scheduler.needs import needs, refusal
-from edgek.controllers.scheduler.priority import QUEUED, may_preempt, priorities
+from edgek.controllers.scheduler.priority import QUEUED, Refusal, may_preempt, priorities
 from edgek.controllers.scheduling import full_time
 from edgek.controllers.scheduling.demand import NodeUsage, room
 from edgek.controllers.scheduling.filters import despite_pressure, pressure, refusals, summary
@@ -74,6 +74,10 @@ class Placement:
         if self.blocked:
             return f"0/{len(self.refused)} nodes are available: {self.blocked}."
         return summary(len(self.scores) + len(self.refused), self.refused)
+
+    @property
+    def refusal(self) -> Refusal:
+        return Refusal(self.message, tuple(self.obstacles))
 
 
 def place(pod: Pod, snapshot: Snapshot, rooms: Sequence[NodeUsage] = ()) -> Placement:
@@ -171,11 +175,12 @@ class Placer:
         self._victims: set[str | None] = set()  # uids of victims
         self._budgets: Budgets = {}  # their state after the victims are evicted
         self.priority = priorities(snapshot)
+        self.counted = 0  # the pods that it has placed or reserved room for
 
     def place(self, pod: Pod, kept: Collection[str] = ()) -> Placement:
         """Place the pod on a node that is not `kept`, with preemption if needed, and count it."""
-        evictable = self._allowed if may_preempt(pod, self._snapshot) else _none
-        placement = self._placed(pod, evictable, kept)
+        placement = self.trial(pod, kept)
+        self._count(pod, placement)
         self._volumes.take(placement.volumes)
         if placement.preemption is not None:
             for victim in placement.preemption.victims:
@@ -183,10 +188,14 @@ class Placer:
                 self._budgets = self._spend(victim, self._budgets) or self._budgets
         return placement
 
+    def trial(self, pod: Pod, kept: Collection[str] = ()) -> Placement:
+        """Return what `place` would, and count nothing."""
+        evictable = self._allowed if may_preempt(pod, self._snapshot) else _none
+        return self._placed(pod, evictable, kept)
+
     def reserve(self, pod: Pod) -> bool:
         """Reserve room, without preemption, for a pod outside this batch. False if it has none."""
-        placement = self._placed(pod, _none)
-        return bool(placement.node or placement.preemption)
+        return self._count(pod, self._placed(pod, _none))
 
     def clear(self, gone: set[str | None]) -> None:
         """Free the resources of the pods with these uids."""
@@ -210,24 +219,27 @@ class Placer:
             )
         wanted = tuple(needs(pod, self._snapshot))
         placement = decide(pod, rooms, self._namespaces, volumes, wanted)
-        if placement.blocked:
+        if placement.blocked or placement.node is not None:
             return placement
-        node = placement.node
+        found = preempt(
+            despite_pressure(pod),
+            rooms,
+            self._namespaces,
+            self.priority,
+            self._stopping,
+            evictable,
+            _excluded(rooms, volumes, wanted),
+        )
+        return placement if found is None else attrs.evolve(placement, preemption=found)
+
+    def _count(self, pod: Pod, placement: Placement) -> bool:
+        """Count the pod on the node that it has got or preempts for. False if there is none."""
+        node = placement.preemption.node if placement.preemption else placement.node
         if node is None:
-            found = preempt(
-                despite_pressure(pod),
-                rooms,
-                self._namespaces,
-                self.priority,
-                self._stopping,
-                evictable,
-                _excluded(rooms, volumes, wanted),
-            )
-            if found is None:
-                return placement
-            node, placement = found.node, attrs.evolve(placement, preemption=found)
+            return False
         self._rooms[node] = self._rooms[node].with_pod(pod)
-        return placement
+        self.counted += 1
+        return True
 
     def _stopping(self, pod: Pod) -> bool:
         return podstate.is_deleting(pod) or pod.metadata.uid in self._victims

@@ -7,6 +7,7 @@ demand, so that a node can accept a pod before it has received the class.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import NamedTuple
 
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import COMPLETION_INDEX, Job, order_in
@@ -25,6 +26,19 @@ QUEUED = "Queue"  # the obstacle of a pod that leaves a host to earlier ones
 NEVER = "Never"
 # Kubernetes' built-in classes, which need no PriorityClass object.
 BUILT_IN = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_000_001_000}
+
+
+class Refusal(NamedTuple):
+    """Why a pod has no node, as its PodScheduled condition says it."""
+
+    message: str
+    obstacles: tuple[str, ...]
+
+    @staticmethod
+    def of(pod: Pod) -> Refusal | None:
+        if (found := refusal_of(pod)) is None:
+            return None
+        return Refusal(found.message or "", tuple(found.facts.get("obstacles", "").split()))
 
 
 def priorities(snapshot: Snapshot) -> Callable[[Pod], int]:
@@ -68,6 +82,14 @@ def rank(pod: Pod, priority: int, snapshot: Snapshot) -> Rank:
 def rank_of_job(job: Object, priority: int, index: int = 0, pod: str = "") -> Rank:
     number = order_in(job.metadata.annotations)
     return -priority, True, podstate.created_at(job), number, job.key, index, pod
+
+
+def with_priority(its_rank: Rank, priority: int) -> Rank:
+    return -priority, *its_rank[1:]
+
+
+def priority_in(its_rank: Rank) -> int:
+    return -its_rank[0]
 
 
 def is_of_job(pod: Pod) -> bool:

@@ -14,22 +14,19 @@ back-off.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterator
 from functools import cached_property
-from operator import attrgetter
-
-import attrs
+from operator import itemgetter
+from typing import NamedTuple
 
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
-from edgek.api.kinds.job import COMPLETION_INDEX, NAME_LABELS, UID_LABELS, Job
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.podspec.spec import PodSpec
 from edgek.api.records import records_in
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
@@ -38,37 +35,30 @@ from edgek.controllers.partition import home
 from edgek.controllers.scheduler.placement import place, room_of
 from edgek.controllers.scheduler.priority import (
     Rank,
-    can_be_bound,
     is_of_job,
-    is_queued,
     priorities,
-    rank,
     rank_of_job,
-    refusal_of,
+    with_priority,
 )
+from edgek.controllers.scheduler.waiting import Waiting, WaitingPods
 from edgek.controllers.scheduling.demand import NodeUsage, demand, room
-from edgek.util.classes import frozen
 
 FIRST_POD_S = 30.0  # A new Job keeps its place for this long without a pod.
-SHAPES_KEPT = 32  # A pod is compared with this many different ones before it.
-_OWN_LABELS = frozenset((*NAME_LABELS, *UID_LABELS, COMPLETION_INDEX))
-_OF_CONTAINER = attrgetter("resources", "image", "ports", "security_context", "volume_mounts")
-_OF_SPEC = attrgetter(
-    *(f.name for f in attrs.fields(PodSpec) if f.name not in ("containers", "hostname"))
-)
 
 
-@frozen
-class Turn:
+class Turn(NamedTuple):
     """One waiting pod."""
 
-    pod: Pod
+    waiting: Waiting
     rank: Rank
-    shape: int  # Pods that ask the same of a host have the same number.
     hosts: frozenset[str]  # where it fits once the Jobs there have ended
     reserves: frozenset[str]  # those of them that it closes to later pods
     takes_room: bool
     is_behind: bool  # Trying it is pointless until an earlier pod has left the queue.
+
+    @property
+    def pod(self) -> Pod:
+        return self.waiting.pod
 
 
 class Queue:
@@ -77,34 +67,35 @@ class Queue:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._priority = priorities(snapshot)
-        self.turns: dict[ObjectKey, Turn] = {turn.pod.key: turn for turn in self._in_order()}
+        self._first_new_job: dict[float, Rank | None] = {}  # by the time
+        self.turns: dict[ObjectKey, Turn] = {turn.waiting.key: turn for turn in self._in_order()}
 
     def _in_order(self) -> Iterator[Turn]:
-        snapshot = self._snapshot
-        pods = (p for p in snapshot.on_node("") if can_be_bound(p, snapshot))
-        ranked = {rank(pod, self._priority(pod), snapshot): pod for pod in pods}
-        known: deque[tuple[object, Turn]] = deque(maxlen=SHAPES_KEPT)
+        pods = self._snapshot.derived(WaitingPods)
+        first: dict[bytes, Turn] = {}  # of each shape
         kept: set[str] = set()
-        for number, (its_rank, pod) in enumerate(sorted(ranked.items())):
-            shape = _shape(pod)
-            like = next((turn for other, turn in known if other == shape), None)
-            hosts = like.hosts if like else self._hosts(pod)
-            has_requests = like.takes_room if like else takes_room(pod)
+        for its_rank, each in pods.in_order:
+            if not pods.can_be_bound(each):
+                continue
+            like = first.get(each.shape)
+            hosts = like.hosts if like else self._hosts(each.pod)
+            has_requests = like.takes_room if like else takes_room(each.pod)
             if has_requests:
                 follows = like is not None or hosts <= kept
             else:
-                follows = like is not None and refusal_of(like.pod) is not None
-            is_behind = bool(hosts) and follows
-            reserves, its_shape = self._reserves(pod, hosts - kept), like.shape if like else number
-            turn = Turn(pod, its_rank, its_shape, hosts, reserves, has_requests, is_behind)
+                follows = like is not None and like.waiting.refusal is not None
+            reserves = self._reserves(each.pod, hosts - kept)
+            turn = Turn(each, its_rank, hosts, reserves, has_requests, bool(hosts) and follows)
             if like is None:
-                known.appendleft((shape, turn))
+                first[each.shape] = turn
             kept |= reserves
             yield turn
 
     def _reserves(self, pod: Pod, hosts: frozenset[str]) -> frozenset[str]:
+        if not hosts:
+            return hosts
         snapshot, away = self._snapshot, self._snapshot.presence.away
-        if not hosts or any(score.node in hosts for score in place(pod, snapshot).scores):
+        if any(score.node in hosts for score in place(pod, snapshot).scores):
             return hosts
         rooms = (room_of(node, snapshot) for node in snapshot.list(Node) if node.key.name in hosts)
         return frozenset({min(rooms, key=lambda r: (r.name in away, _lack(pod, r), r.name)).name})
@@ -112,8 +103,8 @@ class Queue:
     @cached_property
     def resting(self) -> frozenset[ObjectKey]:
         """The pods of Jobs that are behind, and already say so."""
-        behind = (turn.pod for turn in self.turns.values() if turn.is_behind)
-        return frozenset(pod.key for pod in behind if is_of_job(pod) and is_queued(pod))
+        behind = (turn.waiting for turn in self.turns.values() if turn.is_behind)
+        return frozenset(each.key for each in behind if each.is_of_job and each.is_queued)
 
     def _hosts(self, pod: Pod) -> frozenset[str]:
         return frozenset(s.node for s in place(pod, self._snapshot, self._without_jobs).scores)
@@ -128,23 +119,28 @@ class Queue:
     @cached_property
     def places(self) -> dict[str, int]:
         """The place, from 1, of each Job with a pod that waits its turn, by the Job's uid."""
-        pods = (turn.pod for turn in self.turns.values() if turn.hosts and is_of_job(turn.pod))
-        uids = dict.fromkeys(ref.uid for pod in pods if (ref := pod.metadata.controller_ref()))
+        pods = (turn.waiting for turn in self.turns.values() if turn.hosts)
+        uids = dict.fromkeys(each.owner_uid for each in pods if each.is_of_job)
         return {uid: number for number, uid in enumerate(uids, 1)}
 
     def follows_new_job(self, turn: Turn, now: float) -> bool:
         """Return whether an earlier Job is about to get its first pod."""
-        earlier = (created for its_rank, created in self._new_jobs if its_rank < turn.rank)
-        return turn.takes_room and any(times.left_s(at, FIRST_POD_S, now) for at in earlier)
+        if not turn.takes_room:
+            return False
+        if now not in self._first_new_job:
+            self._first_new_job = {now: self._rank_of_first_new_job(now)}
+        first = self._first_new_job[now]
+        return first is not None and first < turn.rank
 
-    @cached_property
-    def _new_jobs(self) -> list[tuple[Rank, float]]:
-        return [
-            (rank_of_job(job, self._priority(chain.sample_pod(job))), podstate.created_at(job))
-            for job in self._snapshot.list(Job)
-            if not (job.status.start_time or records_in(job.metadata.annotations))
-            and not home.waiting(job, self._snapshot)
-        ]
+    def _rank_of_first_new_job(self, now: float) -> Rank | None:
+        snapshot = self._snapshot
+        ranked = []
+        for job in snapshot.list(Job):
+            new = snapshot.memo(_if_new, job)
+            if new is not None and times.left_s(new.created_at, FIRST_POD_S, now):
+                ranked.append((with_priority(new.rank, self._priority(new.pod)), job))
+        ranked.sort(key=itemgetter(0))
+        return next((its_rank for its_rank, job in ranked if not home.waiting(job, snapshot)), None)
 
     @cached_property
     def successors(self) -> list[Pod]:
@@ -160,6 +156,19 @@ class Queue:
         return found
 
 
+class _NewJob(NamedTuple):
+    pod: Pod  # a sample
+    rank: Rank  # at priority 0
+    created_at: float
+
+
+def _if_new(job: Job) -> _NewJob | None:
+    """Describe a Job that has had no pod yet."""
+    if job.status.start_time or records_in(job.metadata.annotations):
+        return None
+    return _NewJob(chain.sample_pod(job), rank_of_job(job, 0), podstate.created_at(job))
+
+
 def takes_room(pod: Pod) -> bool:
     return any(demand(pod).values())
 
@@ -167,13 +176,6 @@ def takes_room(pod: Pod) -> bool:
 def _lack(pod: Pod, here: NodeUsage) -> float:
     """Return the largest share of one of the pod's requests that is not free on the host."""
     return max([0.0, *(1 - here.left(name) / n for name, n in demand(pod).items() if n)])
-
-
-def _shape(pod: Pod) -> object:
-    """Return what decides where the pod fits. Jobs of one batch differ in names and commands."""
-    labels = {k: v for k, v in pod.metadata.labels.items() if k not in _OWN_LABELS}
-    containers = [_OF_CONTAINER(container) for container in pod.spec.containers]
-    return containers, pod.metadata.namespace, labels, pod.claim_names(), _OF_SPEC(pod.spec)
 
 
 def _between_pods(snapshot: Snapshot) -> Iterator[tuple[Workload, int]]:

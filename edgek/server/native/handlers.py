@@ -353,7 +353,7 @@ async def explanation(
     """The document of `why`. A Node's and a Service's wait `probe_s` for new probes of the pods'
     paths. Raises NotFound."""
     probed = await _probed_paths(context, key, probe_s)
-    answer = insight.why(context, kind, key)
+    answer = await insight.why(context, kind, key)
     answer["lines"] += probed
     answer["lines"] += await insight.host_path_warnings(context, request, key)
     if kind.cls in AUTOSCALERS:

@@ -41,8 +41,15 @@ from edgek.server.http.messages import Query, Request
 from edgek.server.native import conflicts
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
-from edgek.status.behaviours.registry import explain, remembering, settled, summary, summary_around
-from edgek.util.timeslice import TimeSlice
+from edgek.status.behaviours.registry import (
+    explain,
+    judging,
+    judging_all,
+    judging_around,
+    remembering,
+    settled,
+)
+from edgek.util.timeslice import TimeSlice, in_turns
 
 if TYPE_CHECKING:
     from edgek.controllers.storage.places import Place
@@ -65,10 +72,10 @@ async def status(
 ) -> dict[str, Any]:
     """The document of `GET status`; keys of the status source win. `every` lifts UNSETTLED_MAX.
 
-    The verdicts are made without a pause, since a mix of two moments could be Settled although
-    neither was. Other tasks run while they are described."""
-    now, view, turn = context.now(), remembering(context.cache.snapshot), TimeSlice()
-    whole = summary(view, now)
+    The verdicts are those of one moment, since a mix of two could be Settled although neither
+    was."""
+    now, view = context.now(), moment(context)
+    whole, turn = await in_turns(judging_all(view, now)), TimeSlice()
     whole = whole if context.rights is None else _visible(context, whole)
     entries = []
     for key, verdict in whole.objects if every else whole.objects[:UNSETTLED_MAX]:
@@ -96,6 +103,11 @@ async def status(
         **_host_status(context),
         **projects,
     }
+
+
+def moment(context: Context) -> Snapshot:
+    """Return the view for one answer. It stays as it is while other tasks run."""
+    return remembering(context.cache.snapshot.frozen())
 
 
 def _has_failed_for_good(key: ObjectKey, snapshot: Snapshot, now: float) -> bool:
@@ -211,17 +223,20 @@ def _host_status(context: Context) -> Document:
     return {name: part for name, part in parts.items() if name != "filedrop"}
 
 
-def why(context: Context, kind: Kind, key: ObjectKey) -> dict[str, Any]:
+async def why(context: Context, kind: Kind, key: ObjectKey) -> dict[str, Any]:
     """{"kind", "namespace", "name", "settled", "causes", "lines"}. Raises NotFound."""
-    snapshot, now = context.cache.snapshot, context.now()
+    snapshot, now = moment(context), context.now()
     obj = snapshot.find(key)
     if obj is None:
         raise not_found(kind, key.name)
-    entry = _entry(key, settled(obj, snapshot, now), now)
+    entry = _entry(key, await in_turns(judging(obj, snapshot, now)), now)
     named = {field: entry.pop(field) for field in ("kind", "namespace", "name")}
-    around = summary_around(obj, snapshot, now).causes if entry["state"] == UNSETTLED else ()
-    covered = _covered(context, (cause for cause in around if cause.state == UNSETTLED))
-    causes = [_with_message(context, cause) for cause in covered]
+    causes, turn = [], TimeSlice()
+    if entry["state"] == UNSETTLED:
+        around = await in_turns(judging_around(obj, snapshot, now))
+        for cause in _covered(context, (it for it in around.causes if it.state == UNSETTLED)):
+            causes.append(_with_message(context, cause))
+            await turn.rest()
     lines = list(explain(obj, snapshot, now))
     return {**named, "settled": entry, "causes": causes, "lines": lines}
 

@@ -28,8 +28,9 @@ from edgek.controllers.policies import is_rebalanced
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, Summary, judge
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
-from edgek.status.explain.causes import summary_of
+from edgek.status.explain.causes import summarising
 from edgek.util.classes import evolve
+from edgek.util.timeslice import Sliced, at_once
 
 # Each is "module:NAME" in this package. `edgek status` lists unsettled objects in this order, so
 # causes come before their effects.
@@ -93,6 +94,7 @@ BEHAVIOURS = {
     "WorkloadPolicy": "policies:WORKLOAD_POLICY",
     "StorageClass": "storage:STORAGE_CLASS",
 }
+OWNED_DEPTH = 2  # from a Deployment or a CronJob down to its pods
 
 
 def behaviour_of(kind: Kind) -> Behaviour:
@@ -202,23 +204,38 @@ def candidates(snapshot: Snapshot) -> Iterator[Object]:
 
 
 def summary(snapshot: Snapshot, now: float) -> Summary:
-    view = remembering(snapshot)
-    answers = [(obj.key, settled(obj, view, now)) for obj in candidates(snapshot)]
+    return at_once(judging_all(snapshot, now))
+
+
+def judging_all(snapshot: Snapshot, now: float) -> Sliced[Summary]:
+    """Pods come before their owners, so that no owner's step has to judge them all."""
+    view, answers = remembering(snapshot), []
+    for obj in candidates(snapshot):
+        answers.append((obj.key, settled(obj, view, now)))
+        yield
     waiting = tuple((key, its.awaited_hosts) for key, its in answers if its.awaited_hosts)
-    return evolve(summary_of(answers, snapshot), waiting=waiting)
+    return evolve((yield from summarising(answers, snapshot)), waiting=waiting)
 
 
-def summary_around(obj: Object, snapshot: Snapshot, now: float) -> Summary:
+def judging(obj: Object, view: Snapshot, now: float, depth: int = OWNED_DEPTH) -> Sliced[Settled]:
+    """Judge what the object owns, and then the object. `view` comes from `remembering`."""
+    for owned in view.owned(Object, obj.metadata.uid or "") if depth else ():
+        yield from judging(owned, view, now, depth - 1 if owned.KIND != Pod.KIND else 0)
+    yield
+    return settled(obj, view, now)
+
+
+def judging_around(obj: Object, view: Snapshot, now: float) -> Sliced[Summary]:
     """Summarise the object's verdict and those that can explain it."""
     verdicts: dict[ObjectKey, Settled] = {}
     waiting = [obj]
     while waiting:
         if (each := waiting.pop()).key not in verdicts:
-            verdict = verdicts[each.key] = settled(each, snapshot, now)
+            verdict = verdicts[each.key] = yield from judging(each, view, now)
             if verdict.state != SETTLED:
-                waiting += filter(None, map(snapshot.find, verdict.causes))
-                waiting += snapshot.owned(Object, each.metadata.uid or "")
-    return summary_of(sorted(verdicts.items()), snapshot)
+                waiting += filter(None, map(view.find, verdict.causes))
+                waiting += view.owned(Object, each.metadata.uid or "")
+    return (yield from summarising(sorted(verdicts.items()), view))
 
 
 def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:

@@ -7,7 +7,7 @@ a root, and all that lead to it are what it affects. The functions are pure.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 
 from attrs import evolve
 
@@ -35,6 +35,7 @@ from edgek.controllers.settled import (
     summarise,
 )
 from edgek.controllers.settled import Cause as Cause
+from edgek.util.timeslice import Sliced, at_once
 
 OWNERS_MAX = 4  # Owners can form a ring.
 _ORDER = (UNSETTLED, WARNING, SETTLING)
@@ -42,10 +43,21 @@ _ORDER = (UNSETTLED, WARNING, SETTLING)
 
 def summary_of(answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot) -> Summary:
     """Summarise the answers, with their causes. Those of one rank keep the answers' order."""
+    return at_once(summarising(answers, snapshot))
+
+
+def summarising(
+    answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot
+) -> Sliced[Summary]:
     verdicts = {key: v for key, v in answers if v.state != SETTLED or v.warnings}
     graph = _Graph(verdicts, snapshot)
-    problems = (_with_rollback(cause, snapshot) for cause in graph.causes())
-    causes = sorted((*problems, *graph.warnings()), key=lambda cause: _rank(cause, snapshot))
+    yield from graph.link()
+    causes = []
+    for topic, roots, reached in (yield from graph.problems()):
+        causes.append(_with_rollback(graph.cause(topic, roots, reached), snapshot))
+        yield
+    causes += yield from graph.warnings()
+    causes.sort(key=lambda cause: _rank(cause, snapshot))
     summary = evolve(summarise(verdicts.items()), causes=tuple(causes))
     if snapshot.presence.behind and summary.state == SETTLED:
         return evolve(summary, state=SETTLING, reason="this host is catching up")
@@ -81,14 +93,18 @@ def _host(key: ObjectKey, snapshot: Snapshot) -> str:
 
 class _Graph:
     def __init__(self, verdicts: Mapping[ObjectKey, Settled], snapshot: Snapshot) -> None:
-        self._verdicts = verdicts
+        self._verdicts, self._snapshot = verdicts, snapshot
         self._written: dict[ObjectKey, ObjectKey] = {}  # the topmost owner, or the object itself
         self._edges: dict[ObjectKey, list[ObjectKey]] = {
             key: [] for key, verdict in verdicts.items() if verdict.state != SETTLED
         }
         self._roots: dict[ObjectKey, tuple[ObjectKey, ...]] = {}
+
+    def link(self) -> Sliced[None]:
+        verdicts, snapshot = self._verdicts, self._snapshot
         failing = {node.key.name: node.key for node in snapshot.list(Node) if is_failing(node)}
         for key, verdict in verdicts.items():
+            yield
             if failing and verdict.state == UNSETTLED and (host := _host(key, snapshot)) in failing:
                 self._link(key, failing[host])  # Nothing can be mended there before the disk.
             owners = _owners(key, snapshot)
@@ -125,10 +141,12 @@ class _Graph:
             self._roots[key] = tuple(dict.fromkeys(found)) or (key,)
         return self._roots[key]
 
-    def causes(self) -> Iterator[Cause]:
+    def problems(self) -> Sliced[list[tuple[str, list[ObjectKey], set[ObjectKey]]]]:
+        """Return each topic, with its roots and the written objects that they hold up."""
         roots: dict[str, list[ObjectKey]] = {}  # by topic
         reached: dict[ObjectKey, list[ObjectKey]] = {}  # root -> the written objects that it holds
         for key in self._edges:
+            yield
             for root in self._roots_of(key):
                 # A part that is on its way shares the fate of the whole.
                 whole = self._written[root]
@@ -136,10 +154,13 @@ class _Graph:
                 for each in self._roots_of(whole) if follows else (root,):
                     reached.setdefault(each, []).append(self._written[key])
         for root in self._edges:
+            yield
             if root in reached:
                 roots.setdefault(self._topic(root), []).append(root)
-        for topic, same in roots.items():
-            yield self._cause(topic, same, {key for root in same for key in reached[root]})
+        return [
+            (topic, same, {key for root in same for key in reached[root]})
+            for topic, same in roots.items()
+        ]
 
     def _topic(self, root: ObjectKey) -> str:
         """What tells this problem from all others. The parts of one object have one problem."""
@@ -160,10 +181,11 @@ class _Graph:
             return str(key)  # The id stays when that pod becomes the root.
         return f"{key} {released_texts.reason_in_id(verdict.reason)}"
 
-    def _cause(self, topic: str, roots: list[ObjectKey], reached: set[ObjectKey]) -> Cause:
+    def cause(self, topic: str, roots: list[ObjectKey], reached: set[ObjectKey]) -> Cause:
         key = min(self._written[root] for root in roots)
         own = [root for root in roots if self._written[root] == key]
-        quoted = [root for root in own if root in self._roots_of(key)]
+        of_key = set(self._roots_of(key))
+        quoted = [root for root in own if root in of_key]
         source = (quoted or own)[0]
         if key in self._edges and not self._is_unsettled(source):
             source = key  # It has the progress of the whole rollout.
@@ -186,11 +208,12 @@ class _Graph:
             told=verdict.told,
         )
 
-    def warnings(self) -> Iterable[Cause]:
+    def warnings(self) -> Sliced[list[Cause]]:
         found: dict[str, Cause] = {}
         affected: dict[str, set[ObjectKey]] = {}
         for warned, verdict in self._verdicts.items():
             for it in verdict.warnings:
+                yield
                 source = it.cause or warned
                 key = self._written.get(source, source)
                 # The remedy tells two of a kind apart, such as the certificates of one Ingress.
@@ -209,7 +232,7 @@ class _Graph:
                 )
                 found.setdefault(topic, cause)
                 affected.setdefault(topic, set()).update({self._written[warned]} - {key})
-        return (evolve(c, affects=tuple(sorted(affected[topic]))) for topic, c in found.items())
+        return [evolve(c, affects=tuple(sorted(affected[topic]))) for topic, c in found.items()]
 
 
 def _owners(key: ObjectKey, snapshot: Snapshot) -> list[ObjectKey]:

@@ -18,16 +18,17 @@ from edgek.api.core import Event, Node
 from edgek.api.kinds.node import is_placement_news
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Store
 from edgek.controllers.runtime import events
 from edgek.controllers.runtime.types import Notice
 from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Settled, Summary
 from edgek.errors import EdgekError
 from edgek.status.behaviours import registry as behaviours
-from edgek.status.explain.causes import summary_of
+from edgek.status.explain.causes import summarising, summary_of
 from edgek.status.settledness.reads import ANYTHING, NOT_BATCH, Reads, is_batch, marks_of
 from edgek.status.settledness.recorder import Recorder
-from edgek.util.timeslice import TimeSlice, pause_after
+from edgek.util.timeslice import TimeSlice, in_turns, pause_after
 
 log = logging.getLogger(__name__)
 
@@ -123,13 +124,14 @@ class Monitor:
             self._marks.add(NOT_BATCH)
         # These also depend on the history, and their reasons state ages.
         alarming = (k for k, v in self._open.items() if v.state == UNSETTLED or v.warnings)
-        for key in self._take_stale().union(alarming):
-            self._judge_one(key)
+        stale = self._take_stale().union(alarming)
+        # All verdicts are those of one moment. Later changes are for the next pass.
+        moment, wall = self._snapshot.frozen(), self._clock()
+        for key in stale:
+            self._judge_one(key, moment, wall)
             await turn.rest()
-        for key in self._take_stale():  # Without a pause, so that all verdicts fit together.
-            self._judge_one(key)
         answers = sorted(self._open.items(), key=lambda item: (_RANK[item[0].kind], item[0]))
-        before, self.summary = self.summary, summary_of(answers, self._snapshot)
+        before, self.summary = self.summary, await in_turns(summarising(answers, moment))
         if before.alarms() != self.summary.alarms():
             state, reason = self.summary.state, self.summary.reason
             log.info("settledness.changed state=%s reason=%r", state, reason)
@@ -154,19 +156,19 @@ class Monitor:
             keys.update(key for key in self._open if key.kind in _ROUTING)
         return keys
 
-    def _judge_one(self, key: ObjectKey) -> None:
+    def _judge_one(self, key: ObjectKey, moment: Snapshot, wall: float) -> None:
         for table in (self._due, self._reads, self._open):
             table.pop(key, None)
-        obj = self._snapshot.find(key)
+        obj = moment.find(key)
         if obj is None:
             if key in self._bad:
                 self._tell(self._bad.pop(key), "Normal", OVER, "it was deleted")
             return
         verdict = Settled(SETTLED)
-        if behaviours.can_be_unsettled(obj, self._snapshot):
-            reads: Any = Reads(self._snapshot)
+        if behaviours.can_be_unsettled(obj, moment):
+            reads: Any = Reads(moment)
             try:
-                verdict = behaviours.settled(obj, reads, self._clock())
+                verdict = behaviours.settled(obj, reads, wall)
             except Exception:  # A bug in one kind's verdict must not hide the others.
                 log.exception("settledness.bug key=%s", key)
             if verdict.state == SETTLING and ANYTHING in reads.marks and is_batch(obj):

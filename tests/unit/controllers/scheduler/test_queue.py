@@ -339,7 +339,7 @@ def test_a_pod_is_behind_only_if_earlier_ones_wait_for_all_its_hosts(
 )
 def test_only_pods_that_ask_the_same_of_a_host_are_placed_as_one(bench, other, is_alike):
     first, second = turns(bench, pod("a"), pod("b", **other))
-    assert (first.shape == second.shape) == is_alike
+    assert (first.waiting.shape == second.waiting.shape) == is_alike
 
 
 def test_a_pod_whose_own_claim_is_missing_does_not_decide_for_the_next(bench):

@@ -1,0 +1,111 @@
+"""The pods that wait for a node, in their order.
+
+Every round of the scheduler goes through all of them. What it needs of a pod is therefore worked
+out once for each version of that pod, and a round only looks it up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from functools import cached_property
+from hashlib import blake2b
+from operator import itemgetter
+
+import orjson
+
+from edgek.api.codec import unstructure_part
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.job import COMPLETION_INDEX, NAME_LABELS, UID_LABELS, Job
+from edgek.api.meta import Object, ObjectKey, get_condition
+from edgek.api.pod import Pod
+from edgek.api.stored.home import HOME_KEYS
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.scheduler.priority import (
+    SCHEDULED,
+    Rank,
+    Refusal,
+    can_be_bound,
+    is_of_job,
+    is_queued,
+    priorities,
+    rank,
+)
+
+_OWN_LABELS = frozenset((*NAME_LABELS, *UID_LABELS, COMPLETION_INDEX))
+_OF_CONTAINER = ("resources", "image", "ports", "securityContext", "volumeMounts")
+
+
+class Waiting:
+    """One version of an unbound pod. Get it with `snapshot.memo(Waiting, pod)`."""
+
+    def __init__(self, pod: Pod) -> None:
+        owner = pod.metadata.controller_ref()
+        self.pod, self.key = pod, pod.key
+        self.owner_uid = owner.uid if owner else ""
+        self.is_active = podstate.is_active(pod)
+        self.is_fresh = get_condition(pod.status.conditions, SCHEDULED) is None
+        self.is_of_job = is_of_job(pod)
+        self.is_queued = is_queued(pod)
+        self.has_claims = bool(pod.claim_names())
+        self.refusal = Refusal.of(pod)
+        # The replicas of one ReplicaSet have the same value here.
+        self.siblings: Hashable = owner.uid if owner and owner.kind == "ReplicaSet" else self.key
+        self._job = None
+        if owner and self.is_of_job:
+            self._job = ObjectKey(Job.KIND, self.key.namespace, owner.name)
+        self._ranked: tuple[Object | None, int, Rank] | None = None
+
+    @cached_property
+    def shape(self) -> bytes:
+        """A digest of what decides where it fits. Jobs of a batch differ in names and commands."""
+        pod = self.pod
+        spec = dict(unstructure_part(pod.spec))
+        spec.pop("hostname", None)
+        containers = spec.pop("containers", ())
+        asked = [[container.get(field) for field in _OF_CONTAINER] for container in containers]
+        labels = {k: v for k, v in pod.metadata.labels.items() if k not in _OWN_LABELS}
+        parts = asked, self.key.namespace, labels, pod.claim_names(), spec
+        return blake2b(orjson.dumps(parts, option=orjson.OPT_SORT_KEYS), digest_size=16).digest()
+
+    def rank(self, priority: int, snapshot: Snapshot) -> Rank:
+        """Return its rank, which changes only with its priority and its Job."""
+        job, known = self._job and snapshot.find(self._job), self._ranked
+        if known is None or known[0] is not job or known[1] != priority:
+            known = self._ranked = job, priority, rank(self.pod, priority, snapshot)
+        return known[2]
+
+    def deciders(self, snapshot: Snapshot) -> Hashable:
+        """Return a value that is equal for pods about which the same nodes may decide."""
+        if self.has_claims:
+            return self.key
+        job = self._job and snapshot.find(self._job)
+        if job and job.metadata.uid == self.owner_uid:
+            return snapshot.memo(_home_of_job, job)
+        return self.key.namespace, self.owner_uid
+
+
+def _home_of_job(job: Object) -> Hashable:
+    meta = job.metadata
+    return meta.namespace, meta.controller_ref(), *map(meta.annotations.get, HOME_KEYS)
+
+
+class WaitingPods:
+    """The active, unbound pods. Get it with `snapshot.derived(WaitingPods)`."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._snapshot = snapshot
+        self._bindable: dict[Hashable, bool] = {}
+        unbound = (snapshot.memo(Waiting, pod) for pod in snapshot.on_node(""))
+        self.by_name = [each for each in unbound if each.is_active]
+
+    @cached_property
+    def in_order(self) -> list[tuple[Rank, Waiting]]:
+        snapshot, priority = self._snapshot, priorities(self._snapshot)
+        ranked = ((each.rank(priority(each.pod), snapshot), each) for each in self.by_name)
+        return sorted(ranked, key=itemgetter(0))
+
+    def can_be_bound(self, waiting: Waiting) -> bool:
+        deciders = waiting.deciders(self._snapshot)
+        if deciders not in self._bindable:
+            self._bindable[deciders] = can_be_bound(waiting.pod, self._snapshot)
+        return self._bindable[deciders]
