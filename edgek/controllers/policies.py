@@ -250,11 +250,11 @@ def is_spare(pod: Pod, snapshot: Snapshot, now: float) -> bool:
     owner = workload_of(pod, snapshot)
     if owner is None or owner.ON_NODE_LOST is not OnNodeLost.REPLACE:
         return False
-    want, owned = owner.desired(), snapshot.owned(Pod, owner.metadata.uid or "")
-    if len(owned) <= want:
+    bound = snapshot.indexed(Pod, "boundOwner", owner.metadata.uid or "")
+    if len(bound) < owner.desired():
         return False
-    placed = (p for p in owned if p.spec.node_name and podstate.is_active(p))
-    return sum(lost_in_s(p, snapshot, now) != 0 for p in placed) >= want
+    placed = filter(podstate.is_active, bound)
+    return sum(lost_in_s(p, snapshot, now) != 0 for p in placed) >= owner.desired()
 
 
 def _age(policy: WorkloadPolicy) -> tuple[bool, str, str]:

@@ -233,6 +233,12 @@ def _pending_with_affinity(pod: Pod) -> Iterator[str]:
         yield ""
 
 
+def _owners_if_bound(pod: Pod) -> Iterator[str]:
+    """Finds a workload's bound pods without going through those that wait."""
+    if pod.spec.node_name:
+        yield from (ref.uid for ref in pod.metadata.owner_references)
+
+
 def _claim_for_results(pod: Pod) -> Iterator[str]:
     if pod.spec.results is not None:
         yield f"{pod.metadata.namespace}/{pod.spec.results.claim_name}"
@@ -252,6 +258,7 @@ KIND = Kind(
         "node": lambda pod: (pod.spec.node_name or "",),
         "address": lambda pod: filter(None, (pod.status.pod_ip,)),
         "claim": lambda pod: (f"{pod.metadata.namespace}/{name}" for name in pod.claim_names()),
+        "boundOwner": _owners_if_bound,
         "results": _claim_for_results,
         "pendingWithAffinity": _pending_with_affinity,
     },

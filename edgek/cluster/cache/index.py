@@ -2,7 +2,7 @@
 
 `cache.py` fills it, and readers get only immutable values. Each kind has one `Table`, which keeps
 its names sorted for listings and has posting lists for `Kind.indexes`. A posting list with one
-entry is stored as that entry and becomes a set at two. Most lists have one entry, and 30,000 sets
+entry is stored as that entry and becomes a sorted list at two. Most have one, and 30,000 lists
 would use more memory than the objects themselves.
 
 All access is synchronous in trio's thread, so code sees a consistent state until it awaits, and
@@ -46,8 +46,8 @@ class Table:
         self.objects: dict[Name, Object] = {}
         self.order: list[Name] = []  # sorted
         self.indexes: dict[str, Values] = {"owner": owner_uids, **KINDS.of(cls).indexes}
-        # index -> value -> the one member, or the set of members
-        self.postings: dict[str, dict[str, Name | set[Name]]] = {i: {} for i in self.indexes}
+        # index -> value -> the one member, or the sorted members
+        self.postings: dict[str, dict[str, Name | list[Name]]] = {i: {} for i in self.indexes}
         self.memos: dict[int, dict[object, Any]] = {}  # by the identity of a stored object
         self.is_shared = False  # A frozen index has it too, so only a copy may be changed.
 
@@ -55,7 +55,7 @@ class Table:
         other = copy.copy(self)
         other.objects, other.order = self.objects.copy(), self.order.copy()
         other.postings = {
-            index: {value: it.copy() if isinstance(it, set) else it for value, it in found.items()}
+            index: {value: it.copy() if isinstance(it, list) else it for value, it in found.items()}
             for index, found in self.postings.items()
         }
         other.memos, other.is_shared = self.memos.copy(), False
@@ -90,11 +90,11 @@ class Table:
         return prev
 
     def under(self, index: str, value: str) -> list[Name]:
-        """Names filed under one value, sorted."""
+        """Names filed under one value, sorted. The list is valid until the next change."""
         found = self.postings[index].get(value)
         if found is None:
             return []
-        return sorted(found) if isinstance(found, set) else [found]
+        return found if isinstance(found, list) else [found]
 
     def names(self, namespace: str | None) -> list[Name]:
         if namespace is None:
@@ -108,18 +108,18 @@ class Table:
         found = postings.get(value)
         if found is None:
             postings[value] = name
-        elif isinstance(found, set):
-            found.add(name)
+        elif isinstance(found, list):
+            insort(found, name)
         else:
-            postings[value] = {found, name}
+            postings[value] = sorted((found, name))
 
     def _unfile(self, index: str, value: str, name: Name) -> None:
         postings = self.postings[index]
         found = postings[value]
-        if isinstance(found, set):
-            found.discard(name)
+        if isinstance(found, list):
+            del found[bisect_left(found, name)]
             if len(found) == 1:
-                postings[value] = next(iter(found))
+                postings[value] = found[0]
         else:
             del postings[value]
 

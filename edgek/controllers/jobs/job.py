@@ -72,6 +72,7 @@ from edgek.controllers.runtime.writes import (
     put_status,
     with_annotations,
 )
+from edgek.controllers.scheduler.priority import is_only_refused
 from edgek.util.backoff import backoff_s
 
 BACKOFF_S, BACKOFF_MAX_S = 10.0, 600.0  # The delay doubles with each failure, as in Kubernetes.
@@ -98,13 +99,17 @@ def make(me: str) -> Controller:
             **dict.fromkeys(chain.POD_RULES, in_namespace(Job)),
             **home.watches(Job),
         },
+        ignores=is_only_refused,
     )
 
 
 def pods_of(job: Job, snapshot: Snapshot) -> list[Pod]:
-    uid = job.metadata.uid or ""
-    owned = ((pod, pod.metadata.controller_ref()) for pod in snapshot.owned(Pod, uid))
-    return [pod for pod, ref in owned if ref is not None and ref.uid == uid]
+    return _controlled(job, snapshot.owned(Pod, job.metadata.uid or ""))
+
+
+def _controlled(job: Job, pods: Sequence[Pod]) -> list[Pod]:
+    owned = ((pod, pod.metadata.controller_ref()) for pod in pods)
+    return [pod for pod, ref in owned if ref is not None and ref.uid == (job.metadata.uid or "")]
 
 
 def cron_job_of(job: Job, snapshot: Snapshot) -> CronJob | None:
@@ -123,7 +128,8 @@ def is_surplus(pod: Pod, snapshot: Snapshot, now: float) -> bool:
     record, slot = JobRecord.of(job), slot_of(pod)
     if job.spec.suspend or record.verdict is not None or not _open_slots(job, record) >> slot & 1:
         return True
-    rivals = (p for p in pods_of(job, snapshot) if p.spec.node_name and jobpods.is_tracked(p))
+    bound = snapshot.indexed(Pod, "boundOwner", job.metadata.uid or "")
+    rivals = filter(jobpods.is_tracked, _controlled(job, bound))
     return any(slot_of(p) == slot and not is_lost(p, snapshot, now) for p in rivals)
 
 
@@ -169,6 +175,7 @@ class _Pass:
         self.writes: list[Write] = []
         self.notices: list[Notice] = []
         self.waits: list[float] = []
+        self._created: set[ObjectKey] = set()
 
     def run(self) -> Result:
         stored = self.record
@@ -429,10 +436,11 @@ class _Pass:
             number = self.record.created
             self.record = evolve(self.record, created=number + 1)
             pod = jobpods.new_pod(self.job, slot, failures, number, self.me, self.snapshot)
-            if self.snapshot.find(pod.key) is None and all(p.key != pod.key for p in self.active):
+            if self.snapshot.find(pod.key) is None and pod.key not in self._created:
                 break
         self.writes.append(create(pod))
         self.active.append(pod)
+        self._created.add(pod.key)
         self._notice("SuccessfulCreate", f"Created pod: {pod.metadata.name}")
 
     def _notice(self, reason: str, message: str, type_: str = "Normal") -> None:

@@ -197,6 +197,9 @@ class Placer:
         """Reserve room, without preemption, for a pod outside this batch. False if it has none."""
         return self._count(pod, self._placed(pod, _none))
 
+    def has_repelling_pods(self) -> bool:
+        return any(here.repelling for here in self._rooms.values())
+
     def clear(self, gone: set[str | None]) -> None:
         """Free the resources of the pods with these uids."""
         self._rooms = {name: here.without(gone) for name, here in self._rooms.items()}

@@ -10,6 +10,8 @@ from collections.abc import Callable, Collection, Container, Hashable
 
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.policies import WorkloadPolicy
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.placement import Placer
 from edgek.controllers.scheduler.priority import Refusal
 from edgek.controllers.scheduler.waiting import Waiting
@@ -19,10 +21,10 @@ REFUSALS_MAX = 250
 
 
 class Trials:
-    """Asks a placer why pods fit nowhere, and only once for all equal replicas."""
+    """Asks a placer why pods fit nowhere, and only once for all pods that are alike."""
 
-    def __init__(self, placer: Placer) -> None:
-        self._placer = placer
+    def __init__(self, placer: Placer, snapshot: Snapshot) -> None:
+        self._placer, self._has_policies = placer, snapshot.has(WorkloadPolicy)
         self._known: dict[Hashable, Refusal | None] = {}
 
     def __len__(self) -> int:
@@ -30,23 +32,32 @@ class Trials:
 
     def refusal(self, waiting: Waiting, kept: Collection[str] = ()) -> Refusal | None:
         """Return None if the pod would get a node that is not `kept`, now or by preemption."""
-        is_replica = waiting.siblings is not waiting.key
-        alike = (waiting.siblings, waiting.shape) if is_replica else waiting.key
-        case = alike, self._placer.counted, frozenset(kept)
+        case = waiting.shape, self._kin(waiting), self._placer.counted, frozenset(kept)
         if case not in self._known:
             placement = self._placer.trial(waiting.pod, kept)
             has_node = placement.node or placement.preemption
             self._known[case] = None if has_node else placement.refusal
         return self._known[case]
 
+    def _kin(self, waiting: Waiting) -> Hashable:
+        """Return what pods of one shape must also share, if they are to get the same answer.
+
+        A shape leaves out the owner, and the labels that name a pod's Job and index."""
+        if not waiting.is_of_job:
+            return waiting.siblings
+        spec = waiting.pod.spec
+        selects_pods = spec.affinity is not None or spec.topology_spread_constraints
+        may_be_selected = selects_pods or self._has_policies or self._placer.has_repelling_pods()
+        return waiting.key if may_be_selected else None
+
 
 class Refusals:
     """Collects the refusals of one round. `may_place` says whether a pod is this node's matter."""
 
     def __init__(
-        self, placer: Placer, due: Container[ObjectKey], may_place: Callable[[Pod], bool]
+        self, trials: Trials, due: Container[ObjectKey], may_place: Callable[[Pod], bool]
     ) -> None:
-        self.trials = Trials(placer)
+        self.trials = trials
         self.changed: list[tuple[Pod, Refusal]] = []
         self.unchanged: set[ObjectKey] = set()
         self._due, self._may_place = due, may_place

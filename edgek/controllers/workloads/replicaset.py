@@ -63,6 +63,7 @@ from edgek.controllers.runtime.writes import (
     number_in,
     put_status,
 )
+from edgek.controllers.scheduler.priority import is_only_refused
 from edgek.controllers.workloads import surplus
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.util.backoff import backoff_s
@@ -116,6 +117,7 @@ def make(node_name: str, cls: type[Workload] = ReplicaSet, workers: int = 4) -> 
             **dict.fromkeys(chain.POD_RULES, in_namespace(cls)),
         },
         workers=workers,
+        ignores=is_only_refused,
     )
 
 
@@ -218,6 +220,7 @@ def _create(
     dead = _dead_by_slot(mine)
     unreplaced = _unreplaced(active, lost)
     room = chain.Room(snapshot)
+    ended = [pod for pod in mine if not podstate.is_active(pod)]  # Only these are in free slots.
     for slot in _free_slots(taken, missing):
         failed = dead.get(slot)
         wait_s = replacement_in_s(failed, now) if failed is not None else 0.0
@@ -227,7 +230,7 @@ def _create(
             out.retry_s = 0.0
             break
         else:
-            annotations = {SLOT: str(slot), ATTEMPT: str(_attempt(rs, slot, mine, now))}
+            annotations = {SLOT: str(slot), ATTEMPT: str(_attempt(rs, slot, ended, now))}
             if failed is not None:
                 annotations[FAILURES] = str(failures(failed))
             elif any(surplus.REBALANCED in pod.metadata.annotations for pod in dead.values()):
@@ -374,9 +377,9 @@ def _new_pod(rs: Workload, annotations: dict[str, str], node_name: str, snapshot
 def _dead_by_slot(mine: Sequence[Pod]) -> dict[int, Pod]:
     """Map each slot to its most recently terminated pod."""
     dead: dict[int, Pod] = {}
-    for pod in sorted(mine, key=podstate.ended_at):
+    for pod in sorted(filter(podstate.is_terminal, mine), key=podstate.ended_at):
         slot = slot_of(pod)
-        if slot is not None and podstate.is_terminal(pod) and not podstate.is_deleting(pod):
+        if slot is not None and not podstate.is_deleting(pod):
             dead[slot] = pod
     return dead
 
