@@ -91,7 +91,10 @@ class ObjectMeta:
 
     def controller_ref(self) -> OwnerReference | None:
         """The one owner that manages this object, or None."""
-        return next((o for o in self.owner_references if o.controller), None)
+        for owner in self.owner_references:
+            if owner.controller:
+                return owner
+        return None
 
 
 @frozen(kw_only=True)
@@ -177,4 +180,7 @@ def set_condition(
 
 
 def get_condition(conditions: tuple[Condition, ...], type_: str) -> Condition | None:
-    return next((c for c in conditions if c.type == type_), None)
+    for condition in conditions:
+        if condition.type == type_:
+            return condition
+    return None

@@ -52,10 +52,11 @@ def matches(selector: LabelSelector | StrMap | None, labels: StrMap) -> bool:
     if selector is None:
         return False
     if not isinstance(selector, LabelSelector):
-        return all(labels.get(key) == value for key, value in selector.items())
-    return all(labels.get(k) == v for k, v in selector.match_labels.items()) and all(
-        requirement_holds(r, labels) for r in selector.match_expressions
-    )
+        return selector.items() <= labels.items()
+    if not selector.match_labels.items() <= labels.items():
+        return False
+    expressions = selector.match_expressions
+    return not expressions or all(requirement_holds(r, labels) for r in expressions)
 
 
 def requirement_holds(r: LabelSelectorRequirement, labels: StrMap) -> bool:

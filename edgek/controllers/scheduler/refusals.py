@@ -17,7 +17,9 @@ from edgek.controllers.scheduler.priority import Refusal
 from edgek.controllers.scheduler.waiting import Waiting
 
 # A round tries this many pods, and writes this many refusals. That takes about 50 ms on a PC.
-REFUSALS_MAX = 250
+REFUSALS = 250
+# In a longer queue it takes more, since each round also goes through the whole queue.
+ROUNDS_MAX = 10
 
 
 class Trials:
@@ -55,18 +57,23 @@ class Refusals:
     """Collects the refusals of one round. `may_place` says whether a pod is this node's matter."""
 
     def __init__(
-        self, trials: Trials, due: Container[ObjectKey], may_place: Callable[[Pod], bool]
+        self,
+        trials: Trials,
+        due: Container[ObjectKey],
+        may_place: Callable[[Pod], bool],
+        waiting: int,
     ) -> None:
         self.trials = trials
         self.changed: list[tuple[Pod, Refusal]] = []
         self.unchanged: set[ObjectKey] = set()
-        self._due, self._may_place = due, may_place
+        self.due, self._may_place = due, may_place
+        self._limit = max(REFUSALS, waiting // ROUNDS_MAX)
 
     def is_full(self) -> bool:
-        return max(len(self.changed), len(self.trials)) >= REFUSALS_MAX
+        return max(len(self.changed), len(self.trials)) >= self._limit
 
     def wants(self, waiting: Waiting) -> bool:
-        return waiting.key in self._due and not self.is_full()
+        return waiting.key in self.due and not self.is_full()
 
     def add(self, waiting: Waiting, refusal: Refusal | None) -> None:
         """Settle the pod, unless it has no refusal or this node may not decide about it now."""

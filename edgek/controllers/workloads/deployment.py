@@ -207,7 +207,7 @@ class Rollout:
         min_ready_s = rs.spec.min_ready_seconds or 0
         ready = [
             pod
-            for pod in self.snapshot.owned(Pod, rs.metadata.uid or "")
+            for pod in self.snapshot.indexed(Pod, "boundOwner", rs.metadata.uid or "")
             if podstate.is_active(pod)
             and away_since(pod, self.snapshot.presence) is None
             and podstate.is_available(pod, 0, self.now)

@@ -29,6 +29,7 @@ from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, Sum
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
 from edgek.status.explain.causes import summarising
+from edgek.status.settledness.reads import Reads
 from edgek.util.classes import evolve
 from edgek.util.timeslice import Sliced, at_once
 
@@ -120,6 +121,8 @@ def remembering(snapshot: Snapshot) -> Snapshot:
 
 def settled(obj: Object, snapshot: Snapshot, now: float) -> Settled:
     """Judge one object. A consequence of something that is only Settling is Settling."""
+    if isinstance(snapshot, Reads):
+        return snapshot.verdict(obj, now, lambda reads: _settled(obj, reads, now, ()))
     verdicts = snapshot.verdicts if isinstance(snapshot, _Pass) else {}
     known = verdicts.get(id(obj))
     if known is None or known[1] != now:

@@ -144,15 +144,22 @@ class _Graph:
     def problems(self) -> Sliced[list[tuple[str, list[ObjectKey], set[ObjectKey]]]]:
         """Return each topic, with its roots and the written objects that they hold up."""
         roots: dict[str, list[ObjectKey]] = {}  # by topic
-        reached: dict[ObjectKey, list[ObjectKey]] = {}  # root -> the written objects that it holds
+        reached: dict[ObjectKey, set[ObjectKey]] = {}  # root -> the written objects that it holds
+        following: dict[ObjectKey, set[ObjectKey]] = {}  # likewise, for the roots of a whole
         for key in self._edges:
             yield
             for root in self._roots_of(key):
                 # A part that is on its way shares the fate of the whole.
                 whole = self._written[root]
-                follows = not self._is_unsettled(root) and whole in self._edges
-                for each in self._roots_of(whole) if follows else (root,):
-                    reached.setdefault(each, []).append(self._written[key])
+                if not self._is_unsettled(root) and whole in self._edges:
+                    self._roots_of(whole)  # In a ring, the order of these calls picks the root.
+                    following.setdefault(whole, set()).add(self._written[key])
+                else:
+                    reached.setdefault(root, set()).add(self._written[key])
+        for whole, held in following.items():
+            for root in self._roots_of(whole):
+                reached.setdefault(root, set()).update(held)
+            yield
         for root in self._edges:
             yield
             if root in reached:

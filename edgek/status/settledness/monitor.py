@@ -26,7 +26,7 @@ from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, 
 from edgek.errors import EdgekError
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.explain.causes import summarising, summary_of
-from edgek.status.settledness.reads import ANYTHING, NOT_BATCH, Reads, is_batch, marks_of
+from edgek.status.settledness.reads import ANYTHING, NOT_BATCH, Reads, Verdicts, is_batch, marks_of
 from edgek.status.settledness.recorder import Recorder
 from edgek.util.timeslice import TimeSlice, in_turns, pause_after
 
@@ -127,8 +127,9 @@ class Monitor:
         stale = self._take_stale().union(alarming)
         # All verdicts are those of one moment. Later changes are for the next pass.
         moment, wall = self._snapshot.frozen(), self._clock()
-        for key in stale:
-            self._judge_one(key, moment, wall)
+        verdicts: Verdicts = {}
+        for key in sorted(stale, key=lambda key: _RANK[key.kind]):  # Pods go before their owners.
+            self._judge_one(key, moment, wall, verdicts)
             await turn.rest()
         answers = sorted(self._open.items(), key=lambda item: (_RANK[item[0].kind], item[0]))
         before, self.summary = self.summary, await in_turns(summarising(answers, moment))
@@ -156,7 +157,7 @@ class Monitor:
             keys.update(key for key in self._open if key.kind in _ROUTING)
         return keys
 
-    def _judge_one(self, key: ObjectKey, moment: Snapshot, wall: float) -> None:
+    def _judge_one(self, key: ObjectKey, moment: Snapshot, wall: float, verdicts: Verdicts) -> None:
         for table in (self._due, self._reads, self._open):
             table.pop(key, None)
         obj = moment.find(key)
@@ -166,7 +167,7 @@ class Monitor:
             return
         verdict = Settled(SETTLED)
         if behaviours.can_be_unsettled(obj, moment):
-            reads: Any = Reads(moment)
+            reads: Any = Reads(moment, verdicts)
             try:
                 verdict = behaviours.settled(obj, reads, wall)
             except Exception:  # A bug in one kind's verdict must not hide the others.

@@ -7,7 +7,7 @@ No kind has to declare what its verdict depends on.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator
-from typing import Any
+from typing import Any, cast
 
 from edgek.api.kinds.job import Job
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
@@ -15,17 +15,31 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.priority import is_of_job
+from edgek.controllers.settled import Settled
 
 ANYTHING = "*"  # Every change has this mark.
 NOT_BATCH = "-"  # Every change has this one too, except those of Jobs and their pods.
+
+# By an object's identity and the time: the object, its verdict and the marks of that.
+Verdicts = dict[tuple[int, float], tuple[Object, Settled, set[Hashable]]]
 
 
 class Reads:
     """A snapshot that collects the marks of all that is read from it."""
 
-    def __init__(self, snapshot: Snapshot) -> None:
+    def __init__(self, snapshot: Snapshot, verdicts: Verdicts | None = None) -> None:
         self._snapshot = snapshot
+        self._verdicts = {} if verdicts is None else verdicts
         self.marks: set[Hashable] = set()
+
+    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Settled]) -> Settled:
+        """Judge the object once for all that share `verdicts`. Each gets the marks of that."""
+        known = self._verdicts.get((id(obj), now))
+        if known is None:
+            own = Reads(self._snapshot, self._verdicts)
+            known = self._verdicts[id(obj), now] = obj, judge(cast("Snapshot", own)), own.marks
+        self.marks |= known[2]
+        return known[1]
 
     def get(self, cls: type[Object], namespace: str, name: str) -> Object | None:
         return self.find(ObjectKey(cls.KIND, namespace, name))
