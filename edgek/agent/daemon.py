@@ -103,6 +103,7 @@ from edgek.util.systemd import (
     host_is_stopping,
     watchdog_interval_s,
 )
+from edgek.util.timeslice import in_turns
 from edgek.util.watchdog import run_watchdog
 
 if TYPE_CHECKING:
@@ -515,7 +516,7 @@ class _Agent:
             self.cache,
             store,
             self.config.node_name,
-            lambda: behaviours.summary(self.cache.snapshot, time.time()),
+            lambda: in_turns(behaviours.judging_all(self.cache.snapshot.frozen(), time.time())),
             time.time,
             started,
         )

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import math
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 
 import trio
@@ -69,7 +69,7 @@ class Sender:
         cache: Cache,
         store: Store,
         node: str,
-        summary: Callable[[], Summary],
+        summary: Callable[[], Awaitable[Summary]],
         clock: Callable[[], float],
         started: float,
     ) -> None:
@@ -93,7 +93,7 @@ class Sender:
                 await trio.sleep(COLLECT_S)
                 self._wake, self._overdue = trio.Event(), []
                 try:
-                    wake_at = self._step(nursery)
+                    wake_at = await self._step(nursery)
                 except Exception:  # A bug in one kind's verdict must not stop the agent.
                     log.exception("notifier.bug")
                     wake_at = trio.current_time() + STORE_RETRY_S
@@ -115,20 +115,21 @@ class Sender:
         ):
             self._wake.set()
 
-    def _step(self, nursery: trio.Nursery) -> float:
+    async def _step(self, nursery: trio.Nursery) -> float:
         """Start what is due, and return when to look again."""
+        began, is_needed = trio.current_time(), self._cache.snapshot.has(Notifier)
+        summary = await self._summary() if is_needed else None
+        now = trio.current_time()
         notifiers = {each.metadata.uid or "": each for each in self._cache.snapshot.list(Notifier)}
         for uid in self._entries.keys() - notifiers.keys():
             self._entries[uid].checking = ""
             self._entries.pop(uid).beating.cancel()
-        if not notifiers:
+        if not notifiers or summary is None:
             return math.inf
         for uid, notifier in notifiers.items():
             entry = self._entries.setdefault(uid, _Entry(Decider(self._node, uid, self._started)))
             self._keep_beating(notifier, entry, nursery)
-        now = trio.current_time()
-        summary = self._summary()
-        rest_s = REST_FACTOR * (trio.current_time() - now)
+        rest_s = REST_FACTOR * (now - began)
         causes = [*map(self._with_message, summary.causes), *self._news()]
         wake_at = min(
             self._attend(notifier, self._entries[uid], causes, nursery)

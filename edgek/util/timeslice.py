@@ -7,7 +7,7 @@ A pure function that tasks and plain code both need is written as `Sliced`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from time import perf_counter, thread_time
 from typing import Any, TypeVar, cast
 
@@ -16,6 +16,7 @@ import trio
 from edgek.util import limits as extent
 
 T = TypeVar("T")
+V = TypeVar("V")
 Sliced = Generator[None, None, T]  # a computation that yields wherever others may run
 
 # Several tasks may work at length at once, and a request waits for a turn of each, two or three
@@ -60,6 +61,14 @@ async def in_turns(work: Sliced[T]) -> T:
         except StopIteration as end:
             return cast("T", end.value)
         await turn.rest()
+
+
+async def map_in_turns(function: Callable[[V], T], items: Iterable[V]) -> list[T]:
+    results, turn = [], TimeSlice()
+    for item in items:
+        results.append(function(item))
+        await turn.rest()
+    return results
 
 
 def pause_after(began_s: float, least_s: float, most_s: float) -> float:

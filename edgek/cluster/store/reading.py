@@ -16,7 +16,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.registers import NO_STAMP, WriteStamp
 from edgek.cluster.store import layout
-from edgek.cluster.store.api import Document, Event, EventType, Listing, Revision, StoreStatistics
+from edgek.cluster.store.api import (
+    Document,
+    Event,
+    EventType,
+    Listing,
+    Revision,
+    Store,
+    StoreStatistics,
+)
 from edgek.cluster.store.core import Core, StoreLimits, decode_live
 from edgek.cluster.store.documents import applied_keys
 from edgek.cluster.store.group import Group, Pending, note_pending
@@ -25,9 +33,17 @@ from edgek.cluster.store.layout import Reader
 from edgek.cluster.store.replica import ReplicaSide
 from edgek.cluster.store.watch import Hub, Replay, Watch
 from edgek.errors import BadRequest
+from edgek.util.timeslice import Sliced, in_turns
 
 DOCUMENTS_CACHED = 1024  # decoded documents; about 4 kB each
 EMPTY_LISTINGS_MAX = 1024
+
+
+async def list_in_turns(store: Store, kind: str, namespace: str = "") -> Listing:
+    """Return `store.list`, and let other tasks run meanwhile unless it is a view of a store."""
+    if isinstance(store, ReadSide):
+        return await in_turns(store.listing(kind, namespace))
+    return store.list(kind, namespace)
 
 
 class ReadSide:
@@ -108,6 +124,19 @@ class ReadSide:
                 self._empty.clear()
             self._empty.add((kind, namespace))
         return Listing(self.revision(), tuple(docs), last if remaining else None, remaining)
+
+    def listing(self, kind: str, namespace: str) -> Sliced[Listing]:
+        """Like `list`. The rows are read at once, and then decoded step by step."""
+        if (kind, namespace) in self._empty:
+            return self.list(kind, namespace)
+        revision, prefix = self.revision(), self._prefix
+        rows = self._merged(kind, namespace, *layout.kind_range(kind, namespace))
+        found = [(k, self._cache.get(k, v) if isinstance(v, bytes) else v) for k, v in rows]
+        docs = []
+        for key, value in found:
+            docs.append(decode_live(key, value, prefix).doc if isinstance(value, bytes) else value)
+            yield
+        return Listing(revision, tuple(docs))
 
     def tombstoned(self, uid: str) -> bool:
         return bool(uid) and self._reader.get(layout.TOMBSTONES, uid.encode()) is not None

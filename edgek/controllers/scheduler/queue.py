@@ -40,8 +40,9 @@ from edgek.controllers.scheduler.priority import (
     rank_of_job,
     with_priority,
 )
-from edgek.controllers.scheduler.waiting import Waiting, WaitingPods
+from edgek.controllers.scheduler.waiting import Waiting, WaitingPods, looking_at_each
 from edgek.controllers.scheduling.demand import NodeUsage, demand, room
+from edgek.util.timeslice import Sliced
 
 FIRST_POD_S = 30.0  # A new Job keeps its place for this long without a pod.
 
@@ -68,7 +69,23 @@ class Queue:
         self._snapshot = snapshot
         self._priority = priorities(snapshot)
         self._first_new_job: dict[float, Rank | None] = {}  # by the time
-        self.turns: dict[ObjectKey, Turn] = {turn.waiting.key: turn for turn in self._in_order()}
+        self._turns: dict[ObjectKey, Turn] | None = None
+
+    @property
+    def turns(self) -> dict[ObjectKey, Turn]:
+        if self._turns is None:
+            self._turns = {turn.waiting.key: turn for turn in self._in_order()}
+        return self._turns
+
+    def building(self) -> Sliced[None]:
+        """Work out `turns` step by step. The snapshot must not change meanwhile."""
+        if self._turns is None:
+            yield from looking_at_each(self._snapshot)
+            turns = {}
+            for turn in self._in_order():
+                turns[turn.waiting.key] = turn
+                yield
+            self._turns = turns
 
     def _in_order(self) -> Iterator[Turn]:
         pods = self._snapshot.derived(WaitingPods)

@@ -30,6 +30,7 @@ from edgek.controllers.scheduler.priority import (
     priorities,
     rank,
 )
+from edgek.util.timeslice import Sliced
 
 _OWN_LABELS = frozenset((*NAME_LABELS, *UID_LABELS, COMPLETION_INDEX))
 _OF_CONTAINER = ("resources", "image", "ports", "securityContext", "volumeMounts")
@@ -87,6 +88,14 @@ class Waiting:
 def _home_of_job(job: Object) -> Hashable:
     meta = job.metadata
     return meta.namespace, meta.controller_ref(), *map(meta.annotations.get, HOME_KEYS)
+
+
+def looking_at_each(snapshot: Snapshot) -> Sliced[None]:
+    """Work out step by step what `WaitingPods` needs of pods that it has not seen yet."""
+    priority = priorities(snapshot)
+    for pod in snapshot.on_node(""):
+        snapshot.memo(Waiting, pod).rank(priority(pod), snapshot)
+        yield
 
 
 class WaitingPods:

@@ -8,20 +8,21 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.access import powers
 from edgek.projects import wording
-from edgek.projects.project import Project
 from edgek.server.context import Context
 from edgek.server.dashboard.caller import path_of
+from edgek.server.moment import moment
 from edgek.server.native.insight import cause_entry
 from edgek.status import dismissal
-from edgek.status.behaviours.registry import summary
+from edgek.status.behaviours.registry import judging_all
+from edgek.util.timeslice import in_turns
 
 
-def plan(context: Context, project: Project) -> Doc:
+async def plan(context: Context, name: str) -> Doc:
     """Return the requests and what they accept. Both are empty unless the client may send all."""
-    snapshot, now = project.snapshot, context.now()
-    objects = [obj for cls in dismissal.READS for obj in snapshot.list(cls, project.name)]
-    causes = map(cause_entry, summary(snapshot, now).causes)
-    steps = list(dismissal.steps(project.name, objects, causes, now))
+    snapshot, now = moment(context)
+    objects = [obj for cls in dismissal.READS for obj in snapshot.list(cls, name)]
+    causes = map(cause_entry, (await in_turns(judging_all(snapshot, now))).causes)
+    steps = list(dismissal.steps(name, objects, causes, now))
     if not all(_may_patch(context, step.key) for step in steps):
         steps = []
     return {

@@ -28,9 +28,11 @@ from edgek.projects.wording import has_compose
 from edgek.server.context import Context, caught_up
 from edgek.server.dashboard import dismissal, project_data
 from edgek.server.http.messages import Reply, Request
+from edgek.server.moment import moment
 from edgek.server.routes import Route
 from edgek.status.reports import project_reports as reports
 from edgek.util.classes import evolve
+from edgek.util.timeslice import Sliced, in_turns
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
@@ -39,9 +41,9 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
         case (name, "files"):
             answer = _compose_files(context, Project(name, context.cache.snapshot))
         case (name, "dismissal"):
-            answer = dismissal.plan(context, Project(name, context.cache.snapshot))
+            answer = await dismissal.plan(context, name)
         case _:
-            answer = {"items": list(_items(context, request.query.get("namespace")))}
+            answer = {"items": await in_turns(_items(context, request.query.get("namespace")))}
     return evolve(Reply.json(answer), headers=(("cache-control", "no-store"),))
 
 
@@ -60,15 +62,19 @@ def _compose_files(context: Context, project: Project) -> Doc:
     return {"items": items}
 
 
-def _items(context: Context, only: str) -> Iterator[Doc]:
-    snapshot = context.cache.snapshot
+def _items(context: Context, only: str) -> Sliced[list[Doc]]:
+    snapshot, items = moment(context).view, []
     every_place = places.of(snapshot)
     for name in reports.names(snapshot):
+        yield
         project = Project(name, snapshot)
         if only in ("", name) and (item := _visible_item(context, project)):
             own = [place for place in every_place if place.namespace == name]
             item |= project_data.in_brief(context, project, own)
-            yield {**item, "data": project_data.of(context, project, own)} if only else item
+            if only:
+                item["data"] = project_data.of(context, project, own)
+            items.append(item)
+    return items
 
 
 def _visible_item(context: Context, project: Project) -> Doc | None:

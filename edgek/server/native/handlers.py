@@ -25,6 +25,7 @@ from edgek.api.stored import project_record
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.store.api import Apply, Document, Listing, Write, Written
 from edgek.cluster.store.preview import applied, without_omitted
+from edgek.cluster.store.reading import list_in_turns
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
@@ -39,6 +40,7 @@ from edgek.server.context import (
     shown,
 )
 from edgek.server.http.messages import TEXT, Answer, Reply, Request, Send, Stream
+from edgek.server.moment import Moment
 from edgek.server.native import conflicts, insight
 from edgek.server.native.planning import lacks_of_valid, plan
 from edgek.server.rest.allocation_wait import all_addressed
@@ -348,12 +350,17 @@ async def _status(context: Context, request: Request) -> Answer:
 
 
 async def explanation(
-    context: Context, request: Request, kind: Kind, key: ObjectKey, probe_s: float = 0
+    context: Context,
+    request: Request,
+    kind: Kind,
+    key: ObjectKey,
+    probe_s: float = 0,
+    at: Moment | None = None,
 ) -> dict[str, Any]:
     """The document of `why`. A Node's and a Service's wait `probe_s` for new probes of the pods'
     paths. Raises NotFound."""
     probed = await _probed_paths(context, key, probe_s)
-    answer = await insight.why(context, kind, key)
+    answer = await insight.why(context, kind, key, at)
     answer["lines"] += probed
     answer["lines"] += await insight.host_path_warnings(context, request, key)
     if kind.cls in AUTOSCALERS:
@@ -385,26 +392,39 @@ async def _describe(context: Context, request: Request, kind: Kind, key: ObjectK
 
         context = endpoints.viewing(context)
     far = await cluster_events.about(context, request, doc)
-    text = describe(
-        kind,
-        behaviour_of(kind).describe,
-        shown(context, doc),
-        _Visible(context),
-        context.now(),
-        far.docs,
-    )
-    return Reply(200, text.encode(), TEXT, far.headers())
+    doc, reader, of_kind = shown(context, doc), _Visible(context), behaviour_of(kind).describe
+    while True:
+        try:
+            text = describe(kind, of_kind, doc, reader, context.now(), far.docs)
+        except _NotRead as missing:
+            await reader.read(*missing.args)
+        else:
+            return Reply(200, text.encode(), TEXT, far.headers())
 
 
-class _Visible(NamedTuple):
-    """The store as the client may list it. A description also shows related objects."""
+class _NotRead(Exception):
+    """The description needs the objects of this kind and namespace."""
 
-    context: Context
+
+class _Visible:
+    """The store as the client may list it. A description also shows related objects.
+
+    A description cannot await, so it is begun again once a listing that it needs has been read."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._listings: dict[tuple[str, str], Listing] = {}
 
     def list(self, kind: str, namespace: str = "") -> Listing:
-        listing = self.context.store.list(kind, namespace)
-        if self.context.may("list", ObjectKey(kind, namespace, "")):
-            return listing
-        places = (ObjectKey(kind, d["metadata"].get("namespace") or "", "") for d in listing.docs)
-        allowed = (self.context.may("list", place) for place in places)
-        return evolve(listing, docs=tuple(compress(listing.docs, allowed)))
+        if (kind, namespace) not in self._listings:
+            raise _NotRead(kind, namespace)
+        return self._listings[kind, namespace]
+
+    async def read(self, kind: str, namespace: str) -> None:
+        context = self._context
+        listing = await list_in_turns(context.store, kind, namespace)
+        if not context.may("list", ObjectKey(kind, namespace, "")):
+            spaces = (doc["metadata"].get("namespace") or "" for doc in listing.docs)
+            allowed = (context.may("list", ObjectKey(kind, space, "")) for space in spaces)
+            listing = evolve(listing, docs=tuple(compress(listing.docs, allowed)))
+        self._listings[kind, namespace] = listing

@@ -38,6 +38,7 @@ from edgek.controllers.settled import (
 )
 from edgek.server.context import Context, not_found
 from edgek.server.http.messages import Query, Request
+from edgek.server.moment import Moment, moment
 from edgek.server.native import conflicts
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
@@ -46,7 +47,6 @@ from edgek.status.behaviours.registry import (
     judging,
     judging_all,
     judging_around,
-    remembering,
     settled,
 )
 from edgek.util.timeslice import TimeSlice, in_turns
@@ -74,7 +74,7 @@ async def status(
 
     The verdicts are those of one moment, since a mix of two could be Settled although neither
     was."""
-    now, view = context.now(), moment(context)
+    view, now = moment(context)
     whole, turn = await in_turns(judging_all(view, now)), TimeSlice()
     whole = whole if context.rights is None else _visible(context, whole)
     entries = []
@@ -88,6 +88,9 @@ async def status(
     for cause in sorted(found, key=lambda cause: cause.state == SETTLING):
         await turn.rest()
         causes.append(_with_message(context, cause))
+    await turn.rest()
+    data = _data(context)
+    await turn.rest()
     projects = {"projects": await overviews(context, view, now)} if overviews else {}
     node = context.config.node_name
     return {
@@ -99,15 +102,10 @@ async def status(
         "causes": causes,
         **_part_time(context, whole),
         **_probation(context),
-        **_data(context),
+        **data,
         **_host_status(context),
         **projects,
     }
-
-
-def moment(context: Context) -> Snapshot:
-    """Return the view for one answer. It stays as it is while other tasks run."""
-    return remembering(context.cache.snapshot.frozen())
 
 
 def _has_failed_for_good(key: ObjectKey, snapshot: Snapshot, now: float) -> bool:
@@ -223,9 +221,11 @@ def _host_status(context: Context) -> Document:
     return {name: part for name, part in parts.items() if name != "filedrop"}
 
 
-async def why(context: Context, kind: Kind, key: ObjectKey) -> dict[str, Any]:
+async def why(
+    context: Context, kind: Kind, key: ObjectKey, at: Moment | None = None
+) -> dict[str, Any]:
     """{"kind", "namespace", "name", "settled", "causes", "lines"}. Raises NotFound."""
-    snapshot, now = moment(context), context.now()
+    snapshot, now = at or moment(context)
     obj = snapshot.find(key)
     if obj is None:
         raise not_found(kind, key.name)

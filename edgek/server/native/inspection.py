@@ -8,6 +8,7 @@ line for each change. A Secret's values and annotations are left out unless the 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -26,11 +27,13 @@ from edgek.controllers.lifecycle.gc import owner_key
 from edgek.network.routes.certificates import validity
 from edgek.server.context import Context, caught_up, find_kind, named, shown
 from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
+from edgek.server.moment import Moment, moment
 from edgek.server.native import handlers, insight
 from edgek.server.rest.read import lookup
 from edgek.server.routes import Route
-from edgek.status.behaviours.registry import settled
+from edgek.status.behaviours.registry import judging
 from edgek.util.safe_text import yaml_text
+from edgek.util.timeslice import Sliced, in_turns, pause_after
 
 HIDDEN = "(hidden)"
 CHILDREN_MAX = 50  # of one object; `more` says how many are left out
@@ -54,11 +57,15 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
         last: Any = None
         with context.cache.changes(k.cls for k in KINDS.kinds) as changes:
             while True:
+                began_s = time.thread_time()
                 now = await _inspect(context, request, kind, key)
+                pause_s = pause_after(
+                    began_s, handlers.STATUS_INTERVAL_S, handlers.STATUS_INTERVAL_MAX_S
+                )
                 if (seen := (now["object"], insight.without_clocks(now))) != last:
                     await send(orjson.dumps(_with_yaml(now)) + b"\n")
                     last = seen
-                await trio.sleep(handlers.STATUS_INTERVAL_S)
+                await trio.sleep(pause_s)
                 with trio.move_on_after(handlers.STATUS_QUIET_S):
                     await changes.wait()
 
@@ -83,10 +90,11 @@ async def _inspect(
         return answer
     answer["object"] = doc = _presented(shown(context, doc), reveal=request.query.flag("reveal"))
     answer["timeline"] = _timeline(context, key, doc)
-    if (obj := context.cache.snapshot.find(key)) is not None:
-        answer["tree"] = _tree(context, obj)
+    at = moment(context)
+    if (obj := at.view.find(key)) is not None:
+        answer["tree"] = await in_turns(_tree(context, at, obj))
         answer["certificates"] = [_certificate(context, each) for each in _tls_secrets(obj)]
-        answer["why"] = await handlers.explanation(context, request, kind, key)
+        answer["why"] = await handlers.explanation(context, request, kind, key, at=at)
     return answer
 
 
@@ -127,36 +135,38 @@ def _certificate(context: Context, key: ObjectKey) -> dict[str, Any]:
     }
 
 
-def _tree(context: Context, obj: Object) -> dict[str, Any]:
+def _tree(context: Context, at: Moment, obj: Object) -> Sliced[dict[str, Any]]:
     """The chain of the object's owners, with all that it owns below it. A node's pods count as its
     children. Objects that the client may not get are left out."""
-    tree = _branch(context, obj, DEPTH_MAX)
+    tree = yield from _branch(context, at, obj, DEPTH_MAX)
     for _ in range(DEPTH_MAX):
         ref = obj.metadata.controller_ref() or next(iter(obj.metadata.owner_references), None)
-        owner = context.cache.snapshot.find(owner_key(ref, obj)) if ref else None
+        owner = at.view.find(owner_key(ref, obj)) if ref else None
         if not ref or not owner or owner.metadata.uid != ref.uid:
             break
         if not context.may("get", owner.key):
             break
-        obj, tree = owner, {**_branch(context, owner, 0), "children": [tree], "more": 0}
+        above = yield from _branch(context, at, owner, 0)
+        obj, tree = owner, {**above, "children": [tree], "more": 0}
     return tree
 
 
-def _branch(context: Context, obj: Object, depth: int) -> dict[str, Any]:
-    snapshot, key = context.cache.snapshot, obj.key
+def _branch(context: Context, at: Moment, obj: Object, depth: int) -> Sliced[dict[str, Any]]:
+    snapshot, key = at.view, obj.key
     owned = {o.key: o for o in snapshot.owned(Object, obj.metadata.uid or "")}
     if key.kind == "Node":
         owned |= {pod.key: pod for pod in snapshot.on_node(key.name)}
     visible = sorted(k for k in owned if context.may("get", k))
-    children = visible[:CHILDREN_MAX] if depth else []
-    verdict = settled(obj, snapshot, context.now())
+    verdict, children = (yield from judging(obj, snapshot, at.now)), []
+    for child in visible[:CHILDREN_MAX] if depth else ():
+        children.append((yield from _branch(context, at, owned[child], depth - 1)))
     return {
         **key._asdict(),
         "plural": find_kind(key.kind).plural,
         "state": verdict.state,
         "reason": verdict.reason,
         "failed": isinstance(obj, Pod) and obj.status.phase == "Failed",
-        "children": [_branch(context, owned[k], depth - 1) for k in children],
+        "children": children,
         "more": len(visible) - len(children),
     }
 

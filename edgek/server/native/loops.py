@@ -17,18 +17,21 @@ from edgek.api.registry import KINDS
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
+from edgek.cluster.store.reading import list_in_turns
+from edgek.controllers.settled import Settled
 from edgek.errors import UnknownRoute
 from edgek.server import autoscaling
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Query, Reply, Request
+from edgek.server.moment import moment
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
-from edgek.status.behaviours.registry import behaviour_of, settled
+from edgek.status.behaviours.registry import behaviour_of, judging
 from edgek.status.explain import loops
 from edgek.status.explain.loops import Action, ControlLoop, DescribeLoop
 from edgek.status.printers.ages import seconds_of
-from edgek.util.timeslice import TimeSlice
+from edgek.util.timeslice import TimeSlice, in_turns
 
 VERDICTS = "edgek-settledness"  # This component's Events are about a loop, but not its actions.
 
@@ -43,7 +46,7 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
     far = await cluster_events.gather(
         context, nodes, Selection.about_events(namespace, query), query
     )
-    events = (*context.store.list("Event", namespace).docs, *far.docs)
+    events = (*(await list_in_turns(context.store, "Event", namespace)).docs, *far.docs)
     actions = _last_actions(
         events if context.may("list", ObjectKey("Event", namespace, "")) else ()
     )
@@ -53,15 +56,17 @@ async def serve(context: Context, route: Route, request: Request) -> Reply:
         Workload: loops.of_workload,
         **dict.fromkeys(AUTOSCALERS, partial(loops.of_autoscaler, reports)),
     }
-    snapshot, items, turn = context.cache.snapshot, [], TimeSlice()
+    snapshot, now = moment(context)
+    items, turn = [], TimeSlice()
     for obj, describe in _loops(snapshot, namespace, defaults):
         if not context.may("get", obj.key):
             continue
-        loop = describe(obj, snapshot, context.now())
+        verdict = await in_turns(judging(obj, snapshot, now))
+        loop = describe(obj, snapshot, now)
         action = loop.last_action or _newer(
             actions.get(obj.metadata.uid or ""), loops.last_creation(obj, snapshot)
         )
-        items.append(_item(obj, loop, action, snapshot, context.now()))
+        items.append(_item(obj, loop, action, verdict, now))
         await turn.rest()
     items.sort(key=lambda item: (item["namespace"], item["name"], item["kind"]))
     return Reply.json({"items": items}, 200, far.headers())
@@ -93,9 +98,8 @@ def _newer(*actions: Action | None) -> Action | None:
 
 
 def _item(
-    obj: Object, loop: ControlLoop, action: Action | None, snapshot: Snapshot, now: float
+    obj: Object, loop: ControlLoop, action: Action | None, verdict: Settled, now: float
 ) -> dict[str, Any]:
-    verdict = settled(obj, snapshot, now)
     return {
         **obj.key._asdict(),
         "state": verdict.state,

@@ -31,11 +31,13 @@ from edgek.host.facts.counters import Reading
 from edgek.host.facts.usage import Sample
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Call, Reply, Request
+from edgek.server.moment import moment
 from edgek.server.native import cadvisor
 from edgek.server.routes import Route
 from edgek.server.streams import forward
-from edgek.status.behaviours.registry import summary
+from edgek.status.behaviours.registry import judging_all
 from edgek.util.classes import evolve, frozen
+from edgek.util.timeslice import in_turns
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 PAGES = (("metrics",), ("metrics", "cadvisor"))
@@ -91,9 +93,10 @@ async def _page(context: Context, page: tuple[str, ...]) -> Reply:
     name, snapshot = context.config.node_name, context.cache.snapshot
     node, pods = snapshot.get(Node, "", name), tuple(snapshot.on_node(name))
     if page == ("metrics",):
+        whole = await in_turns(judging_all(*moment(context)))
         families = [
             *agent(name, context.status_source()),
-            *settledness(summary(snapshot, context.now())),
+            *settledness(whole),
             *volumes(node, pods, snapshot),
             *containers(pods, await context.pod_io.readings()),
             *process(),

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from attrs import evolve
@@ -20,6 +21,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
 from edgek.cluster.store.api import Document, Revision, key_in
+from edgek.cluster.store.reading import list_in_turns
 from edgek.errors import Compacted, FieldError, Invalid, NotFound
 from edgek.server.context import (
     Context,
@@ -32,16 +34,17 @@ from edgek.server.context import (
 )
 from edgek.server.http.messages import TEXT, Answer, Headers, Query, Reply, Request
 from edgek.server.http.negotiate import Wanted, wanted
+from edgek.server.moment import moment
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.events.cluster_events import gather, others
 from edgek.server.rest.events.merge_events import EVENTS_MAX, last_seen, newest
 from edgek.server.rest.selection import Selection, continue_token, read_token
 from edgek.server.rest.sorting import sort_by
 from edgek.server.routes import Route
-from edgek.status.behaviours.registry import behaviour_of
+from edgek.status.behaviours.registry import behaviour_of, preparing
 from edgek.status.printers import tables
 from edgek.status.printers.texttable import Style, TextTable
-from edgek.util.timeslice import TimeSlice
+from edgek.util.timeslice import TimeSlice, in_turns, map_in_turns
 
 PAGE = 500  # objects read at once while a selector is looking for its limit
 API_SERVICE_KINDS = ("Service", "Endpoints", "EndpointSlice")
@@ -55,7 +58,7 @@ async def get(context: Context, route: Route, request: Request) -> Reply:
     if want.has_objects:
         doc = present(doc)
     if want.shape == "Text":
-        return as_text(context, kind, [doc], request.query)
+        return await as_text(context, kind, [doc], request.query)
     if want.shape == "Table":
         return Reply.json(as_row(context, kind, doc, want))
     if want.shape == "PartialObjectMetadata":
@@ -130,9 +133,21 @@ def columns_of(context: Context, kind: Kind) -> tuple[tables.Column, ...]:
     return live(context.cache.snapshot) if live else behaviour.columns
 
 
-def as_text(context: Context, kind: Kind, docs: list[Document], query: Query) -> Reply:
-    table = TextTable(kind, columns_of(context, kind), Style.of(query))
-    return Reply(200, table.render(docs, context.now()).encode(), TEXT)
+async def _columns_for_list(context: Context, kind: Kind) -> tuple[tables.Column, ...]:
+    """Like `columns_of`, for rows between which other tasks run."""
+    behaviour = behaviour_of(kind)
+    if behaviour.live_columns is None:
+        return behaviour.columns
+    view = moment(context).view
+    for first in view.list(kind.cls)[:1]:
+        await in_turns(preparing(first, view))
+    return behaviour.live_columns(view)
+
+
+async def as_text(context: Context, kind: Kind, docs: list[Document], query: Query) -> Reply:
+    table = TextTable(kind, await _columns_for_list(context, kind), Style.of(query))
+    text = await in_turns(table.rendering(docs, context.now()))
+    return Reply(200, text.encode(), TEXT)
 
 
 def as_row(
@@ -167,17 +182,17 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
         more = list(filter(selection.selects, unstored(context, kind.name, route.namespace)))
         docs = sorted((*docs, *more), key=key_in) if more else docs
     if kind.name in ("Node", "ClusterRole") or context.cache.presence.away:
-        docs = [shown(context, doc) for doc in docs]
+        docs = await map_in_turns(partial(shown, context), docs)
     if want.has_objects:
-        docs = list(map(present, docs))
+        docs = await map_in_turns(present, docs)
     if path := query.get("sortBy"):
         docs = sort_by(path, docs)
     if want.shape == "Text":
-        return evolve(as_text(context, kind, docs, query), headers=headers)
+        return evolve(await as_text(context, kind, docs, query), headers=headers)
     if want.shape == "Table":
-        body = tables.table(
-            columns_of(context, kind), docs, context.now(), metadata=meta, include=want.include
-        )
+        columns, now = await _columns_for_list(context, kind), context.now()
+        body = tables.table(columns, (), now, metadata=meta)
+        body["rows"] = await map_in_turns(lambda d: tables.row(columns, d, now, want.include), docs)
         return Reply.json(body, headers=headers)
     if want.shape.startswith("PartialObjectMetadata"):
         items = [as_metadata(doc) for doc in docs]
@@ -204,7 +219,7 @@ async def select_all(context: Context, selection: Selection) -> tuple[list[Docum
     if selection.name:
         named, revision = _named(context, selection), context.store.revision()
         return await _selected(selection, named), revision
-    listing = context.store.list(selection.kind, selection.namespace)
+    listing = await list_in_turns(context.store, selection.kind, selection.namespace)
     return await _selected(selection, listing.docs), listing.revision
 
 

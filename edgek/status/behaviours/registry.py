@@ -10,11 +10,12 @@ from functools import cache
 from pkgutil import resolve_name
 from typing import Any, cast
 
-from edgek.api.core import Event
+from edgek.api.core import Event, Service
 from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.api.meta import Object, ObjectKey
+from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
 from edgek.api.stored import digests
@@ -95,7 +96,8 @@ BEHAVIOURS = {
     "WorkloadPolicy": "policies:WORKLOAD_POLICY",
     "StorageClass": "storage:STORAGE_CLASS",
 }
-OWNED_DEPTH = 2  # from a Deployment or a CronJob down to its pods
+PARTS_DEPTH = 2  # from a Deployment or a CronJob down to its pods
+ROUTES = frozenset({"Ingress", "IngressRoute", "HTTPRoute"})
 
 
 def behaviour_of(kind: Kind) -> Behaviour:
@@ -214,18 +216,42 @@ def judging_all(snapshot: Snapshot, now: float) -> Sliced[Summary]:
     """Pods come before their owners, so that no owner's step has to judge them all."""
     view, answers = remembering(snapshot), []
     for obj in candidates(snapshot):
+        yield from preparing(obj, view)
         answers.append((obj.key, settled(obj, view, now)))
         yield
     waiting = tuple((key, its.awaited_hosts) for key, its in answers if its.awaited_hosts)
     return evolve((yield from summarising(answers, snapshot)), waiting=waiting)
 
 
-def judging(obj: Object, view: Snapshot, now: float, depth: int = OWNED_DEPTH) -> Sliced[Settled]:
-    """Judge what the object owns, and then the object. `view` comes from `remembering`."""
-    for owned in view.owned(Object, obj.metadata.uid or "") if depth else ():
-        yield from judging(owned, view, now, depth - 1 if owned.KIND != Pod.KIND else 0)
+def judging(obj: Object, view: Snapshot, now: float, depth: int = PARTS_DEPTH) -> Sliced[Settled]:
+    """Judge the object's parts, and then the object. `view` comes from `remembering`."""
+    for part in _parts(obj, view) if depth else ():
+        yield from judging(part, view, now, depth - 1)
+    yield from preparing(obj, view)
     yield
     return settled(obj, view, now)
+
+
+def _parts(obj: Object, view: Snapshot) -> Sequence[Object]:
+    """Return the objects whose verdicts the object's own may go through."""
+    if isinstance(obj, Pod):
+        return ()
+    if isinstance(obj, Service):
+        if not obj.spec.selector:
+            return ()
+        return view.list(Pod, obj.key.namespace, LabelSelector(match_labels=obj.spec.selector))
+    if obj.KIND in ROUTES:  # Of their backends, only the waiting ones can be many.
+        return [pod for pod in view.on_node("") if pod.key.namespace == obj.key.namespace]
+    return view.owned(Object, obj.metadata.uid or "")
+
+
+def preparing(obj: Object, snapshot: Snapshot) -> Sliced[None]:
+    """Work out the queue step by step, if what is said about the object depends on it."""
+    may_wait = isinstance(obj, Job) or (isinstance(obj, Pod) and not obj.spec.node_name)
+    if may_wait and snapshot.has(Job):
+        from edgek.controllers.scheduler.queue import Queue  # Only a cluster with Jobs loads it.
+
+        yield from snapshot.derived(Queue).building()
 
 
 def judging_around(obj: Object, view: Snapshot, now: float) -> Sliced[Summary]:

@@ -46,10 +46,7 @@ def table(
     headers: bool = True,
 ) -> dict[str, Any]:
     """A meta.k8s.io/v1 Table of documents that are all of one kind."""
-    cells = [c.cell for c in columns]
-    rows = [
-        {"cells": [cell(doc, now) for cell in cells], **_object(doc, include)} for doc in documents
-    ]
+    rows = [row(columns, doc, now, include) for doc in documents]
     return {
         "kind": "Table",
         "apiVersion": "meta.k8s.io/v1",
@@ -57,6 +54,10 @@ def table(
         "columnDefinitions": [c.definition() for c in columns] if headers else [],
         "rows": rows,
     }
+
+
+def row(columns: Sequence[Column], doc: Document, now: float, include: str) -> dict[str, Any]:
+    return {"cells": [column.cell(doc, now) for column in columns], **_object(doc, include)}
 
 
 def _object(doc: Document, include: str) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from edgek.api.registry import Kind
 from edgek.cluster.store.api import Document
 from edgek.status.printers.tables import EVENT_HOST, NONE, Column
 from edgek.util.classes import define, field, frozen
+from edgek.util.timeslice import Sliced, at_once
 
 GAP = "   "
 _CONTROL = dict.fromkeys((*range(32), 127), "?")  # a message must not move the reader's cursor
@@ -62,7 +63,13 @@ class TextTable:
 
     def render(self, documents: Iterable[Document], now: float) -> str:
         """Lines for these documents; "" for none. The header comes once, before the first."""
-        rows = [self._row(doc, now) for doc in documents]
+        return at_once(self.rendering(documents, now))
+
+    def rendering(self, documents: Iterable[Document], now: float) -> Sliced[str]:
+        rows = []
+        for doc in documents:
+            rows.append(self._row(doc, now))
+            yield
         if not rows:
             return ""
         if self.style.headers and not self._headers_printed:
@@ -72,7 +79,11 @@ class TextTable:
         if self._widths:
             widths = [max(a, b) for a, b in zip(widths, self._widths, strict=True)]
         self._widths = widths
-        return "".join(_line(row, widths) for row in rows)
+        lines = []
+        for row in rows:
+            lines.append(_line(row, widths))
+            yield
+        return "".join(lines)
 
     def _columns(self) -> Sequence[Column]:
         chosen = [c for c in self.columns if self.style.wide or not c.priority]

@@ -17,6 +17,7 @@ import trio
 from edgek.api.core import Event, Node
 from edgek.api.kinds.node import is_placement_news
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.pod import Pod
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Store
@@ -38,7 +39,7 @@ REST_MAX_S = 5.0  # the longest pause after a costly pass
 REVIEW_S = 60.0  # Waiting Jobs are judged this long after a change of other Jobs, not after each.
 WAIT_MAX_S = 3600.0  # A longer wait is cut short, because the wall clock may be set meanwhile.
 EVENTS_MAX = 20  # for one pass, so that a lost host does not displace all other Events
-_ROUTING = frozenset({"Ingress", "IngressRoute", "HTTPRoute", "Certificate"})
+_ROUTING = behaviours.ROUTES | {"Certificate"}
 _RANK = {kind: rank for rank, kind in enumerate(behaviours.BEHAVIOURS)}
 
 Listener = Callable[[Summary], None]
@@ -129,6 +130,8 @@ class Monitor:
         moment, wall = self._snapshot.frozen(), self._clock()
         verdicts: Verdicts = {}
         for key in sorted(stale, key=lambda key: _RANK[key.kind]):  # Pods go before their owners.
+            if key.kind == Pod.KIND and (pod := moment.find(key)) is not None:
+                await in_turns(behaviours.preparing(pod, moment))
             self._judge_one(key, moment, wall, verdicts)
             await turn.rest()
         answers = sorted(self._open.items(), key=lambda item: (_RANK[item[0].kind], item[0]))

@@ -51,6 +51,9 @@ class Agent:
     def is_unsettled(self):
         return self.monitor.summary.state == "Unsettled"
 
+    async def judge(self):
+        return self.summary()
+
     def summary(self):
         self.judged += 1
         return behaviours.summary(self.world.cache.snapshot, time.time())
@@ -58,7 +61,7 @@ class Agent:
     async def send(self, task_status):
         world = self.world
         sender = self.sending = task.Sender(
-            world.cache, world.store, "n1", self.summary, time.time, 0.0
+            world.cache, world.store, "n1", self.judge, time.time, 0.0
         )
         self.monitor.listen(sender.turned)
         with trio.CancelScope() as scope:
