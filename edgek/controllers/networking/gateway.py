@@ -36,7 +36,7 @@ from edgek.api.machinery.times import from_epoch
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.networking.ingress import addresses
-from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Result, every
+from edgek.controllers.runtime.types import DONE, Controller, Group, MapToKeys, Result, every
 from edgek.controllers.runtime.writes import put_status
 from edgek.network.routes import gateway_backends, gateway_rules, gateways
 from edgek.network.routes.model import Problem
@@ -208,7 +208,7 @@ def _with_extensions(_: Object, snapshot: Snapshot) -> Iterator[ObjectKey]:
     return (route.key for route in snapshot.list(HTTPRoute) if any(route.extensions()))
 
 
-def _routes_to(service: Service, snapshot: Snapshot) -> Iterable[ObjectKey]:
+def _routes_to(service: Service, snapshot: Snapshot) -> Iterable[ObjectKey | Group]:
     """A Middleware can name a Service too."""
     return (*_naming(HTTPRoute)(service, snapshot), *_with_extensions(service, snapshot))
 

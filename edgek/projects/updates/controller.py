@@ -27,7 +27,7 @@ from edgek.cluster.cache.node_liveness import BACK_S
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition.home import Gate
 from edgek.controllers.policies import policy_for, rollback_of, takes_points
-from edgek.controllers.runtime.types import DONE, Controller, Result
+from edgek.controllers.runtime.types import DONE, Controller, Group, Result
 from edgek.controllers.runtime.writes import edit
 
 RETURNING_S = 0.5  # how often a service that was down or stopped looks at its group
@@ -95,7 +95,7 @@ def with_updates(controller: Controller, cls: type[Workload], node_name: str) ->
         """Return the keys of the workloads in the policy's namespace."""
         return [workload.key for workload in snapshot.list(cls, policy.key.namespace)]
 
-    def keys_concerned(obj: Object, snapshot: Snapshot) -> list[ObjectKey]:
+    def keys_concerned(obj: Object, snapshot: Snapshot) -> list[ObjectKey | Group]:
         """Return the workloads to reconcile when a ConfigMap, Secret or Member changes."""
         beside = snapshot.list(cls, obj.key.namespace or None)
         keys = [w.key for w in beside if is_concerned(w) or _may_have_saved_config(w, snapshot)]

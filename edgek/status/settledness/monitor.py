@@ -2,6 +2,7 @@
 
 The task sleeps until an object changes or time alone can change a verdict. It then judges only the
 objects whose verdicts read what has changed, and those that are Unsettled or have a warning.
+The exception is what is Unsettled only because a pod fits nowhere, since such pods can be thousands.
 """
 
 from __future__ import annotations
@@ -23,7 +24,15 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Store
 from edgek.controllers.runtime import events
 from edgek.controllers.runtime.types import Notice
-from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Settled, Summary
+from edgek.controllers.settled import (
+    PATIENCE_S,
+    QUEUE,
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    Settled,
+    Summary,
+)
 from edgek.errors import EdgekError
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.explain.causes import summarising, summary_of
@@ -63,6 +72,7 @@ class Monitor:
         self._routes_behind = False  # The open routes have not been judged since such a change.
         self._reads: dict[ObjectKey, tuple[Hashable, ...]] = {}  # the marks of each verdict
         self._open: dict[ObjectKey, Settled] = {}  # not Settled, or with a warning
+        self._unplaced: set[ObjectKey] = set()  # those of them that are about such a pod
         self._bad: dict[ObjectKey, Object] = {}  # the Unsettled objects
         self._due: dict[ObjectKey, float] = {}  # when time alone can change a verdict
         self._review_at = math.inf
@@ -125,10 +135,10 @@ class Monitor:
             self._marks.add(NOT_BATCH)
         # These also depend on the history, and their reasons state ages.
         alarming = (k for k, v in self._open.items() if v.state == UNSETTLED or v.warnings)
-        stale = self._take_stale().union(alarming)
+        stale = self._take_stale() | (set(alarming) - self._unplaced)
         # All verdicts are those of one moment. Later changes are for the next pass.
         moment, wall = self._snapshot.frozen(), self._clock()
-        verdicts: Verdicts = {}
+        verdicts = self._known_verdicts(moment, wall, stale) if stale else {}
         for key in sorted(stale, key=lambda key: _RANK[key.kind]):  # Pods go before their owners.
             if key.kind == Pod.KIND and (pod := moment.find(key)) is not None:
                 await in_turns(behaviours.preparing(pod, moment))
@@ -141,6 +151,14 @@ class Monitor:
             log.info("settledness.changed state=%s reason=%r", state, reason)
             for listener in self._listeners:
                 listener(self.summary)
+
+    def _known_verdicts(self, moment: Snapshot, wall: float, stale: set[ObjectKey]) -> Verdicts:
+        """Return those of the pods that still fit nowhere, for their owners' verdicts."""
+        known: Verdicts = {}
+        for key in self._unplaced - stale:
+            if key.kind == Pod.KIND and (pod := moment.find(key)) is not None:
+                known[id(pod), wall] = pod, self._open[key], self._reads.get(key, ())
+        return known
 
     def _take_stale(self) -> set[ObjectKey]:
         """Return the objects whose verdicts may have changed since the last call."""
@@ -163,6 +181,7 @@ class Monitor:
     def _judge_one(self, key: ObjectKey, moment: Snapshot, wall: float, verdicts: Verdicts) -> None:
         for table in (self._due, self._reads, self._open):
             table.pop(key, None)
+        self._unplaced.discard(key)
         obj = moment.find(key)
         if obj is None:
             if key in self._bad:
@@ -175,11 +194,22 @@ class Monitor:
                 verdict = behaviours.settled(obj, reads, wall)
             except Exception:  # A bug in one kind's verdict must not hide the others.
                 log.exception("settledness.bug key=%s", key)
-            if verdict.state == SETTLING and ANYTHING in reads.marks and is_batch(obj):
+            if self._is_about_unplaced_pod(obj, verdict):
+                self._unplaced.add(key)
+            can_wait = verdict.state == SETTLING or key in self._unplaced
+            if can_wait and ANYTHING in reads.marks and is_batch(obj):
                 reads.marks = reads.marks - {ANYTHING} | {NOT_BATCH}
             if reads.marks:
                 self._reads[key] = tuple(reads.marks)
         self._note(obj, verdict)
+
+    def _is_about_unplaced_pod(self, obj: Object, verdict: Settled) -> bool:
+        """Return whether the verdict only says that a pod fits nowhere, whichever Jobs end."""
+        if verdict.state != UNSETTLED or verdict.findings or verdict.warnings:
+            return False
+        if isinstance(obj, Pod):
+            return not obj.spec.node_name and verdict.topic != QUEUE
+        return not self._unplaced.isdisjoint(verdict.quotes)
 
     def _note(self, obj: Object, verdict: Settled) -> None:
         key = obj.key

@@ -6,7 +6,7 @@ No kind has to declare what its verdict depends on.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any, cast
 
 from edgek.api.kinds.job import Job
@@ -21,7 +21,7 @@ ANYTHING = "*"  # Every change has this mark.
 NOT_BATCH = "-"  # Every change has this one too, except those of Jobs and their pods.
 
 # By an object's identity and the time: the object, its verdict and the marks of that.
-Verdicts = dict[tuple[int, float], tuple[Object, Settled, set[Hashable]]]
+Verdicts = dict[tuple[int, float], tuple[Object, Settled, Iterable[Hashable]]]
 
 
 class Reads:
@@ -38,7 +38,7 @@ class Reads:
         if known is None:
             own = Reads(self._snapshot, self._verdicts)
             known = self._verdicts[id(obj), now] = obj, judge(cast("Snapshot", own)), own.marks
-        self.marks |= known[2]
+        self.marks.update(known[2])
         return known[1]
 
     def get(self, cls: type[Object], namespace: str, name: str) -> Object | None:
