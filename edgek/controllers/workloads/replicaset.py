@@ -127,10 +127,13 @@ def reconcile_set(rs: Workload, snapshot: Snapshot, now: float, node_name: str) 
         message = "the selector is empty and would select every pod, so no pods are managed"
         return Result(notices=(Notice(rs, "Warning", "SelectingAll", message),))
     namespace = rs.metadata.namespace or ""
+    orphans = (
+        p for p in snapshot.list(Pod, namespace, selector) if not p.metadata.controller_ref()
+    )
     candidates = (
         *snapshot.owned(Pod, rs.metadata.uid or ""),
         # Terminated pods are not adopted, because their user may still want the logs.
-        *(p for p in snapshot.list(Pod, namespace, selector) if not podstate.is_terminal(p)),
+        *(p for p in orphans if not podstate.is_terminal(p)),
     )
     mine, writes = claim(rs, selector, candidates)
     active = [pod for pod in mine if podstate.is_active(pod)]
@@ -138,7 +141,8 @@ def reconcile_set(rs: Workload, snapshot: Snapshot, now: float, node_name: str) 
     lost_s = {pod.metadata.name: lost_in_s(pod, snapshot, now) for pod in active}
     lost = [pod for pod in active if lost_s[pod.metadata.name] == 0]
     replica_pods = [pod for pod in active if lost_s[pod.metadata.name] != 0]
-    reachable = [p for p in replica_pods if hosts.is_reachable(p.spec.node_name or "", snapshot)]
+    started = filter(podstate.ready_condition, replica_pods)
+    reachable = [p for p in started if hosts.is_reachable(p.spec.node_name or "", snapshot)]
     manage = ReplicaChanges()
     if rs.metadata.deletion_timestamp is None:
         manage = _manage(rs, mine, replica_pods, lost, snapshot, now, node_name, refusal)
@@ -391,6 +395,8 @@ def _superseded(
 
     `slots` is the number of slots in use, including those of lost pods.
     """
+    if not any(map(podstate.is_terminal, mine)):
+        return []
     min_ready_s = rs.spec.min_ready_seconds or 0
     healed = {slot_of(p) for p in active if podstate.is_available(p, min_ready_s, now)}
     if len(healed) >= slots:  # After a node's return, the replicas can be in higher slots.

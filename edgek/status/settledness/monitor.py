@@ -2,7 +2,7 @@
 
 The task sleeps until an object changes or time alone can change a verdict. It then judges only the
 objects whose verdicts read what has changed, and those that are Unsettled or have a warning.
-The exception is what is Unsettled only because a pod fits nowhere, since such pods can be thousands.
+The exception is what is Unsettled only because a pod fits nowhere, as there may be thousands.
 """
 
 from __future__ import annotations
