@@ -63,11 +63,11 @@ async def in_turns(work: Sliced[T]) -> T:
         await turn.rest()
 
 
-async def map_in_turns(function: Callable[[V], T], items: Iterable[V]) -> list[T]:
-    results, turn = [], TimeSlice()
+def mapping(function: Callable[[V], T], items: Iterable[V]) -> Sliced[list[T]]:
+    results = []
     for item in items:
         results.append(function(item))
-        await turn.rest()
+        yield
     return results
 
 

@@ -91,7 +91,7 @@ class Queue:
         pods = self._snapshot.derived(WaitingPods)
         first: dict[bytes, Turn] = {}  # of each shape
         kept: set[str] = set()
-        for its_rank, each in pods.in_order:
+        for its_rank, each in pods.in_order():
             if not pods.can_be_bound(each):
                 continue
             like = first.get(each.shape)

@@ -6,10 +6,9 @@ out once for each version of that pod, and a round only looks it up.
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Iterator
 from functools import cached_property
 from hashlib import blake2b
-from operator import itemgetter
 
 import orjson
 
@@ -28,6 +27,7 @@ from edgek.controllers.scheduler.priority import (
     is_of_job,
     is_queued,
     priorities,
+    priority_in,
     rank,
 )
 from edgek.util.timeslice import Sliced
@@ -54,7 +54,8 @@ class Waiting:
         self._job = None
         if owner and self.is_of_job:
             self._job = ObjectKey(Job.KIND, self.key.namespace, owner.name)
-        self._ranked: tuple[Object | None, int, Rank] | None = None
+        self._rank: Rank | None = None
+        self._ranked_job: Object | None = None
 
     @cached_property
     def shape(self) -> bytes:
@@ -70,10 +71,11 @@ class Waiting:
 
     def rank(self, priority: int, snapshot: Snapshot) -> Rank:
         """Return its rank, which changes only with its priority and its Job."""
-        job, known = self._job and snapshot.find(self._job), self._ranked
-        if known is None or known[0] is not job or known[1] != priority:
-            known = self._ranked = job, priority, rank(self.pod, priority, snapshot)
-        return known[2]
+        job, known = self._job and snapshot.find(self._job), self._rank
+        if known is None or job is not self._ranked_job or priority_in(known) != priority:
+            known = self._rank = rank(self.pod, priority, snapshot)
+            self._ranked_job = job
+        return known
 
     def deciders(self, snapshot: Snapshot) -> Hashable:
         """Return a value that is equal for pods about which the same nodes may decide."""
@@ -107,11 +109,16 @@ class WaitingPods:
         unbound = (snapshot.memo(Waiting, pod) for pod in snapshot.on_node(""))
         self.by_name = [each for each in unbound if each.is_active]
 
+    def in_order(self) -> Iterator[tuple[Rank, Waiting]]:
+        ranks, order = self._ranks
+        return zip(map(ranks.__getitem__, order), map(self.by_name.__getitem__, order), strict=True)
+
     @cached_property
-    def in_order(self) -> list[tuple[Rank, Waiting]]:
+    def _ranks(self) -> tuple[list[Rank], list[int]]:
+        """Each one's rank, and their positions in order. Kept pairs would burden the collector."""
         snapshot, priority = self._snapshot, priorities(self._snapshot)
-        ranked = ((each.rank(priority(each.pod), snapshot), each) for each in self.by_name)
-        return sorted(ranked, key=itemgetter(0))
+        ranks = [each.rank(priority(each.pod), snapshot) for each in self.by_name]
+        return ranks, sorted(range(len(ranks)), key=ranks.__getitem__)
 
     def can_be_bound(self, waiting: Waiting) -> bool:
         deciders = waiting.deciders(self._snapshot)

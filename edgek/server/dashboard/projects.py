@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from edgek.api.codec import unstructure
 from edgek.api.document import Doc, Document
 from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
 from edgek.api.stored import running_images
 from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import ADMINISTER
@@ -32,7 +33,7 @@ from edgek.server.moment import moment
 from edgek.server.routes import Route
 from edgek.status.reports import project_reports as reports
 from edgek.util.classes import evolve
-from edgek.util.timeslice import Sliced, in_turns
+from edgek.util.timeslice import Sliced, in_turns, mapping
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:
@@ -68,7 +69,8 @@ def _items(context: Context, only: str) -> Sliced[list[Doc]]:
     for name in reports.names(snapshot):
         yield
         project = Project(name, snapshot)
-        if only in ("", name) and (item := _visible_item(context, project)):
+        item = (yield from _visible_item(context, project)) if only in ("", name) else None
+        if item:
             own = [place for place in every_place if place.namespace == name]
             item |= project_data.in_brief(context, project, own)
             if only:
@@ -77,7 +79,7 @@ def _items(context: Context, only: str) -> Sliced[list[Doc]]:
     return items
 
 
-def _visible_item(context: Context, project: Project) -> Doc | None:
+def _visible_item(context: Context, project: Project) -> Sliced[Doc | None]:
     """Return a project's entry, or None if the client sees nothing of the project."""
     workloads = project.workloads()
     visible = [w for w in workloads if context.may("list", w.key._replace(name=""))]
@@ -86,7 +88,7 @@ def _visible_item(context: Context, project: Project) -> Doc | None:
     if not (visible or is_down):
         return None
     shows_pods = context.may("list", ObjectKey("Pod", project.name, ""))
-    item = _project_item(context, project, visible, shows_pods=shows_pods)
+    item = yield from _project_item(context, project, visible, shows_pods=shows_pods)
     # The overview judges every workload, which takes time, and adds nothing in other cases.
     needs_overview = item["compose"] or project.snapshot.presence.away
     if is_down:
@@ -99,12 +101,15 @@ def _visible_item(context: Context, project: Project) -> Doc | None:
 
 def _project_item(
     context: Context, project: Project, workloads: Sequence[AnyWorkload], *, shows_pods: bool
-) -> Doc:
+) -> Sliced[Doc]:
     """Return the answer's entry for a project of which the client sees these workloads."""
-    docs = [unstructure(workload) for workload in workloads]
+    docs = yield from mapping(unstructure, workloads)
     uids = {workload.metadata.uid for workload in project.stoppable()}
     stoppable = [doc for doc in docs if doc["metadata"]["uid"] in uids]
-    pods = {w.metadata.uid: project.pods(w) if shows_pods else [] for w in workloads}
+    pods: dict[str | None, list[Pod]] = {}
+    for workload in workloads:
+        pods[workload.metadata.uid] = project.pods(workload) if shows_pods else []
+        yield
     reserved = {w.metadata.uid for w in workloads if powers.is_reserved(w.key, context.rights)}
     labels = {
         key: {image.image: image.version for image in version.images if image.version}
@@ -125,8 +130,9 @@ def _project_item(
             for verb, steps in both.items()
         }
 
-    members: list[Doc] = [
-        {
+    members: list[Doc] = []
+    for workload, doc in zip(workloads, docs, strict=True):
+        member = {
             "uid": workload.metadata.uid,
             "name": workload.key.name,
             "state": state.of_workload(workload, pods[workload.metadata.uid]),
@@ -135,8 +141,8 @@ def _project_item(
             "versions": labels.get(workload.key, {}),
             **plans([doc] if workload.metadata.uid in uids else [], by_name=True),
         }
-        for workload, doc in zip(workloads, docs, strict=True)
-    ]
+        members.append(member)
+        yield
     return {
         "name": project.name,
         "compose": any(map(compose_name, workloads)),

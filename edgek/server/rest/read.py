@@ -44,7 +44,7 @@ from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of, preparing
 from edgek.status.printers import tables
 from edgek.status.printers.texttable import Style, TextTable
-from edgek.util.timeslice import TimeSlice, in_turns, map_in_turns
+from edgek.util.timeslice import TimeSlice, in_turns, mapping
 
 PAGE = 500  # objects read at once while a selector is looking for its limit
 API_SERVICE_KINDS = ("Service", "Endpoints", "EndpointSlice")
@@ -182,9 +182,9 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
         more = list(filter(selection.selects, unstored(context, kind.name, route.namespace)))
         docs = sorted((*docs, *more), key=key_in) if more else docs
     if kind.name in ("Node", "ClusterRole") or context.cache.presence.away:
-        docs = await map_in_turns(partial(shown, context), docs)
+        docs = await in_turns(mapping(partial(shown, context), docs))
     if want.has_objects:
-        docs = await map_in_turns(present, docs)
+        docs = await in_turns(mapping(present, docs))
     if path := query.get("sortBy"):
         docs = sort_by(path, docs)
     if want.shape == "Text":
@@ -192,7 +192,8 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
     if want.shape == "Table":
         columns, now = await _columns_for_list(context, kind), context.now()
         body = tables.table(columns, (), now, metadata=meta)
-        body["rows"] = await map_in_turns(lambda d: tables.row(columns, d, now, want.include), docs)
+        row = partial(tables.row, columns, now=now, include=want.include)
+        body["rows"] = await in_turns(mapping(row, docs))
         return Reply.json(body, headers=headers)
     if want.shape.startswith("PartialObjectMetadata"):
         items = [as_metadata(doc) for doc in docs]

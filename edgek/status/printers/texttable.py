@@ -15,7 +15,7 @@ from edgek.api.registry import Kind
 from edgek.cluster.store.api import Document
 from edgek.status.printers.tables import EVENT_HOST, NONE, Column
 from edgek.util.classes import define, field, frozen
-from edgek.util.timeslice import Sliced, at_once
+from edgek.util.timeslice import Sliced, at_once, mapping
 
 GAP = "   "
 _CONTROL = dict.fromkeys((*range(32), 127), "?")  # a message must not move the reader's cursor
@@ -66,10 +66,7 @@ class TextTable:
         return at_once(self.rendering(documents, now))
 
     def rendering(self, documents: Iterable[Document], now: float) -> Sliced[str]:
-        rows = []
-        for doc in documents:
-            rows.append(self._row(doc, now))
-            yield
+        rows = yield from mapping(lambda doc: self._row(doc, now), documents)
         if not rows:
             return ""
         if self.style.headers and not self._headers_printed:
@@ -79,11 +76,7 @@ class TextTable:
         if self._widths:
             widths = [max(a, b) for a, b in zip(widths, self._widths, strict=True)]
         self._widths = widths
-        lines = []
-        for row in rows:
-            lines.append(_line(row, widths))
-            yield
-        return "".join(lines)
+        return "".join((yield from mapping(lambda row: _line(row, widths), rows)))
 
     def _columns(self) -> Sequence[Column]:
         chosen = [c for c in self.columns if self.style.wide or not c.priority]

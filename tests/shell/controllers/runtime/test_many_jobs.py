@@ -10,7 +10,7 @@ from edgek.api.pod import Pod
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Apply
 from edgek.controllers.runtime import task as runtime
-from edgek.controllers.scheduler import queue
+from edgek.controllers.scheduler import waiting
 from edgek.controllers.scheduler.priority import refusal_of
 from edgek.host.facts.health import HealthRegistry
 from tests.fakes.store import MemoryStore
@@ -35,12 +35,12 @@ def job(name):
 
 async def pods_ranked(count, monkeypatch):
     """Return how many pods the scheduler puts in order while this many Jobs arrive."""
-    ranked, rank = [], queue.rank
+    ranked, rank = [], waiting.Waiting.rank
     store, cache = MemoryStore(clock=now), Cache()
     every = controllers(config(), facts(), HealthRegistry())
     needed = [each for each in every if each.name in ("job", "scheduler")]
     with monkeypatch.context() as patch:
-        patch.setattr(queue, "rank", lambda *args: ranked.append(1) or rank(*args))
+        patch.setattr(waiting.Waiting, "rank", lambda *args: ranked.append(1) or rank(*args))
         patch.setattr(runtime, "time", SimpleNamespace(thread_time=lambda: len(ranked) * RANK_S))
         async with trio.open_nursery() as nursery:
             await store.commit([node("n1")])

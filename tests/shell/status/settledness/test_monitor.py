@@ -235,6 +235,33 @@ async def test_a_queue_that_moves_is_judged_only_now_and_then(nursery, autojump_
     assert monitor.summary.objects == registry.summary(bench.snapshot, bench.now).objects
 
 
+async def test_pods_that_fit_nowhere_are_judged_again_only_when_a_host_changes(
+    nursery, autojump_clock, judged
+):
+    bench = Bench()
+    monitor = Monitor(bench.cache, bench.store, "elsewhere", lambda: bench.now)
+    nursery.start_soon(monitor.run)
+
+    async def submit(*numbers):
+        for number in numbers:
+            doc = job_doc()
+            doc["metadata"]["name"] = f"job{number}"
+            doc["spec"]["template"]["spec"]["nodeSelector"] = {"disk": "ssd"}
+            bench.apply(json.dumps(doc))
+        bench.settle()
+        await trio.sleep(7)
+
+    await submit(*range(30))
+    judged.clear()
+    await submit(30)
+    assert len(judged) < 10
+    assert monitor.summary.objects == registry.summary(bench.snapshot, bench.now).objects
+    bench.edit(Node, "n1", lambda doc: doc["metadata"]["labels"].update(disk="ssd"), "")
+    bench.run_all()
+    await trio.sleep(7)
+    assert not monitor.summary.alarms()
+
+
 async def test_a_queue_that_loses_its_hosts_is_told_at_once(nursery, autojump_clock):
     bench, monitor = await queue_of(8, nursery)
     assert not monitor.summary.alarms()

@@ -172,3 +172,35 @@ def test_evolve_keeps_identity_of_what_did_not_change():
     index.put(before)
     after = evolve(before, status=PodStatus(phase="Running"))
     assert index.put(after) is before
+
+
+def test_a_frozen_index_keeps_its_objects_postings_and_history():
+    index = Index()
+    a, b = pod("a", node="n1"), pod("b", node="n1")
+    index.put(a)
+    index.put(b)
+    index.history.series(a.key, "crashes", "CrashLoop", 60).add(1.0)
+    frozen = index.frozen()
+    index.pop(a.key)
+    index.put(pod("c", node="n1"))
+    index.history.forget(a.key)
+    assert frozen.list(Pod) == frozen.on_node("n1") == (a, b)
+    assert frozen.history.of(a.key).series["crashes"].times == (1.0,)
+    assert [p.key.name for p in index.on_node("n1")] == ["b", "c"]
+
+
+def test_a_memo_lasts_as_long_as_that_version_is_stored():
+    index, built = Index(), []
+
+    def build(obj):
+        built.append(obj)
+        return obj.spec.node_name
+
+    old, new = pod("a"), pod("a", node="n1")
+    index.put(old)
+    assert [index.memo(build, old), index.memo(build, old)] == [None, None]
+    index.put(new)
+    assert (index.memo(build, new), index.memo(build, old)) == ("n1", None)
+    assert built == [old, new, old]
+    index.pop(new.key)
+    assert not index._tables["Pod"].memos

@@ -215,7 +215,7 @@ def test_only_the_home_node_of_the_claim_places_its_pod(bench):
     assert claim(bench).metadata.annotations[HOME] == "n2"
     assert state(bench, claim(bench)).startswith("Settling: waiting for its home node n2")
     bench.everybody()
-    bench.commit(*reconcile_pod(bench.snapshot, waiting.key, bench.now - 60, "n2").writes)
+    bench.commit(*reconcile_pod(bench.snapshot, waiting.key, bench.now - 60, node_name="n2").writes)
     assert bench.live()[0].spec.node_name == volumes(bench)[0].node()
 
 
