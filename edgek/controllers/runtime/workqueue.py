@@ -102,7 +102,7 @@ class WorkQueue(Generic[K]):
             self.add(key, now)
 
     @property
-    def ready(self) -> Container[Hashable]:
+    def ready(self) -> Container[object]:
         return self._queued
 
     def discard(self, keys: frozenset[K]) -> None:

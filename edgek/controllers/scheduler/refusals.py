@@ -59,7 +59,7 @@ class Refusals:
     def __init__(
         self,
         trials: Trials,
-        due: Container[ObjectKey],
+        due: Container[object],
         may_place: Callable[[Pod], bool],
         waiting: int,
     ) -> None:

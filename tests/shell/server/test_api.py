@@ -397,7 +397,7 @@ async def test_eviction_is_a_delete():
 async def test_a_handler_bug_is_a_500_and_the_server_lives(caplog):
     async with serving() as world:
         client = await world.client()
-        world.store.list = None
+        world.store.listing = None
         answer = await client.ask("GET", MAPS)
         assert (answer.status, answer.json()["reason"]) == (500, "InternalError")
         assert "request failed" in caplog.text
