@@ -1,23 +1,21 @@
 """Keeps long computations from blocking the event loop for more than a few milliseconds.
 
 `TimeSlice` yields between items by elapsed time, because the cost of an item varies a hundredfold.
-A pure function that tasks and plain code both need is written as `Sliced`.
 `offload` moves work on one large document to a thread.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable
 from time import perf_counter, thread_time
 from typing import Any, TypeVar, cast
 
 import trio
 
 from edgek.util import limits as extent
+from edgek.util.sliced import Sliced
 
 T = TypeVar("T")
-V = TypeVar("V")
-Sliced = Generator[None, None, T]  # a computation that yields wherever others may run
 
 # Several tasks may work at length at once, and a request waits for a turn of each, two or three
 # times over. Longer: everybody waits longer. Shorter: a bulk spends more on changing over (applying
@@ -43,15 +41,6 @@ class TimeSlice:
             self._ends_at = perf_counter() + TURN_S
 
 
-def at_once(work: Sliced[T]) -> T:
-    """Return the result, without letting others run."""
-    while True:
-        try:
-            next(work)
-        except StopIteration as end:
-            return cast("T", end.value)
-
-
 async def in_turns(work: Sliced[T]) -> T:
     """Return the result, and let others run meanwhile. They must not change what it reads."""
     turn = TimeSlice()
@@ -61,14 +50,6 @@ async def in_turns(work: Sliced[T]) -> T:
         except StopIteration as end:
             return cast("T", end.value)
         await turn.rest()
-
-
-def mapping(function: Callable[[V], T], items: Iterable[V]) -> Sliced[list[T]]:
-    results = []
-    for item in items:
-        results.append(function(item))
-        yield
-    return results
 
 
 def pause_after(began_s: float, least_s: float, most_s: float) -> float:

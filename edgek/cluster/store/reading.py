@@ -22,7 +22,6 @@ from edgek.cluster.store.api import (
     EventType,
     Listing,
     Revision,
-    Store,
     StoreStatistics,
 )
 from edgek.cluster.store.core import Core, StoreLimits, decode_live
@@ -33,17 +32,10 @@ from edgek.cluster.store.layout import Reader
 from edgek.cluster.store.replica import ReplicaSide
 from edgek.cluster.store.watch import Hub, Replay, Watch
 from edgek.errors import BadRequest
-from edgek.util.timeslice import Sliced, in_turns
+from edgek.util.sliced import Sliced
 
 DOCUMENTS_CACHED = 1024  # decoded documents; about 4 kB each
 EMPTY_LISTINGS_MAX = 1024
-
-
-async def list_in_turns(store: Store, kind: str, namespace: str = "") -> Listing:
-    """Return `store.list`, and let other tasks run meanwhile unless it is a view of a store."""
-    if isinstance(store, ReadSide):
-        return await in_turns(store.listing(kind, namespace))
-    return store.list(kind, namespace)
 
 
 class ReadSide:

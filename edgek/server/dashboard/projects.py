@@ -33,7 +33,8 @@ from edgek.server.moment import moment
 from edgek.server.routes import Route
 from edgek.status.reports import project_reports as reports
 from edgek.util.classes import evolve
-from edgek.util.timeslice import Sliced, in_turns, mapping
+from edgek.util.sliced import Sliced, mapping
+from edgek.util.timeslice import in_turns
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:

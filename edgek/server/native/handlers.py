@@ -25,7 +25,6 @@ from edgek.api.stored import project_record
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.store.api import Apply, Document, Listing, Write, Written
 from edgek.cluster.store.preview import applied, without_omitted
-from edgek.cluster.store.reading import list_in_turns
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import NamespaceNotFound, field_errors
 from edgek.errors import BadRequest, EdgekError, FieldError, Invalid, UnknownRoute
@@ -46,7 +45,7 @@ from edgek.server.native.planning import lacks_of_valid, plan
 from edgek.server.rest.allocation_wait import all_addressed
 from edgek.server.rest.bodies import read_body
 from edgek.server.rest.events import cluster_events
-from edgek.server.rest.read import lookup
+from edgek.server.rest.read import list_in_turns, lookup
 from edgek.server.routes import Route
 from edgek.server.statuses import of_error, warning_headers
 from edgek.status.behaviours.registry import behaviour_of

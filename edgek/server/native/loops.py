@@ -17,7 +17,6 @@ from edgek.api.registry import KINDS
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.cluster.store.reading import list_in_turns
 from edgek.controllers.settled import Settled
 from edgek.errors import UnknownRoute
 from edgek.server import autoscaling
@@ -25,6 +24,7 @@ from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Query, Reply, Request
 from edgek.server.moment import moment
 from edgek.server.rest.events import cluster_events
+from edgek.server.rest.read import list_in_turns
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of, judging

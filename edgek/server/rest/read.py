@@ -20,8 +20,8 @@ from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
 from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
-from edgek.cluster.store.api import Document, Revision, key_in
-from edgek.cluster.store.reading import list_in_turns
+from edgek.cluster.store.api import Document, Listing, Revision, Store, key_in
+from edgek.cluster.store.reading import ReadSide
 from edgek.errors import Compacted, FieldError, Invalid, NotFound
 from edgek.server.context import (
     Context,
@@ -44,7 +44,8 @@ from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of, preparing
 from edgek.status.printers import tables
 from edgek.status.printers.texttable import Style, TextTable
-from edgek.util.timeslice import TimeSlice, in_turns, mapping
+from edgek.util.sliced import mapping
+from edgek.util.timeslice import TimeSlice, in_turns
 
 PAGE = 500  # objects read at once while a selector is looking for its limit
 API_SERVICE_KINDS = ("Service", "Endpoints", "EndpointSlice")
@@ -222,6 +223,13 @@ async def select_all(context: Context, selection: Selection) -> tuple[list[Docum
         return await _selected(selection, named), revision
     listing = await list_in_turns(context.store, selection.kind, selection.namespace)
     return await _selected(selection, listing.docs), listing.revision
+
+
+async def list_in_turns(store: Store, kind: str, namespace: str = "") -> Listing:
+    """Return `store.list`, and let other tasks run meanwhile unless it is a view of a store."""
+    if isinstance(store, ReadSide):
+        return await in_turns(store.listing(kind, namespace))
+    return store.list(kind, namespace)
 
 
 async def _selected(selection: Selection, docs: Sequence[Document]) -> list[Document]:

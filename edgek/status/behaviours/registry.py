@@ -5,7 +5,8 @@ A behaviour is imported when it is first needed, so that a kind without objects 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from pkgutil import resolve_name
 from typing import Any, cast
@@ -30,9 +31,8 @@ from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, Sum
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
 from edgek.status.explain.causes import summarising
-from edgek.status.settledness.reads import Reads
 from edgek.util.classes import evolve
-from edgek.util.timeslice import Sliced, at_once
+from edgek.util.sliced import Sliced, at_once
 
 # Each is "module:NAME" in this package. `edgek status` lists unsettled objects in this order, so
 # causes come before their effects.
@@ -104,12 +104,26 @@ def behaviour_of(kind: Kind) -> Behaviour:
     return _load(kind.name)
 
 
-class _Pass:
-    """The snapshot of one answer. It keeps the verdicts, as several objects ask for a pod's."""
+class Remembering(ABC):
+    """A view of a snapshot that keeps the verdicts, as several objects ask for a pod's."""
+
+    @abstractmethod
+    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Settled]) -> Settled:
+        """Return the kept verdict, or else that of `judge`, which is given a snapshot."""
+
+
+class _Pass(Remembering):
+    """The snapshot of one answer."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
-        self.verdicts: dict[int, tuple[Object, float, Settled]] = {}  # by the object's identity
+        self._verdicts: dict[int, tuple[Object, float, Settled]] = {}  # by the object's identity
+
+    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Settled]) -> Settled:
+        known = self._verdicts.get(id(obj))
+        if known is None or known[1] != now:
+            known = self._verdicts[id(obj)] = obj, now, judge(cast("Snapshot", self))
+        return known[2]
 
     def __getattr__(self, name: str) -> Any:
         value = self.__dict__[name] = getattr(self._snapshot, name)
@@ -123,13 +137,9 @@ def remembering(snapshot: Snapshot) -> Snapshot:
 
 def settled(obj: Object, snapshot: Snapshot, now: float) -> Settled:
     """Judge one object. A consequence of something that is only Settling is Settling."""
-    if isinstance(snapshot, Reads):
-        return snapshot.verdict(obj, now, lambda reads: _settled(obj, reads, now, ()))
-    verdicts = snapshot.verdicts if isinstance(snapshot, _Pass) else {}
-    known = verdicts.get(id(obj))
-    if known is None or known[1] != now:
-        known = verdicts[id(obj)] = obj, now, _settled(obj, snapshot, now, ())
-    return known[2]
+    if isinstance(snapshot, Remembering):
+        return snapshot.verdict(obj, now, lambda view: _settled(obj, view, now, ()))
+    return _settled(obj, snapshot, now, ())
 
 
 def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]) -> Settled:

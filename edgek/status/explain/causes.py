@@ -35,7 +35,7 @@ from edgek.controllers.settled import (
     summarise,
 )
 from edgek.controllers.settled import Cause as Cause
-from edgek.util.timeslice import Sliced, at_once
+from edgek.util.sliced import Sliced, at_once
 
 OWNERS_MAX = 4  # Owners can form a ring.
 _ORDER = (UNSETTLED, WARNING, SETTLING)

@@ -15,7 +15,7 @@ from edgek.api.registry import Kind
 from edgek.cluster.store.api import Document
 from edgek.status.printers.tables import EVENT_HOST, NONE, Column
 from edgek.util.classes import define, field, frozen
-from edgek.util.timeslice import Sliced, at_once, mapping
+from edgek.util.sliced import Sliced, at_once, mapping
 
 GAP = "   "
 _CONTROL = dict.fromkeys((*range(32), 127), "?")  # a message must not move the reader's cursor

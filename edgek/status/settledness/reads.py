@@ -16,6 +16,7 @@ from edgek.api.registry import KINDS
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.priority import is_of_job
 from edgek.controllers.settled import Settled
+from edgek.status.behaviours.registry import Remembering
 
 ANYTHING = "*"  # Every change has this mark.
 NOT_BATCH = "-"  # Every change has this one too, except those of Jobs and their pods.
@@ -24,7 +25,7 @@ NOT_BATCH = "-"  # Every change has this one too, except those of Jobs and their
 Verdicts = dict[tuple[int, float], tuple[Object, Settled, Iterable[Hashable]]]
 
 
-class Reads:
+class Reads(Remembering):
     """A snapshot that collects the marks of all that is read from it."""
 
     def __init__(self, snapshot: Snapshot, verdicts: Verdicts | None = None) -> None:
