@@ -11,6 +11,7 @@ from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, get_condition
 from edgek.api.podspec.options import COMPOSE_SERVICE, ONE_OFF, restart_rule
+from edgek.util.classes import evolve
 
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
@@ -69,6 +70,21 @@ def is_deleting(pod: Pod) -> bool:
 def is_active(pod: Pod) -> bool:
     """Counts as a replica: neither terminal nor being deleted."""
     return not is_terminal(pod) and not is_deleting(pod)
+
+
+def is_only_refused(obj: Object, prev: Object | None) -> bool:
+    """Return whether the change is only that the scheduler has refused a waiting pod.
+
+    A controller that goes through all pods of a workload ignores that."""
+    if not isinstance(obj, Pod) or not isinstance(prev, Pod) or obj.spec.node_name:
+        return False
+    conditions = (*obj.status.conditions, *prev.status.conditions)
+    if any(each.type != "PodScheduled" for each in conditions):
+        return False
+    meta = evolve(prev.metadata, resource_version=obj.metadata.resource_version)
+    status = evolve(prev.status, conditions=obj.status.conditions)
+    is_same = (meta, prev.spec, status) == (obj.metadata, obj.spec, obj.status)
+    return is_same and obj.status.conditions != prev.status.conditions
 
 
 def is_failing(pod: Pod) -> bool:

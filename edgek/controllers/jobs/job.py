@@ -72,7 +72,6 @@ from edgek.controllers.runtime.writes import (
     put_status,
     with_annotations,
 )
-from edgek.controllers.scheduler.priority import is_only_refused
 from edgek.util.backoff import backoff_s
 
 BACKOFF_S, BACKOFF_MAX_S = 10.0, 600.0  # The delay doubles with each failure, as in Kubernetes.
@@ -99,7 +98,7 @@ def make(me: str) -> Controller:
             **dict.fromkeys(chain.POD_RULES, in_namespace(Job)),
             **home.watches(Job),
         },
-        ignores=is_only_refused,
+        ignores=podstate.is_only_refused,
     )
 
 

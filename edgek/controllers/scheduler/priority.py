@@ -18,7 +18,6 @@ from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.writes import number_in
-from edgek.util.classes import evolve
 
 Rank = tuple[int, bool, float, int, ObjectKey, int, str]  # The lowest goes first.
 
@@ -102,20 +101,6 @@ def refusal_of(pod: Pod) -> Condition | None:
     """Return the condition of a pod that the scheduler has tried in vain."""
     found = get_condition(pod.status.conditions, SCHEDULED)
     return found if found is not None and found.status == "False" else None
-
-
-def is_only_refused(obj: Object, prev: Object | None) -> bool:
-    """Return whether the change is only that the scheduler has refused a waiting pod.
-
-    A controller that goes through all pods of a workload ignores that."""
-    if not isinstance(obj, Pod) or not isinstance(prev, Pod) or obj.spec.node_name:
-        return False
-    if any(each.type != SCHEDULED for each in (*obj.status.conditions, *prev.status.conditions)):
-        return False
-    meta = evolve(prev.metadata, resource_version=obj.metadata.resource_version)
-    status = evolve(prev.status, conditions=obj.status.conditions)
-    is_same = (meta, prev.spec, status) == (obj.metadata, obj.spec, obj.status)
-    return is_same and obj.status.conditions != prev.status.conditions
 
 
 def is_queued(pod: Pod) -> bool:

@@ -63,7 +63,6 @@ from edgek.controllers.runtime.writes import (
     number_in,
     put_status,
 )
-from edgek.controllers.scheduler.priority import is_only_refused
 from edgek.controllers.workloads import surplus
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.util.backoff import backoff_s
@@ -117,7 +116,7 @@ def make(node_name: str, cls: type[Workload] = ReplicaSet, workers: int = 4) -> 
             **dict.fromkeys(chain.POD_RULES, in_namespace(cls)),
         },
         workers=workers,
-        ignores=is_only_refused,
+        ignores=podstate.is_only_refused,
     )
 
 
