@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable
 from typing import NamedTuple
 
-from edgek.cluster.replication.registers import USER_REGISTERS, Record, Vector, WriteStamp
-from edgek.cluster.store.api import Apply, Create, Delete, Replace, Restore, Scale, Write
+from edgek.api.meta import ObjectKey
+from edgek.cluster.replication import registers
+from edgek.cluster.replication.merge import join
+from edgek.cluster.replication.registers import NOTHING, USER_REGISTERS, Record, Vector
+from edgek.cluster.store.api import Apply, Create, Delete, Document, Replace, Restore, Scale
 from edgek.cluster.store.batch import Live
 from edgek.cluster.store.plan import applied_values, replaced_values
 
-EDITS = (Create, Replace, Apply, Scale, Delete, Restore)  # the writes that take turns
+Edit = Create | Replace | Apply | Scale | Delete | Restore  # the writes that take turns
 _EDITED = (*USER_REGISTERS, "finalizers/", "deletion")
 
 
@@ -34,30 +37,32 @@ class EditStamps(NamedTuple):
 
 
 def of_record(record: Record) -> EditStamps:
-    stamps: set[WriteStamp] = set()
-    seen: dict[str, int] = {}
+    seen: Vector = NOTHING
+    last = None  # The registers of one write share one stamp, which need not be read again.
     for name, register in record.registers.items():
-        if name.startswith(_EDITED):
-            stamps.update(stamp for _, stamp in register.versions())
-            _raise_to(seen, register.replaced.items())
-    _raise_to(seen, ((stamp.origin, stamp.seq) for stamp in stamps))
+        is_repeated = register.stamp is last and not register.replaced and not register.losers
+        if not is_repeated and name.startswith(_EDITED):
+            seen, last = join(seen, registers.seen(register)), register.stamp
     return EditStamps(record.n, seen)
 
 
-def changes(write: Write, old: Live) -> bool:
-    """Return whether the write would change what people write in an existing object."""
+def changes(write: Edit, record: Record, get: Callable[[ObjectKey], Document | None]) -> bool:
+    """Return whether the write would change what people write in an existing object.
+
+    `get` returns its document. A write that expects a revision which has passed changes nothing."""
+    if isinstance(write, Create | Restore):
+        return True
+    if write.expected is not None:
+        meta = (get(write.key) or {}).get("metadata", {})
+        if str(write.expected) != meta.get("resourceVersion"):
+            return False
     match write:
         case Apply():
-            values, _ = applied_values(write, old)
-        case Replace():
-            values, _ = replaced_values(write, old)
+            values, _ = applied_values(write, record)
+        case Replace() if doc := get(write.key):
+            values, _ = replaced_values(write, Live(record, 0, 0, doc))
         case Scale():
-            return bool(write.replicas != old.record.value("scale"))
+            return bool(write.replicas != record.value("scale"))
         case _:
             return True
     return any(name.startswith(_EDITED) for name in values)
-
-
-def _raise_to(seen: dict[str, int], dots: Iterable[tuple[str, int]]) -> None:
-    for origin, seq in dots:
-        seen[origin] = max(seq, seen.get(origin, 0))

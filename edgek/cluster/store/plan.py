@@ -169,37 +169,37 @@ def _apply(batch: Batch, w: Apply) -> Written:
             batch.touch_ring(w.key)
         return written
     batch.check(old, "apply", w.key, None, w.expected)
-    values, raises = applied_values(w, old)
+    values, raises = applied_values(w, old.record)
+    values.update(_reallocated(old, shape, w.doc))
     _track_owners(batch, w, old, values)
     return batch.update(w.key, old, values, durable=not shape.volatile, raise_generation=raises)
 
 
-def applied_values(w: Apply, old: Live) -> tuple[dict[str, Any], bool]:
-    """The registers that the write changes, and whether the generation increases."""
-    shape = shape_for(w.key)
-    parts = split(w.doc, shape)
+def applied_values(w: Apply, record: Record) -> tuple[dict[str, Any], bool]:
+    """The registers that the write changes, except allocations, and whether the generation
+    increases."""
+    parts = split(w.doc, shape_for(w.key))
     values: dict[str, Any] = {}
-    raises = _apply_payload(values, parts, old.record)
-    if parts.scale is not None and parts.scale != old.record.value("scale"):
+    raises = _apply_payload(values, parts, record)
+    if parts.scale is not None and parts.scale != record.value("scale"):
         values["scale"] = parts.scale
         raises = True
-    before = applied_keys(old.record)
+    before = applied_keys(record)
     for head, wants in (
         ("labels", parts.labels),
         ("annotations", parts.annotations),
         ("finalizers", dict.fromkeys(parts.finalizers, True)),
     ):
         for k, v in wants.items():
-            if old.record.value(f"{head}/{k}") != v:
+            if record.value(f"{head}/{k}") != v:
                 values[f"{head}/{k}"] = v
         for k in before.get(head, ()):
-            if k not in wants and old.record.value(f"{head}/{k}") is not None:
+            if k not in wants and record.value(f"{head}/{k}") is not None:
                 values[f"{head}/{k}"] = None
     applied = _applied(parts)
     if applied != before:
         values["applied"] = applied
     values.update(_records(w))
-    values.update(_reallocated(old, shape, w.doc))
     return values, raises
 
 

@@ -25,9 +25,9 @@ from edgek.cluster.replication.foreign import (
 from edgek.cluster.replication.log import NOWHERE, Position
 from edgek.cluster.replication.registers import HAS_LOST, Conflict, Record, decode_record
 from edgek.cluster.store import adopt, edit_stamps, layout, lost_edits
-from edgek.cluster.store.api import Create, Document, Restore, Write
+from edgek.cluster.store.api import Document, Write
 from edgek.cluster.store.batch import Live, shape_for
-from edgek.cluster.store.core import Core, decode_live
+from edgek.cluster.store.core import Core
 from edgek.cluster.store.deleted_edits import DeletedEdit, outstanding
 from edgek.cluster.store.documents import is_user_object, shape_of
 from edgek.cluster.store.edit_stamps import EditStamps
@@ -213,29 +213,22 @@ class ReplicaSide:
 
     def edit_stamps(self, key: ObjectKey) -> EditStamps:
         """The edits of that object that this store knows."""
-        if (record := self.record(key)) is not None:
-            return edit_stamps.of_record(record)
-        row = self._present()[0].get(layout.INCARNATIONS, layout.encode_key(key))
-        return EditStamps(-1 if row is None else layout.decode_deletion(row)[0], None)
+        record = self.record(key)
+        return self._stamps_of_missing(key) if record is None else edit_stamps.of_record(record)
 
     def stamps_before(self, write: Write) -> EditStamps | None:
-        """The `edit_stamps` of the write's object, or None if the write needs no turn. That is so
-        if it is no edit, changes nothing, or expects a revision that has passed."""
-        key = write.key
-        if not isinstance(write, edit_stamps.EDITS) or shape_for(key).volatile:
+        """The `edit_stamps` of the write's object, or None if the write needs no turn."""
+        if not isinstance(write, edit_stamps.Edit) or shape_for(write.key).volatile:
             return None
-        data = self._present()[0].get(layout.RECORDS, layout.encode_key(key))
-        if data is None:
-            return self.edit_stamps(key)
-        expected = None if isinstance(write, Create | Restore) else write.expected
-        if expected is not None and str(expected) != self._resource_version(key):
-            return None
-        old = decode_live(key, data, 0)
-        return edit_stamps.of_record(old.record) if edit_stamps.changes(write, old) else None
+        record = self.record(write.key)
+        if record is None:
+            return self._stamps_of_missing(write.key)
+        is_change = edit_stamps.changes(write, record, self._get)
+        return edit_stamps.of_record(record) if is_change else None
 
-    def _resource_version(self, key: ObjectKey) -> str:
-        doc = self._get(key)
-        return "" if doc is None else str(doc["metadata"]["resourceVersion"])
+    def _stamps_of_missing(self, key: ObjectKey) -> EditStamps:
+        row = self._present()[0].get(layout.INCARNATIONS, layout.encode_key(key))
+        return EditStamps(-1 if row is None else layout.decode_deletion(row)[0], None)
 
     def record_of(self, obj: Object) -> Record | None:
         """The stored record, or None if the object's uid or annotations are out of date."""

@@ -23,7 +23,7 @@ from edgek.cluster.turns import asking, wire
 from edgek.cluster.turns.arbiter import Arbiter
 from edgek.cluster.turns.link import Link
 from edgek.cluster.turns.wire import Answer, End, GiveBack, Question
-from edgek.errors import BadRequest, Compacted, Conflict, EdgekError
+from edgek.errors import BadRequest, Compacted, Conflict, EdgekError, PeerUnavailable
 from edgek.util.timeslice import TimeSlice
 
 Dial = Callable[[Peer, str], Awaitable[trio.abc.Stream]]  # peer, protocol; authenticates the peer
@@ -124,7 +124,10 @@ class Turns:
         return self._links[member]
 
     async def _connect(self, member: str) -> trio.abc.Stream:
-        return await self._dial(self._membership.view.peers[member], wire.PROTOCOL)
+        peer = self._membership.view.peers.get(member)
+        if peer is None:
+            raise PeerUnavailable(f"talk to {member}: it is no longer a member")
+        return await self._dial(peer, wire.PROTOCOL)
 
     def _close_links(self, view: View) -> None:
         for member in [member for member in self._links if member not in view.live]:
@@ -155,15 +158,16 @@ class Turn:
 
         Raises Superseded, or Conflict if the time is up and the client named a version."""
         objects = {} if self._turns.is_alone else await self._changed_by(writes)
-        if objects:
-            await self._take(objects)
         try:
+            if objects:
+                await self._take(objects)
             yield
-        except EdgekError:
+        except Superseded:
+            raise  # The request keeps its place in line.
+        except BaseException as error:
+            if not isinstance(error, EdgekError):
+                self._asked.clear()  # The commit may still happen, so its yeses must expire.
             self.leave()
-            raise
-        except trio.Cancelled:
-            self._asked.clear()  # The commit may still happen, so its yeses are left to expire.
             raise
         replica = self._turns.store.replica
         self._end(End(self._ticket, replica.origin, replica.position(replica.origin).seq))
@@ -200,7 +204,6 @@ class Turn:
                 await self._wait_for_yeses(objects)
                 return
         if await self._names_version():
-            self.leave()
             raise Conflict(
                 f"write {min(objects)}: another host is changing it",
                 hint="read it again and repeat the change",

@@ -305,3 +305,22 @@ def test_hosts_take_turns_beside_a_released_member_and_never_ask_it():
         site.do(*(partial(a.add_key, name, a.name) for a in new for name in names))
         assert_no_conflict(site)
         assert {len(agent.data(name)) for agent in site.agents for name in names} == {3}
+
+
+def test_a_request_that_is_cancelled_while_it_waits_holds_up_nobody_for_long():
+    async def give_up(agent: Agent) -> None:
+        with trio.move_on_after(0.015):
+            await agent.add_key("c", "cancelled")
+
+    with Site(0, delay_s=0.02) as site:
+        site.create("c")
+        a, b = others(site, arbiter(site, "c"))
+        site.do(partial(add_keys, a, 0, 1))
+        site.slowest_s = 0.0
+        site.do(partial(give_up, a))
+        site.do(partial(add_keys, a, 1, 1))
+        assert site.slowest_s < 0.1
+        site.do(partial(add_keys, b, 0, 1))
+        assert site.slowest_s < 1.2
+        assert_no_conflict(site)
+        assert not a.turns.under_way
