@@ -203,6 +203,12 @@ def home_of(obj: Object, snapshot: Snapshot) -> str:
     return holder.metadata.annotations.get(HOME, "") if KINDS.of(type(holder)).home else ""
 
 
+def is_at_home(obj: Object, snapshot: Snapshot, me: str) -> bool:
+    """Return whether `me` is the home node, and has finished any takeover. It needs no majority."""
+    marks = holder_of(obj, snapshot).metadata.annotations
+    return marks.get(HOME, me) == me and HOME_REPLACES not in marks
+
+
 def inherited(creator: Object, snapshot: Snapshot) -> dict[str, str]:
     """Return the annotations that give a new object the home node of its creator."""
     pinned = _is_pinned(holder_of(creator, snapshot))

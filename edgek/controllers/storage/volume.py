@@ -2,7 +2,9 @@
 
 A claim asks for a volume by naming it. Only the volume's home node answers, so two claims never get
 the same one. A volume is deleted only if edgek provisioned it, its reclaim policy is Delete, and
-its claim has a tombstone. A claim that is merely absent proves nothing.
+its claim has a tombstone. A claim that is merely absent proves nothing. That too is left to the
+home node: it may hold a claim of that name which outlives the deletion, and other nodes learn of
+the volume before they learn of that.
 """
 
 from __future__ import annotations
@@ -85,7 +87,7 @@ def _reconcile(volume: PersistentVolume, snapshot: Snapshot, me: str, now: float
     if volume.metadata.deletion_timestamp is not None:
         return Result(_finish_deletion(volume, claim, snapshot))
     uid = volume.claim_uid()
-    if claim is None and is_abandoned(volume, snapshot):
+    if claim is None and is_abandoned(volume, snapshot) and home.is_at_home(volume, snapshot, me):
         return Result((delete(volume, expected=True),))
     writes = superseded.dispose(volume, snapshot, now)
     if writes and volume.node() in claims.older_members(snapshot):

@@ -11,10 +11,12 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PROTECTION, SELECTED_NODE, PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.api.stored.home import HOME
 from edgek.cluster.security.pending import AGREED_FILE, IMPORT_FILE
 from edgek.cluster.store.api import Create, Delete
 from edgek.controllers.nodes.disk_pressure import leaving
 from edgek.controllers.partition.failover import may_fail_over
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
 from edgek.procedures.replace.handover import name_for
 from edgek.status.behaviours import registry
@@ -250,6 +252,23 @@ def test_a_volume_that_became_retain_waits_for_its_node_until_that_is_removed():
     cluster.settle()
     assert "until node n3 has recorded the reclaim policy" in why(cluster, *volumes(cluster))
     cluster.commit(Delete(ObjectKey("Member", "", "n3")))
+    cluster.settle()
+    assert not volumes(cluster)
+
+
+def test_only_its_home_node_deletes_the_volume_of_a_deleted_claim():
+    """That node may have a claim of the same name, which outlives the deletion."""
+    cluster = three_nodes()
+    cluster.apply(claim_yaml(), pod_yaml(**on("n3")))
+    cluster.settle()
+    (made,) = volumes(cluster)
+    home = made.metadata.annotations[HOME]
+    cluster.commit(*edit(made, with_annotations(made, {HOME: "n3"})))
+    cluster.commit(Delete(pod(cluster).key), Delete(claim(cluster).key))
+    cluster.settle()
+    (kept,) = volumes(cluster)
+    assert (kept.status.phase, kept.metadata.deletion_timestamp) == ("Released", None)
+    cluster.commit(*edit(kept, with_annotations(kept, {HOME: home})))
     cluster.settle()
     assert not volumes(cluster)
 
