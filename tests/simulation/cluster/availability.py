@@ -29,8 +29,20 @@ if TYPE_CHECKING:
     from tests.simulation.cluster.pods import Container
     from tests.simulation.cluster.world import ClusterWorld
 
-# Who may end a healthy pod: a person, its own host, pressure, preemption, fencing and taints.
-EXEMPT = frozenset(("person", "trial", "pods", "pressure", "scheduler", "moving", "eviction"))
+# The writers that may end a ready pod, and why.
+EXEMPT = {
+    "person": "a person's deletion or eviction",
+    "trial": "the same",
+    "namespace": "a person has deleted its namespace",
+    "pods": "its own host, as for `onPartition: stop`",
+    "pressure": "a shortage",
+    "scheduler": "preemption",
+    "moving": "fencing",
+    "eviction": "a taint",
+    "devices": "it has lost its device",
+    "claim": "its volume belongs to another claim",
+    "groups": "an update stops a project for its restore point",
+}
 NOTICE_S = 5.0  # Nobody can know sooner that a host has died.
 REPORT_S = 1.0  # Nor that a pod has become ready.
 

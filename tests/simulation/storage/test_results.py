@@ -111,13 +111,17 @@ def _remove_published(self):
 
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_trial_passes_and_finds_its_planted_bug(bug, monkeypatch):
+    """Which host takes a step first depends on the seed, and a bug may need another one."""
     trial, patches, rule = BUGS[bug]
-    assert results.run(0, *trial) == ""
 
-    for patch in patches:
-        monkeypatch.setattr(*patch)
+    def finds(seed):
+        assert results.run(seed, *trial) == ""
+        with monkeypatch.context() as planted:
+            for patch in patches:
+                planted.setattr(*patch)
+            return results.run(seed, *trial).startswith(rule)
 
-    assert results.run(0, *trial).startswith(rule)
+    assert any(map(finds, range(3)))
 
 
 def test_a_member_sends_only_its_own_pods_results_into_their_folder():
