@@ -18,6 +18,7 @@ pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(1800)]
 
 RATE = 20
 ROUND_S = 900
+PIPES = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
 HELLO = (ROOT / "fixtures/hello/hello.yaml").read_text()
 WEB = HELLO.replace("replicas: 2", "replicas: 1").replace(": hello", ": web")
 LEDGER = """
@@ -57,7 +58,7 @@ WantedBy=edgek.service
 """
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def hosts(boot):
     """Root on the first logs in to the others. Both Deployments begin on attic."""
     desk, *others = hosts = [boot(name, ssh=True) for name in ("desk", "attic", "cellar")]
@@ -115,8 +116,7 @@ def test_a_reboot_of_all_hosts_loses_no_request(hosts):
     assert (refused.returncode, "add --yes" in refused.stderr) == (1, True)
 
     argv = desk.command("edgek", "node", "reboot", "--all", "--yes")
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    with subprocess.Popen(argv, text=True, **pipes) as command:
+    with subprocess.Popen(argv, text=True, **PIPES) as command:
         try:
             assert power_on_each(hosts, command) == [attic, cellar, desk]
         finally:
@@ -138,3 +138,28 @@ def test_a_reboot_of_all_hosts_loses_no_request(hosts):
     print([(report["sent"], report["bodies"]) for report in reports])
     assert [report["errors"] for report in reports] == [{}] * 6
     assert len({body for report in reports for body in report["bodies"]}) > 1, "the pod has moved"
+
+
+def test_at_a_terminal_it_asks_and_after_ctrl_c_a_repetition_only_waits(hosts):
+    desk, attic, _ = hosts
+    reboot = f"edgek node reboot root@{attic.address}"
+    typist = r"""
+        await() { until grep -q "$1" typed; do sleep 0.2; done; }
+        await 'Go on'; echo y; await 'has not reported a new boot'; printf '\003'
+        await 'Script done'"""
+    desk.settle()
+    done = desk.attempt(f"touch typed; ({typist}) | script -efc '{reboot}' typed")
+    assert (done.returncode, "run the same command again" in done.stdout) == (130, True)
+
+    until(lambda: not attic.has_processes(), "the shutdown", PATIENCE_S)
+    with subprocess.Popen(desk.command(*reboot.split()), text=True, **PIPES) as command:
+        attic.sync()
+        attic.boot()
+        booted = boot_id(attic)
+        said = command.communicate(timeout=ROUND_S)[0]
+    print(done.stdout, said)
+    assert (command.returncode, "attic has already rebooted" in said) == (0, True)
+    assert boot_id(attic) == booted
+    node = desk.get("node attic")
+    assert not node["spec"].get("unschedulable")
+    assert "reboot" not in str(node["metadata"].get("annotations"))
