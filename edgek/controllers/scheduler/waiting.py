@@ -109,16 +109,13 @@ class WaitingPods:
         unbound = (snapshot.memo(Waiting, pod) for pod in snapshot.on_node(""))
         self.by_name = [each for each in unbound if each.is_active]
 
-    def in_order(self) -> Iterator[tuple[Rank, Waiting]]:
-        ranks, order = self._ranks
-        return zip(map(ranks.__getitem__, order), map(self.by_name.__getitem__, order), strict=True)
-
-    @cached_property
-    def _ranks(self) -> tuple[list[Rank], list[int]]:
-        """Each one's rank, and their positions in order. Kept pairs would burden the collector."""
+    def in_order(self, chosen: list[Waiting] | None = None) -> Iterator[tuple[Rank, Waiting]]:
+        """Yield all of them, or the chosen ones, each with its rank."""
         snapshot, priority = self._snapshot, priorities(self._snapshot)
-        ranks = [each.rank(priority(each.pod), snapshot) for each in self.by_name]
-        return ranks, sorted(range(len(ranks)), key=ranks.__getitem__)
+        pods = self.by_name if chosen is None else chosen
+        ranks = [each.rank(priority(each.pod), snapshot) for each in pods]
+        for position in sorted(range(len(ranks)), key=ranks.__getitem__):
+            yield ranks[position], pods[position]
 
     def can_be_bound(self, waiting: Waiting) -> bool:
         deciders = waiting.deciders(self._snapshot)
