@@ -144,6 +144,7 @@ def test_jobs_of_one_shape_are_told_apart_if_a_pod_repels_one_by_name(bench):
     bench.edit(Node, NODE, lambda doc: doc.update(spec={}), "")
     bench.settle()
     assert {pod.key.name.split("-")[0] for pod in bench.snapshot.on_node(NODE)} == {"guard", "b"}
+    assert sum("affinity" in message for _, message in bench.events()) == 1
 
 
 def test_a_round_refuses_no_pod_of_another_host(bench):
