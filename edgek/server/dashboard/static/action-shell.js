@@ -2,7 +2,6 @@
 import { Equivalent, Modal, pathOf } from "./action-dialog.js";
 import { request, socket, useConnection } from "./api.js";
 import { Badge, html, useEffect, useRef, useState } from "./lib.js";
-import { wantsUpgrade } from "./released-texts.js";
 import fitting from "./vendor/addon-fit.js";
 import xterm from "./vendor/xterm.js";
 
@@ -42,7 +41,7 @@ function openTerminal(element) {
 /** A browser does not reveal why a WebSocket was refused, but a plain request gets the same refusal. */
 async function whyRefused(path) {
   const error = await request("GET", path).catch((error) => error);
-  return error.status && !wantsUpgrade(error) ? error.message : "The node could not be reached.";
+  return error.status && error.facts?.cause !== "UpgradeRequired" ? error.message : "The node could not be reached.";
 }
 
 /** Connects the terminal to a program, and tells `onState` of it. Returns a function that ends the program. */

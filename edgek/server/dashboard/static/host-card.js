@@ -1,4 +1,4 @@
-// One host of the overview.
+// One host of the overview: its state, its link to the host that serves the page, its load and its pods.
 import { Actions } from "./actions.js";
 import { Badge, Meter, ObjectLink, bytes, count, html, objectHref, quantity, readable, useMemo } from "./lib.js";
 import { condition, podState, requested } from "./pods.js";
@@ -13,14 +13,17 @@ const LINKS = {
   suspect: ["warn", "no recent answer"],
   restarting: ["warn", "its agent restarts"],
   adrift: ["bad", "receives no objects"],
+  unknown: ["warn", "not heard from yet"],
   unheard: ["bad", "not heard from yet"],
   dead: ["bad", "no answer"],
   left: ["muted", "it has left"],
 };
 const cores = (n) => `${+n.toFixed(2)}`;
 
-const absence = (node) => (node.metadata.labels?.["edgek.dev/part-time"] === "true" && !condition(node, "HostIsOn") ? "Off" : "Unreachable");
+const isPartTime = (node) => node.metadata.labels?.["edgek.dev/part-time"] === "true";
+const absence = (node) => (isPartTime(node) && !condition(node, "HostIsOn") ? "Off" : "Unreachable");
 
+/** A host's Ready condition in a word. */
 export const hostState = (node) => ({ True: "Ready", Unknown: absence(node) })[condition(node, "Ready")?.status] ?? "Not ready";
 
 function Link({ name, membership }) {
