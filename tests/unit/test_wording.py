@@ -190,4 +190,4 @@ def test_the_dashboard_matches_no_message() -> None:
         r'|(includes\(|With\(|[!=]== )"\w+ \w'
     )
     scripts = [p for p in (ROOT / "server/dashboard").rglob("*.js") if p.parent.name != "vendor"]
-    assert [p.name for p in scripts if match.search(p.read_text())] == ["released-texts.js"]
+    assert [p.name for p in scripts if match.search(p.read_text())] == []
