@@ -233,6 +233,12 @@ def _pending_with_affinity(pod: Pod) -> Iterator[str]:
         yield ""
 
 
+def _if_waiting(pod: Pod) -> Iterator[str]:
+    """Files under "" each pod that has no node and has not ended."""
+    if not pod.spec.node_name and pod.status.phase not in ("Succeeded", "Failed"):
+        yield ""
+
+
 def _owners_if_bound(pod: Pod) -> Iterator[str]:
     """Finds a workload's bound pods without going through those that wait."""
     if pod.spec.node_name:
@@ -258,6 +264,7 @@ KIND = Kind(
         "node": lambda pod: (pod.spec.node_name or "",),
         "address": lambda pod: filter(None, (pod.status.pod_ip,)),
         "claim": lambda pod: (f"{pod.metadata.namespace}/{name}" for name in pod.claim_names()),
+        "waiting": _if_waiting,
         "boundOwner": _owners_if_bound,
         "results": _claim_for_results,
         "pendingWithAffinity": _pending_with_affinity,

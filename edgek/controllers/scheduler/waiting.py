@@ -95,7 +95,7 @@ def _home_of_job(job: Object) -> Hashable:
 def looking_at_each(snapshot: Snapshot) -> Sliced[None]:
     """Work out step by step what `WaitingPods` needs of pods that it has not seen yet."""
     priority = priorities(snapshot)
-    for pod in snapshot.on_node(""):
+    for pod in snapshot.indexed(Pod, "waiting", ""):
         snapshot.memo(Waiting, pod).rank(priority(pod), snapshot)
         yield
 
@@ -106,7 +106,7 @@ class WaitingPods:
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
         self._bindable: dict[Hashable, bool] = {}
-        unbound = (snapshot.memo(Waiting, pod) for pod in snapshot.on_node(""))
+        unbound = (snapshot.memo(Waiting, pod) for pod in snapshot.indexed(Pod, "waiting", ""))
         self.by_name = [each for each in unbound if each.is_active]
 
     def in_order(self, chosen: list[Waiting] | None = None) -> Iterator[tuple[Rank, Waiting]]:

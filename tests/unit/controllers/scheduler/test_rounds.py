@@ -125,6 +125,15 @@ def test_deleting_waiting_pods_lists_the_others_once(bench, calls):
     assert len(queued) <= COUNT
 
 
+def test_pods_that_have_ended_without_a_node_are_not_gone_through(bench, calls):
+    fill(bench, "bare pods")
+    for pod in bench.pods():
+        bench.fail_pod(pod)
+    looked_at = calls(waiting.Waiting, "__init__")
+    rounds(bench)
+    assert not looked_at
+
+
 @pytest.mark.parametrize("site", ["one parallel Job", "replicas that fit nowhere"])
 def test_a_refusal_does_not_wake_the_pods_owner(bench, site):
     fill(bench, site)
