@@ -23,7 +23,7 @@ from tests.installed import environments
 from tests.installed.host import PATIENCE_S, Host
 from tests.simulation.seeds import FIRST
 from tests.support.paths import ROOT
-from tests.support.polling import until, until_equal
+from tests.support.polling import until_equal
 
 pytestmark = [pytest.mark.long, pytest.mark.alone, pytest.mark.timeout(3000)]
 
@@ -105,6 +105,10 @@ def serving(server: Host) -> dict[str, list[str]]:
     }
 
 
+def count_pods(server: Host) -> int:
+    return sum(pod["metadata"]["labels"]["app"] in PREFERRED for pod in server.get("pods")["items"])
+
+
 def test_mornings_cost_no_request(lab: list[Host]) -> None:
     server, *benches = lab
     rng = Random(FIRST)
@@ -125,6 +129,4 @@ def test_mornings_cost_no_request(lab: list[Host]) -> None:
                 second.boot()
                 booting.result()
                 until_equal(lambda: serving(server), by_day, PATIENCE_S)
-                until(
-                    lambda: len(server.get("pods")["items"]) == len(PREFERRED) + 1, "one pod each"
-                )
+                until_equal(lambda: count_pods(server), len(PREFERRED), PATIENCE_S)
