@@ -14,7 +14,7 @@ gateway between two networks, a random choice would usually miss it and cause a 
 A node that hears a suspicion probes the member itself. This confirms a true suspicion and lets the
 member refute a false one at once, because every ping carries the sender's view of the receiver.
 This node declares a member dead only after a probe has just failed, unless PROBES_MAX probes are
-open. It accepts another member's declaration without a probe.
+open. It accepts another member's declaration once it has itself suspected that member for a while.
 """
 
 from __future__ import annotations

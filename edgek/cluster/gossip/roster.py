@@ -115,6 +115,16 @@ class Roster:
         said = (self.me.incarnation, self.me.instance)
         return self.leaving or (claim.incarnation, claim.instance) == said
 
+    def is_unfounded(self, dead: Dead, now: float) -> bool:
+        """Whether a live member is declared dead before it has had time to refute a suspicion here.
+
+        A host that was cut off has declared all others dead, and tells them so when it returns.
+        """
+        member = self.members.get(dead.node_id)
+        if dead.left or member is None or not member.live:
+            return False
+        return member.state is State.ALIVE or now < member.since_s + self.settings.probe_deadline_s
+
     def my_announcement(self, now: float) -> Alive:
         """This node's current announcement."""
         return evolve(self.me, uptime_s=int(now - self._started_s))

@@ -284,6 +284,9 @@ class Swim:
                 self.roster.hear_alive(message, now, source if from_subject else None)
             case Suspect():
                 self.roster.hear_suspect(message, now)
+            case Dead() if self.roster.is_unfounded(message, now):
+                doubt = Suspect(message.node_id, message.incarnation, message.accuser)
+                self.roster.hear_suspect(doubt, now)
             case Dead():
                 self.roster.hear_dead(message, now)
 

@@ -49,3 +49,16 @@ def test_ordinary_days_cost_no_request(seed):
         days = Days(seed)
         days.live()
     assert days.requests > 1000
+
+
+@pytest.mark.parametrize("seed", seeds(40))
+def test_a_host_that_returns_from_a_cut_cannot_declare_the_others_dead(world):
+    """Its link to one host returns first, so it still holds the other to be dead."""
+    first, second, apart = world.machines.values()
+    world.net.cut({apart.place}, {first.place, second.place})
+    assert world.net.run(30.0, until=lambda: second.name not in apart.agent.view.live)
+    world.net.heal()
+    world.net.cut({apart.place}, {second.place})
+    world.net.after(world.rng.uniform(0.1, 3.0), world.heal_links)
+
+    assert not world.net.run(20.0, until=lambda: second.name not in first.agent.view.live)
