@@ -65,12 +65,15 @@ from edgek.util.classes import evolve, frozen
 BACKOFF_RESET_S = 600.0
 # A deleted pod that a Service selects keeps serving until the dataplane stops routing to it, plus
 # LINGER_S for connections that were just accepted. (Kubernetes users write `preStop: sleep` for
-# this.) It gets SIGTERM after DRAIN_S at the latest, because a Service's only endpoint is never
-# removed and a table update can fail. The wait is part of the grace period and at most half of it.
+# this.) If the routing goes on, it gets SIGTERM after DRAIN_S, because a Service's only endpoint is
+# never removed and a table update can fail. That time begins again while the EndpointSlices do not
+# show the deletion, as when the host that keeps them has just died. The whole wait is part of the
+# grace period, and at most half of it or DRAIN_MAX_S.
 # The `_FAR_` values apply while other nodes are reachable. Each updates its own table, often after
 # a commit on another host; busy hosts were 160 ms apart and lost requests with LINGER_S.
 DRAIN_S, DRAIN_FAR_S = 1.0, 3.0
 LINGER_S, LINGER_FAR_S = 0.3, 1.5
+DRAIN_MAX_S = 15.0
 UNLEASED = "WaitingForLease"  # waiting reason: only the fencing lease is missing
 _STARTING = ("ContainerCreating", "PodInitializing")  # waiting reasons of a normal start
 _NOT_ITS_OWN = (CUT_OFF, "ContainerStatusUnknown", "StartError")  # reasons of an end
@@ -460,7 +463,7 @@ def _terminate(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
     inputs = draft.inputs
     grace = 0.0 if inputs.gone else grace_s(pod)
     began = inputs.deleting_since if inputs.deleting_since is not None else inputs.now
-    signal_at = began if inputs.gone or not inputs.serving else _drained_at(inputs, began, grace)
+    signal_at = began if inputs.gone or not inputs.serving else drained_at(inputs, began, grace)
     alive = _end_all(draft, pod, observed, grace, signal_at)
     busy = any(t.startswith(("container ", "sandbox")) for t in inputs.busy)
     if alive or busy:
@@ -490,11 +493,14 @@ def _end_all(
     return bool(running)
 
 
-def _drained_at(inputs: PlanInputs, began: float, grace: float) -> float:
+def drained_at(inputs: PlanInputs, began: float, grace: float) -> float:
     """Return the monotonic time at which a deleted pod no longer has to serve."""
-    bound = began + min(DRAIN_FAR_S if inputs.shared else DRAIN_S, grace / 2)
-    linger = LINGER_FAR_S if inputs.shared else LINGER_S
-    return bound if inputs.out_since is None else min(bound, inputs.out_since + linger)
+    if inputs.out_since is not None:
+        due = inputs.out_since + (LINGER_FAR_S if inputs.shared else LINGER_S)
+    else:
+        since = began if inputs.listed_at is None else inputs.listed_at
+        due = since + (DRAIN_FAR_S if inputs.shared else DRAIN_S)
+    return min(due, began + min(DRAIN_MAX_S, grace / 2))
 
 
 def _finish(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:

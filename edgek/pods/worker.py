@@ -59,6 +59,7 @@ from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, RESTART, rest
 from edgek.api.workload import NEXT_IMAGES, Workload
 from edgek.cluster.store.api import Delete
 from edgek.controllers.findings import top_workload
+from edgek.controllers.networking.endpoints import is_listed
 from edgek.controllers.policies import (
     cut_off_message,
     lan_policy,
@@ -170,6 +171,7 @@ class PodWorker:
         self._was_wanted = False  # this agent saw the pod before its deletion began
         self._deleting_since: float | None = None
         self._drained_at: float | None = None  # when Services stopped routing to it
+        self._listed_at: float | None = None  # when its EndpointSlices last lacked its deletion
         self._asked_grace_s = 0  # It counts for a deletion that begins before the next time.
         self._asked_grace_until = float("-inf")
         self._client_due_at = float("inf")  # when a one-off pod stops waiting for its client
@@ -594,6 +596,7 @@ class PodWorker:
             stopping=state.stopping,
             serving=self._deleting_since is not None and self._must_drain(),
             shared=self._deleting_since is not None and (self._shared() or self._is_proxied()),
+            listed_at=self._last_listed(now),
             out_since=self._drained_since(now),
             held=self._closing or held or obstacle.stop,
             stale={**self._moved, **self.devices.stale},
@@ -703,6 +706,11 @@ class PodWorker:
         """Whether the proxies hold its address themselves. They take longer than the dataplane."""
         snapshot = self._deps.snapshot
         return any(is_direct(s) and routed_ports(s, snapshot) for s in self._services())
+
+    def _last_listed(self, now: float) -> float | None:
+        if self._deleting_since is not None and is_listed(self.state.pod, self._deps.snapshot):
+            self._listed_at = now
+        return self._listed_at
 
     def _drained_since(self, now: float) -> float | None:
         """Return since when this node has routed no new connections to the deleted pod."""

@@ -116,6 +116,18 @@ def owned_slices(service: Service, snapshot: Snapshot) -> list[EndpointSlice]:
     return [s for s, ref in refs if ref is not None and ref.uid == service.metadata.uid]
 
 
+def is_listed(pod: Pod, snapshot: Snapshot) -> bool:
+    """Return whether a Service's slices have the pod as ready, and not as terminating."""
+    services = snapshot.selecting(Service, pod.key.namespace, pod.metadata.labels)
+    slices = (slice_ for service in services for slice_ in owned_slices(service, snapshot))
+    return any(
+        endpoint.conditions.ready and not endpoint.conditions.terminating
+        for slice_ in slices
+        for endpoint in slice_.endpoints
+        if endpoint.target_ref is not None and endpoint.target_ref.uid == pod.metadata.uid
+    )
+
+
 # --- endpoints -------------------------------------------------------------------------------
 
 

@@ -175,6 +175,7 @@ class PlanInputs:
     stopping: Mapping[str, Stopping] = field(factory=dict)  # by container id
     serving: bool = False  # some Service selects this pod
     shared: bool = False  # other nodes are reachable and may route to it
+    listed_at: float | None = None  # when its EndpointSlices last lacked its deletion
     out_since: float | None = None  # monotonic time since which Services do not route to it
     held: str = ""  # why its containers must be stopped for now
     stale: Collection[str] = ()  # names of containers that must stop because of a device

@@ -18,10 +18,13 @@ from attrs import evolve
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
+from edgek.api.pod import Pod
 from edgek.cluster.store.api import Scale
+from edgek.controllers.networking.endpoints import is_listed
 from edgek.controllers.runtime.writes import edit
 from edgek.errors import EdgekError
-from edgek.pods.plan import DRAIN_FAR_S
+from edgek.host.runtime.model import PlanInputs
+from edgek.pods.plan import drained_at
 from tests.simulation.cluster import manifests
 from tests.simulation.cluster.agent import Agent, Machine
 from tests.simulation.cluster.drains import Drain
@@ -36,6 +39,7 @@ ACTS = 14
 PAUSES_S = (0.0, 0.5, 2.0, 6.0, 12.0, 25.0)
 BOOTS_S = (1.0, 6.0, 20.0)
 ASK_S = 0.1
+GRACE_S = 30.0  # the default
 HEALED_S = 30.0  # A pod that lost power has a ready replacement by then.
 
 
@@ -55,6 +59,8 @@ class Days:
         self.benches = self.rng.sample(self.others, self.rng.randint(0, len(self.others)))
         self.requests = 0
         self._excused_until: dict[str, float] = {}  # by Service
+        self._pods: dict[str, Pod] = {}  # by uid, those that have been endpoints
+        self._listed_at: dict[str, float] = {}  # likewise
         self._version = 1
         self._drains: list[Drain] = []
 
@@ -173,9 +179,16 @@ class Days:
                 raise Broken(f"served: {endpoint.target_ref.name} does not answer for {app}")
 
     def _answers(self, host: str, uid: str) -> bool:
-        """A deleted pod answers while a Service leads to it, up to a limit (`pods/plan.py`)."""
-        box = self.world.machines[host].containers.get(uid)
+        """Simulated pods end early. A real one serves for as long as `pods/plan.py` says."""
+        machine, now = self.world.machines[host], self.world.net.now
+        box = machine.containers.get(uid)
+        if box is not None:
+            self._pods[uid] = box.pod
         deleted_at = self.world.availability.deleted_at.get(uid)
-        if deleted_at is not None and self.world.net.now < deleted_at + DRAIN_FAR_S:
-            return True
+        if deleted_at is not None and uid in self._pods:
+            if machine.agent is not None and is_listed(self._pods[uid], machine.agent.snapshot):
+                self._listed_at[uid] = now
+            inputs = PlanInputs(now=now, shared=True, listed_at=self._listed_at.get(uid))
+            if now < drained_at(inputs, deleted_at, GRACE_S):
+                return True
         return box is not None and box.ready

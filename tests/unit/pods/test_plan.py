@@ -40,6 +40,7 @@ from edgek.pods import plan as planning
 from edgek.pods.plan import (
     BACKOFF_RESET_S,
     DRAIN_FAR_S,
+    DRAIN_MAX_S,
     DRAIN_S,
     LINGER_FAR_S,
     LINGER_S,
@@ -362,11 +363,20 @@ def test_a_served_pod_answers_on_until_the_dataplane_has_gone_round_it():
     assert plan(pod, seen(container()), evolve(out, now=100.1 + LINGER_S)).actions == (
         Signal("main", "c0", "Killing"),
     )
-    assert plan(pod, seen(container()), evolve(out, out_since=100.9)).wake_at == 100.0 + DRAIN_S
+    assert plan(pod, seen(container()), evolve(out, out_since=100.9)).wake_at == 100.9 + LINGER_S
     gone = evolve(facts, gone=True)
     assert plan(pod, seen(container()), gone).actions == (
         Signal("main", "c0", "Killing", kill=True),
     )
+
+
+def test_a_pod_serves_on_while_its_endpoints_do_not_show_its_deletion():
+    pod = deleted(make_pod(), 60)
+    facts = evolve(READY, deleting_since=100.0, serving=True, shared=True)
+    listed = evolve(facts, now=103.0, listed_at=103.0)
+    assert plan(pod, seen(container()), listed) == Plan(wake_at=103.0 + DRAIN_FAR_S)
+    stuck = evolve(facts, now=100 + DRAIN_MAX_S, listed_at=100 + DRAIN_MAX_S)
+    assert plan(pod, seen(container()), stuck).actions == (Signal("main", "c0", "Killing"),)
 
 
 def test_other_hosts_are_given_longer_to_go_round_a_pod():
@@ -375,7 +385,9 @@ def test_other_hosts_are_given_longer_to_go_round_a_pod():
     assert plan(pod, seen(container()), facts) == Plan(wake_at=100.0 + DRAIN_FAR_S)
     out = evolve(facts, now=100.2, out_since=100.1)
     assert plan(pod, seen(container()), out) == Plan(wake_at=100.1 + LINGER_FAR_S)
-    assert plan(pod, seen(container()), evolve(out, out_since=102.9)).wake_at == 100 + DRAIN_FAR_S
+    assert (
+        plan(pod, seen(container()), evolve(out, out_since=102.9)).wake_at == 102.9 + LINGER_FAR_S
+    )
     # still part of the grace, and nothing to wait for where no Service sends
     assert plan(deleted(make_pod(), 4), seen(container()), facts).wake_at == 102.0
     assert plan(pod, seen(container()), evolve(facts, serving=False)).actions == (
