@@ -20,7 +20,7 @@ from edgek.cli.cluster.cordon import node_names, nodes_argument, nodes_selector,
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.client import kinds, volume_moves
-from edgek.client.failure import Failure
+from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.controllers.nodes import draining
@@ -114,7 +114,13 @@ def drain(
             blocking.run(steps.report_volumes(name, pods))
         else:
             grace_s = None if grace_period < 0 else grace_period
-            blocking.run(steps.run(name, pods, grace_s, deadline, force=force))
+            try:
+                blocking.run(steps.run(name, pods, grace_s, deadline, force=force))
+            except KeyboardInterrupt:
+                hint = f"run it again to go on, or end it with: edgek uncordon {' '.join(names)}"
+                raise Failure(
+                    f"interrupted; {name} stays cordoned", hint, code=INTERRUPTED
+                ) from None
 
 
 def _preview(api: draining.Api, pod: Doc) -> str:

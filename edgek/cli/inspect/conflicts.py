@@ -17,6 +17,7 @@ from edgek.client import kinds, targets
 from edgek.client.console import require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.util.humanize import counted
 
 PATH = "/apis/edgek.dev/v1/conflicts"
 CREATE_AGAIN = "apply its manifest again with that edit"
@@ -163,9 +164,12 @@ def _about(target: targets.Target, rows: list[Any], namespace: str) -> list[Any]
 
 
 def _rows_of(target: targets.Target, rows: list[Any], register: str, namespace: str) -> list[Any]:
-    mine = [row for row in _about(target, rows, namespace) if register in ("", row["register"])]
+    every = _about(target, rows, namespace)
+    mine = [row for row in every if register in ("", row["register"])]
     if not mine:
-        raise Failure(f"{target} has no such conflict", "edgek conflicts lists them")
+        named = ", ".join(row["register"] for row in every)
+        hint = f"choose one with --register: {named}" if named else "edgek conflicts lists them"
+        raise Failure(f"{target} has no such conflict", hint)
     return mine
 
 
@@ -215,23 +219,31 @@ def _restore(
         raise Failure(f"{target} has several conflicts: {named}", "choose one with --register NAME")
     lost = mine[0]["lost"]
     if number > len(lost):
-        raise Failure(f"{target} {mine[0]['register']} has {len(lost)} lost values, not {number}")
-    row, version = mine[0], lost[number - 1]
+        has = counted(len(lost), "lost value")
+        raise Failure(f"{target} {mine[0]['register']} has {has}, not {number}")
+    row, version, console = mine[0], lost[number - 1], Terminal()
     if version.get("editedSince"):
-        console = Terminal()
         say_lines(console, _undoing(target, row, version))
         require_consent(console, "Restore it?", yes=yes)
+    else:
+        for line in _changes(row, version):
+            console.note(line)
     _post(client, row, version)
     output.write(f"{target} {row['register']} restored\n")
 
 
 def _undoing(target: targets.Target, row: dict[str, Any], lost: dict[str, Any]) -> Iterator[str]:
     """The whole difference, since the person must agree to all of it."""
-    kept, is_secret = row["kept"], row["kind"] == "Secret"
+    kept = row["kept"]
     yield f"{target} was edited since, last by {kept['node']} at {kept['time']}."
+    yield from _changes(row, lost)
+    yield "What it replaces is then listed as a lost edit."
+
+
+def _changes(row: dict[str, Any], lost: dict[str, Any]) -> Iterator[str]:
+    kept, is_secret = row["kept"], row["kind"] == "Secret"
     yield f'The restore changes its {row["register"]}: "-" is undone, and "+" comes back.'
     for line in difference.lines(kept["value"], lost["value"], hide_values=is_secret):
         yield f"    {line}"
     if lost["value"] is None:
         yield "    + (removed)"
-    yield "What it replaces is then listed as a lost edit."

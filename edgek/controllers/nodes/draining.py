@@ -98,6 +98,9 @@ class Drain:
         late = await self.replace(pods, grace_s, deadline)
         if late and not force:
             raise _not_replaced(node, late, deadline)
+        for each in late:
+            text = f"{each.line()}; --force evicts it all the same"
+            await self._report(Progress("Blocked", text, each.pod["metadata"]["uid"]))
         if late:
             deadline.extend(max(STOP_S, deadline.whole_s))
         blocked = []

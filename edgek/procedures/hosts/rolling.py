@@ -66,9 +66,11 @@ class Logins:
         raise Failure(f"no member is installed and running on {host.name}", hint)
 
     def find(self, member: Doc, given: str = "") -> Host | None:
-        """Return the login to a member. It tries the `given` one, or its name and its address."""
+        """Return the login to a member, by default by its name. After a name, try its address."""
         name, console = member["name"], self._console
         usual = (given,) if given else (name, member["address"])
+        if given.endswith(f"@{name}"):
+            usual = (given, given.removesuffix(name) + member["address"])
         destinations: Sequence[str | None] = (None,) if name == self._here else usual
         if name not in self._hosts:
             host = ssh.reach(self._stack, member, destinations, console, console.say)
