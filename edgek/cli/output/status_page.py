@@ -125,7 +125,10 @@ def _data(part: Part) -> list[str]:
 
 def _part_time(part: Part) -> list[str]:
     verb, pronoun = ("is", "it") if len(part["off"]) == 1 else ("are", "them")
-    text = f"{', '.join(part['off'])} {verb} off" if part["off"] else "all are on"
+    states = [f"{', '.join(part['off'])} {verb} off"] if part["off"] else []
+    if part.get("unknown"):
+        states.append(f"no answer yet from {', '.join(part['unknown'])}")
+    text = "; ".join(states) or "all are on"
     projects = sorted({f"project {it['project']}" for it in part["waiting"] if it["project"]})
     titles = [*projects, *(named(it) for it in part["waiting"] if not it["project"])]
     if titles:

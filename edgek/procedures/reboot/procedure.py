@@ -100,7 +100,7 @@ class _Run:
             if not self._is_going_down:
                 raise
         if not self._is_going_down:
-            step(self._console, "Every host is done")
+            step(self._console, "Every host is done" if names else "No host was rebooted")
 
     def withdraw(self, request: planning.Request, membership: Doc) -> None:
         """Lift the cordons of this command, or of a killed one, that no ordered reboot will end."""

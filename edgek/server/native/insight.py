@@ -137,6 +137,10 @@ def _part_time(context: Context, whole: Summary) -> Document:
             waiting.append({**key._asdict(), "project": project, "hosts": list(hosts)})
     off = sorted({host for _, hosts in whole.waiting for host in hosts})
     part = {"off": off, "waiting": waiting, "pinned": _pinned_hosts(context)}
+    snapshot = context.cache.snapshot
+    unheard = part_time.hosts(snapshot) & snapshot.presence.unknown
+    if unknown := sorted(n for n in unheard if context.may("get", ObjectKey("Node", "", n))):
+        part["unknown"] = unknown
     return {"partTime": part} if any(part.values()) else {}
 
 

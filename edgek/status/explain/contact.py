@@ -21,6 +21,7 @@ from edgek.util.classes import evolve
 MOMENT_S = 2.0  # A shorter suspicion changes no verdict.
 _RESTART = Command(("sudo", "systemctl", "restart", "edgek"))
 _NO_NAMES = "Containers there keep running, but cannot look up names."
+_NO_CONTACT = "it is on, but its agent is not in contact with the cluster"
 _EFFECTS = {
     Finding.PEER_PORT: "Logs, exec and copies of images or data fail in that direction.",
     Finding.GOSSIP_PORT: "Hosts use that port to see which of them are alive.",
@@ -34,7 +35,9 @@ def with_doubts(verdict: Settled, node: Node, snapshot: Snapshot, now: float) ->
     `verdict` is what its own last report says."""
     name = node.metadata.name
     state = hosts.state(name, snapshot)
-    confirmed = [report for report in port_reports.about(name, snapshot) if report.is_confirmed]
+    reports = port_reports.about(name, snapshot)
+    confirmed = [report for report in reports if report.is_confirmed]
+    is_flapping = any(it.fault in CLOSED_PORTS and not it.is_confirmed for it in reports)
     hung = [report for report in confirmed if report.fault is Finding.HUNG]
     closed = [
         report
@@ -47,6 +50,8 @@ def with_doubts(verdict: Settled, node: Node, snapshot: Snapshot, now: float) ->
         return verdict
     elif closed:
         found = _of_reports(name, closed, snapshot, now)
+    elif is_flapping:  # It was unreachable although it is on, and no probe has passed since.
+        found = Settled(SETTLING, _NO_CONTACT)
     elif state is HostState.SUSPECT:
         found = _of_suspect(verdict, name, snapshot, now)
     elif state is HostState.UNKNOWN and not node.is_part_time():  # That one may well be off.
@@ -74,7 +79,7 @@ def of_running_host(name: str, snapshot: Snapshot, now: float) -> Settled | None
     if confirmed := [report for report in reports if report.is_confirmed]:
         return _of_reports(name, confirmed, snapshot, now)
     if reports:
-        return Settled(SETTLING, "it is on, but its agent is not in contact with the cluster")
+        return Settled(SETTLING, _NO_CONTACT)
     return None
 
 

@@ -121,6 +121,12 @@ def test_a_part_time_host_that_is_on_is_never_called_off(fault):
         assert not port_reports.switched_off(cluster.snapshot)
 
 
+def test_a_host_that_comes_and_goes_is_not_settled_before_the_cause_is_certain():
+    cluster = with_bench()
+    finds(cluster, "n1", Finding.GOSSIP_PORT, is_confirmed=False)
+    assert whole(cluster).state == suspect(cluster, 1).state == "Settling"
+
+
 def test_the_report_of_a_host_that_is_away_does_not_count():
     cluster = three_nodes()
     finds(cluster, "n2", Finding.PEER_PORT)
