@@ -21,6 +21,7 @@ class Replacement(TypedDict):
     name: str  # of the replacement, once it exists
     service: str  # the pod's workload, Compose service or own name, for people
     hasOthers: bool  # Pods on other hosts do its work too, and its budget can spare it.
+    isStranded: bool  # It could move, but no other host can take it.
     servesAtHostAddress: bool  # Its clients would not find a replacement on another host.
 
 

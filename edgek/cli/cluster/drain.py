@@ -109,6 +109,8 @@ def drain(
             _move(client, steps, planned, Deadline(timeout_s), Deadline(0))
             deadline = Deadline(timeout_s)
     for name, pods in found.items():
+        for pod in pods:
+            _warn_of_outage(api, pod, name)
         if dry_run:
             _write([_preview(api, pod) for pod in pods])
             blocking.run(steps.report_volumes(name, pods))
@@ -121,6 +123,13 @@ def drain(
                 raise Failure(
                     f"interrupted; {name} stays cordoned", hint, code=INTERRUPTED
                 ) from None
+
+
+def _warn_of_outage(api: draining.Api, pod: Doc, node: str) -> None:
+    answer = blocking.run(draining.replacement(api, pod, dry_run=True))
+    if answer.get("isStranded") and not answer["hasOthers"]:
+        until = f"it is down until you run: edgek uncordon {node}"
+        output.warn(f"no other host can take {answer['service']}, so {until}")
 
 
 def _preview(api: draining.Api, pod: Doc) -> str:

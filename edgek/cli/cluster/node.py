@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -192,6 +193,8 @@ def reboot(
         raise click.UsageError("name the hosts, or give --all")
     if every and not all("@" in host for host in hosts):
         raise click.UsageError("with --all, name only the logins that differ, as USER@HOST")
+    for number in (signal.SIGHUP, signal.SIGTERM):  # A lost terminal must not leave a cordon.
+        signal.signal(number, signal.default_int_handler)
     chosen = procedure.Options(hosts, every, yes, dry_run, allow_unsettled, timeout_s)
     procedure.reboot(Client(), chosen, Terminal())
 

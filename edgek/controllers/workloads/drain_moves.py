@@ -46,6 +46,7 @@ class Decision:
     reason: str = ""
     node: str = ""
     replacement: Pod | None = None
+    is_stranded: bool = False
 
 
 def decide(pod: Pod, snapshot: Snapshot, now: float) -> Decision:
@@ -179,7 +180,7 @@ def _choose_node(pod: Pod, begun: Sequence[Pod], snapshot: Snapshot, now: float)
     rooms = [_room_soon(node, snapshot).without(leaving) for node in nodes]
     if soon := fit or _other_nodes(pod, rooms, snapshot):
         return Decision("Waiting", f"{soon[0]} cannot take its replacement yet")
-    return Decision("Stays", "no other host can take it")
+    return Decision("Stays", "no other host can take it", is_stranded=True)
 
 
 def _moving_with(pod: Pod, snapshot: Snapshot) -> set[str]:

@@ -28,6 +28,7 @@ from edgek.procedures.reboot.planning import Plan
 
 POLL_S, BEGIN_S = 1.0, 15.0
 STATUS = "/apis/edgek.dev/v1/status"
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 _AGAIN = "to go on, run the same command again"
 
 
@@ -126,7 +127,7 @@ class _Run:
                 continue
             if boot.has_rebooted and rolling.is_silent(member):
                 continue  # It went away later, for another reason.
-            if boot.has_rebooted or self._is_rebooting(member, request):
+            if boot.has_rebooted or self._has_obeyed(member, request, boot.order):
                 self._await_earlier_order(name, boot.order)
                 has_waited = True
             else:
@@ -134,11 +135,14 @@ class _Run:
         if has_waited:  # What is still starting there must not be accepted as an old problem.
             self._loop.wait(self._changes, self._options.timeout_s)
 
-    def _is_rebooting(self, member: Doc, request: planning.Request) -> bool:
+    def _has_obeyed(self, member: Doc, request: planning.Request, order: reboots.Order) -> bool:
+        """Return whether the host is rebooting, or has booted and its agent has yet to say so."""
         if rolling.is_silent(member):
             return True
         host = self._logins.find(member, request.logins.get(member["name"], ""))
-        return host is None or _is_stopping(host)
+        if host is None or _is_stopping(host):
+            return True
+        return host.output("cat", BOOT_ID).strip() != order.boot_id
 
     def _await_earlier_order(self, name: str, order: reboots.Order) -> None:
         pending = partial(self._pending_boot, name, order.boot_id)

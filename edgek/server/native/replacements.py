@@ -31,6 +31,7 @@ _GONE: Replacement = {
     "name": "",
     "service": "",
     "hasOthers": False,
+    "isStranded": False,
     "servesAtHostAddress": False,
 }
 
@@ -89,5 +90,6 @@ def _answer(pod: Pod, decision: Decision, snapshot: Snapshot, now: float) -> Rep
         "name": decision.replacement.key.name if decision.replacement else "",
         "service": _service(pod, snapshot),
         "hasOthers": drain_moves.has_others(pod, snapshot, now),
+        "isStranded": decision.is_stranded,
         "servesAtHostAddress": surplus.serves_at_host_address(pod),
     }

@@ -82,12 +82,14 @@ def _became_ready(pod: Pod, snapshot: Snapshot) -> None:
 
 
 def _lost_readiness(pod: Pod, prev: Pod, snapshot: Snapshot, at: float) -> None:
-    """Only a failed probe counts. A container that exited has crashed, or its host has rebooted."""
+    """Only a failed probe counts. A container that exited has crashed, or its host has rebooted.
+    One that runs but is no longer `started` is being stopped, as for a shutdown."""
     restarts = {c.name: c.restart_count for c in podstate.container_statuses(prev)}
     failing = [
         c.name
         for c in podstate.container_statuses(pod)
-        if not c.ready and c.state.running is not None and c.restart_count == restarts.get(c.name)
+        if c.state.running is not None and c.started is not False
+        if not c.ready and c.restart_count == restarts.get(c.name)
     ]
     if failing:
         series = snapshot.history.series(pod.key, "ready", "ReadinessFlapping", READINESS_WINDOW_S)

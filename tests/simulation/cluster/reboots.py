@@ -143,6 +143,8 @@ class Login:
         return {"nodeID": self._machine.agent.node_id}
 
     def output(self, *argv: str) -> str:
+        if argv == ("cat", "/proc/sys/kernel/random/boot_id"):
+            return f"{self._machine.name}-{self._world.boots[self._machine.name]}\n"
         assert argv == ("systemctl", "is-system-running")
         return "stopping\n" if self._machine.name in self._world.stopping else "running\n"
 

@@ -8,6 +8,7 @@ import yaml
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.controllers.nodes import reboot_cordon
 from edgek.controllers.workloads import drain_moves
+from edgek.procedures.hosts import rolling
 from tests.simulation.cluster.days import cordon
 from tests.simulation.cluster.part_time import label
 from tests.simulation.cluster.pods import Pods
@@ -221,6 +222,18 @@ def test_a_host_that_does_not_come_back_stops_the_others(world):
     world.start(world.machines["n2"])
     assert not world.run(ALL).failure
     assert world.ordered == ["n2", "n3", "n1"]
+
+
+def test_a_host_that_has_booted_unnoticed_is_not_rebooted_again(world, monkeypatch):
+    """Over a link that stalls it is only suspect, and its sshd answers before its agent."""
+    command, machine = "edgek node reboot n2 --yes --timeout 1m", world.machines["n2"]
+    world.staying_off.add("n2")
+    assert "n2 has not reported a new boot" in world.run(command).failure
+    monkeypatch.setattr(rolling, "is_silent", lambda _: False)
+    world.start(machine)
+    world.net.pause(machine.place, 5.0)
+    assert not world.run(command).failure
+    assert world.ordered == ["n2"]
 
 
 @pytest.mark.parametrize("is_part_time", [True, False])

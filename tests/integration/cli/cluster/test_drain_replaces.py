@@ -61,6 +61,8 @@ async def test_the_replacement_comes_first_and_the_evictions_last(edgek):
         f"pod/{web} replaced",
         f"pod/{bound} evicted",
         "node/n1 drained",
+        "Warning: no other host can take deployment default/bound, so it is down until you run: "
+        "edgek uncordon n1",
     ]
 
 

@@ -1,6 +1,7 @@
 """Each kind of oscillation is Unsettled by its third cycle, with evidence, until it is quiet."""
 
 import pytest
+from attrs import evolve
 
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import ConfigMap, Node, Secret
@@ -45,6 +46,17 @@ def annotate(bench, cls, name, annotations, namespace="default"):
         namespace,
     )
     bench.settle()
+
+
+def test_a_container_that_is_being_stopped_does_not_flap(bench):
+    for _ in range(5):
+        (pod, *_) = bench.live()
+        stopping = (evolve(c, ready=False, started=False) for c in pod.status.container_statuses)
+        bench._status(pod, ready=False, container_statuses=tuple(stopping))
+        bench.advance(4)
+        bench.run_pod(pod)
+        bench.advance(4)
+    assert bench.summary().state == SETTLED
 
 
 def test_flapping_readiness_is_unsettled_in_its_good_moments_until_it_is_quiet(bench):
