@@ -7,9 +7,9 @@ import pytest
 from edgek.api.core import Node
 from tests.simulation.cluster import pods
 from tests.simulation.cluster.world import small_limits
+from tests.simulation.commands.new_machine import new_machine
 from tests.simulation.commands.project import Project
 from tests.simulation.commands.site import COMPOSE_FILE, FILES, Site
-from tests.simulation.commands.test_node_replace import new_machine
 from tests.simulation.commands.world import CommandWorld
 
 CLAIM = """

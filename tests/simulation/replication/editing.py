@@ -152,9 +152,9 @@ class Agent:
         data = b"" if body is None else orjson.dumps(body)
         request = Request(method, path, Query.parse(query), {"content-type": media}, data)
         await trio.lowlevel.checkpoint()
-        began = trio.current_time()
+        began = self.site.world.now
         reply = await app.handle(self.context, request)
-        self.site.slowest_s = max(self.site.slowest_s, trio.current_time() - began)
+        self.site.slowest_s = max(self.site.slowest_s, self.site.world.now - began)
         assert reply.status < 500, reply.body
         return reply.status, orjson.loads(reply.body)
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
-from pathlib import Path
 from typing import Any
 
-import lmdb
 import pytest
 
 from edgek.api.meta import ObjectKey
@@ -18,26 +16,14 @@ from edgek.cluster.store.api import Create, EventType, PutEvent, Revision, Scale
 from edgek.cluster.store.disk.lmdb import open_store
 from edgek.cluster.store.history import REVISION_BLOCK, Meta
 from edgek.config import Config
-from tests.support.paths import ROOT
+from tests.integration.cluster.store.dumps import FIXTURES, restore
 from tests.support.storefixture import highest_level
 
-FIXTURES = ROOT / "fixtures" / "store"
 VERSIONS = sorted(p.name for p in FIXTURES.iterdir() if p.is_dir())
 
 
 def test_the_current_format_has_its_fixture():
     assert f"v{highest_level()}" in VERSIONS
-
-
-def restore(dump: dict[str, list[list[str]]], folder: Path) -> None:
-    folder.mkdir(parents=True)
-    env = lmdb.open(str(folder), max_dbs=16)
-    for name, rows in dump.items():
-        db = env.open_db(name.encode())
-        with env.begin(write=True, db=db) as txn:
-            for k, v in rows:
-                txn.put(b64decode(k), b64decode(v))
-    env.close()
 
 
 @pytest.mark.parametrize("version", VERSIONS)

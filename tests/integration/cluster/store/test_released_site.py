@@ -13,7 +13,7 @@ from edgek.api.codec import structure_lenient, unstructure
 from edgek.cluster.store.disk.lmdb import open_store
 from edgek.config import Config
 from edgek.storage.replicas.keeper import REPLICAS_FILE, Keeper
-from tests.integration.cluster.store.test_fixture import FIXTURES, restore
+from tests.integration.cluster.store.dumps import FIXTURES, restore
 from tests.support import release
 from tests.support.released_site import FOLDER
 from tests.support.storage.replica_tasks import copy_of

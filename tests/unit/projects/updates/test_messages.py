@@ -4,6 +4,7 @@ import re
 from types import SimpleNamespace
 
 import pytest
+import trio
 import yaml
 
 from edgek.api import released_texts
@@ -13,7 +14,6 @@ from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.stored import digests
 from edgek.api.stored.offers import Offer
 from edgek.controllers.runtime.writes import edit
-from edgek.projects.project import Project
 from edgek.projects.updates.triggers import followed_tags
 from edgek.server.dashboard import dismissal
 from edgek.status.dismissal import steps
@@ -68,8 +68,8 @@ def test_the_dashboard_gives_up_a_failed_image_as_the_command_does():
     site.work()
     site.fail()
     assert "edgek project dismiss default" in told(site)
-    context = SimpleNamespace(rights=None, now=lambda: site.now)
-    (request,) = dismissal.plan(context, Project("default", site.snapshot))["requests"]
+    context = SimpleNamespace(rights=None, now=lambda: site.now, cache=site.cache)
+    (request,) = trio.run(dismissal.plan, context, "default")["requests"]
     as_read = structure_lenient(unstructure(site.deployment("web")))
     (step,) = steps("default", [as_read], [], site.now)
     assert (step.service, step.patch) == ("web", request["patch"])
