@@ -840,7 +840,8 @@ async def test_conflicts_shows_both_values_and_restores_one(edgek):
     )
     copied = "conflicts --restore deployment/web --register scale -n default"
     restored = await edgek(*copied.split())
-    assert restored.endswith("/web scale restored\n")
+    assert restored.startswith("deployment.apps/web scale restored\n")
+    assert restored.endswith("    - 7\n    + 2\n"), "it shows what it has replaced"
     assert store.get(WEB)["spec"]["replicas"] == 2
     gone = await edgek("conflicts", "--restore", "deploy/web", "--register", "scale", code=1)
     assert "no such conflict" in gone
