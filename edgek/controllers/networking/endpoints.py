@@ -22,7 +22,7 @@ Source: Kubernetes' staging/src/k8s.io/endpointslice.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from functools import partial
 
 import attrs
@@ -118,14 +118,35 @@ def owned_slices(service: Service, snapshot: Snapshot) -> list[EndpointSlice]:
 
 def is_listed(pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether a Service's slices have the pod as ready, and not as terminating."""
-    services = snapshot.selecting(Service, pod.key.namespace, pod.metadata.labels)
+    return pod.metadata.uid in _listed(_services_of(pod, snapshot), snapshot)
+
+
+def are_held_up(pods: Iterable[Pod], snapshot: Snapshot) -> bool:
+    """Return whether a serving pod gets no requests yet, and a suspect host may be the cause.
+
+    That host keeps its Services until it is declared dead, which can take half a minute.
+    """
+    if not snapshot.presence.suspect:
+        return False
+    serving = (pod for pod in pods if hosts.is_serving(pod, snapshot))
+    by_pod = {pod.metadata.uid: _services_of(pod, snapshot) for pod in serving}
+    selected = {uid for uid, found in by_pod.items() if found}
+    services = {service.key: service for found in by_pod.values() for service in found}
+    return not selected <= _listed(services.values(), snapshot)
+
+
+def _services_of(pod: Pod, snapshot: Snapshot) -> tuple[Service, ...]:
+    return snapshot.selecting(Service, pod.key.namespace, pod.metadata.labels)
+
+
+def _listed(services: Iterable[Service], snapshot: Snapshot) -> set[str | None]:
     slices = (slice_ for service in services for slice_ in owned_slices(service, snapshot))
-    return any(
-        endpoint.conditions.ready and not endpoint.conditions.terminating
+    return {
+        endpoint.target_ref.uid
         for slice_ in slices
         for endpoint in slice_.endpoints
-        if endpoint.target_ref is not None and endpoint.target_ref.uid == pod.metadata.uid
-    )
+        if endpoint.target_ref and endpoint.conditions.ready and not endpoint.conditions.terminating
+    }
 
 
 # --- endpoints -------------------------------------------------------------------------------

@@ -55,7 +55,7 @@ from edgek.controllers.runtime.writes import (
     put_status,
     with_annotations,
 )
-from edgek.controllers.workloads import progress, rollout
+from edgek.controllers.workloads import progress, rollout, surplus
 from edgek.controllers.workloads.rollout import Sized
 
 HASH_LABEL = TEMPLATE_HASH
@@ -229,8 +229,8 @@ class Rollout:
             return False
         snapshot = self.snapshot
         pods = (pod for uid in self.stored for pod in snapshot.owned(Pod, uid))
-        ready = (pod for pod in pods if podstate.is_active(pod) and podstate.is_ready(pod))
-        if hosts.are_dependable(ready, snapshot):
+        ready = [pod for pod in pods if podstate.is_active(pod) and podstate.is_ready(pod)]
+        if surplus.can_be_relied_on(ready, snapshot):
             return False
         self.due_s = hosts.RECHECK_S
         return True

@@ -31,6 +31,7 @@ from edgek.api.workload import DRAINED, MOVED_FROM, REPLACES, Workload
 from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import NodeLiveness, away_since
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.controllers.networking import endpoints
 from edgek.controllers.partition.lease_slots import is_fenced
 from edgek.controllers.policies import lan_policy
 from edgek.controllers.scheduling import affinity
@@ -70,7 +71,12 @@ def can_replace(staying: Sequence[Pod], victims: Sequence[Pod], snapshot: Snapsh
     """Return whether the victims may go. One that serves needs the others' hosts to be alive."""
     if not any(hosts.is_serving(pod, snapshot) for pod in victims):
         return True
-    return hosts.are_dependable(staying, snapshot)
+    return can_be_relied_on(staying, snapshot)
+
+
+def can_be_relied_on(pods: Sequence[Pod], snapshot: Snapshot) -> bool:
+    """Return whether those of the pods that look ready are known to be so, and get requests."""
+    return hosts.are_dependable(pods, snapshot) and not endpoints.are_held_up(pods, snapshot)
 
 
 def _is_moving_in(pod: Pod, by_uid: Mapping[str | None, Pod], snapshot: Snapshot) -> bool:

@@ -2,11 +2,12 @@
 
 import pytest
 
+from edgek.api.apps import EndpointSlice
 from tests.simulation.cluster import trials
 from tests.simulation.cluster.days import Days, cordon
 from tests.simulation.cluster.world import small_limits
 from tests.simulation.seeds import seeds
-from tests.support.benches.controllerkit import deployment_yaml
+from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 
 APPS = tuple("abcdef")  # So many that each host owns one.
 
@@ -62,3 +63,28 @@ def test_a_host_that_returns_from_a_cut_cannot_declare_the_others_dead(world):
     world.net.after(world.rng.uniform(0.1, 3.0), world.heal_links)
 
     assert not world.net.run(20.0, until=lambda: second.name not in first.agent.view.live)
+
+
+@pytest.mark.parametrize("seed", seeds(10))
+def test_a_rollout_waits_for_the_endpoints_of_a_host_that_is_suspect_for_long(world):
+    """After a stall of its link, a silent host keeps its Services for 15 seconds."""
+    server, silent, _ = world.machines.values()
+    cordon(server.agent, silent.name, True)
+    for app in APPS:
+        trials._apply(server.agent, deployment_yaml(app, replicas=1))
+        trials._apply(server.agent, service_yaml(app))
+    world.calm()
+    world.steady = False
+    world.net.pause(silent.place, 4.0)
+    world.net.run(20.0)
+    world.stop(silent, power=True)
+    world.net.run(1.5)
+    for app in APPS:
+        trials._apply(server.agent, deployment_yaml(app, replicas=1, image="img:2"))
+    world.net.run(10.0)
+
+    snapshot = server.agent.snapshot
+    assert silent.name in snapshot.presence.suspect
+    listed = [it for slice_ in snapshot.list(EndpointSlice) for it in slice_.endpoints]
+    used = {it.target_ref.uid for it in listed if it.conditions.ready}
+    assert used.isdisjoint(world.availability.deleted_at)
