@@ -117,6 +117,7 @@ def doubted_in_secret(seed: int) -> tuple[GossipWorld, GossipHost, GossipHost]:
     """The first doubts the second, which was often accused wrongly, and nobody has heard of it."""
     world = GossipWorld(seed, FAIR)
     doubter, doubted, *_ = world.cluster(20, settle_s=30)
+    world.net.run(1.0)  # The exchanges of the joins would tell of the doubt.
     roster = doubter.core.roster
     for _ in range(100):
         roster.members[doubted.node_id].grudge.add(world.net.now)
