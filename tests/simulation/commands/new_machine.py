@@ -9,8 +9,8 @@ from tests.simulation.cluster.world import node_id
 from tests.simulation.commands import shell
 
 
-def new_machine(site, monkeypatch):
-    """Return a host on which edgek is installed, and the command that has it replace n1.
+def installed_machine(site, monkeypatch):
+    """Return a host on which edgek is installed, and which n2 can add.
 
     The join itself needs TLS, so the host is admitted as every simulated one is."""
     world, member = site.world, site.world.machines["n2"]
@@ -30,4 +30,4 @@ def new_machine(site, monkeypatch):
     monkeypatch.setattr(node_add, "install_if_needed", lambda _, __, found, ___: found)
     monkeypatch.setattr(node_add, "join", join)
     monkeypatch.setattr(node_add, "wait_until_ready", wait_until_ready)
-    return new, f"edgek node add pi@{new.place} --replace n1"
+    return new

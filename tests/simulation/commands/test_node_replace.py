@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.simulation.commands.new_machine import new_machine
+from tests.simulation.commands.new_machine import installed_machine
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 from tests.simulation.storage import drive
 
@@ -12,6 +12,12 @@ from tests.simulation.storage import drive
 @pytest.fixture
 def host_of_other():
     return "n2"
+
+
+def new_machine(site, monkeypatch):
+    """Return a new host, and the command that has it replace n1."""
+    new = installed_machine(site, monkeypatch)
+    return new, f"edgek node add pi@{new.place} --replace n1"
 
 
 def test_a_removed_hosts_claims_wait_and_do_not_start_empty(site):

@@ -7,7 +7,7 @@ import pytest
 from edgek.api.core import Node
 from tests.simulation.cluster import pods
 from tests.simulation.cluster.world import small_limits
-from tests.simulation.commands.new_machine import new_machine
+from tests.simulation.commands.new_machine import installed_machine
 from tests.simulation.commands.project import Project
 from tests.simulation.commands.site import COMPOSE_FILE, FILES, Site
 from tests.simulation.commands.world import CommandWorld
@@ -93,7 +93,8 @@ def test_the_new_host_gets_what_people_have_set_on_the_dead_one(lab, monkeypatch
     lab.switch_off("n1")
     lab.run("edgek taint node n1 node.kubernetes.io/out-of-service=x:NoExecute")
     lab.run("edgek annotate node n1 edgek.dev/repair-store=now")
-    new, command = new_machine(lab, monkeypatch)
+    new = installed_machine(lab, monkeypatch)
+    command = f"edgek node add pi@{new.place} --replace n1"
 
     output = lab.run(f"{command} --yes")
 
@@ -110,7 +111,8 @@ def test_the_printed_steps_start_a_claim_without_a_copy_on_the_new_host(lab, mon
     lab.run("edgek label node n1 edgek.dev/part-time=true")
     lab.start_logger()
     lab.switch_off("n1")
-    new, command = new_machine(lab, monkeypatch)
+    new = installed_machine(lab, monkeypatch)
+    command = f"edgek node add pi@{new.place} --replace n1"
     new.name = "n1" if flags else new.name
 
     failure = lab.attempt(f"{command} --yes {flags}", "n2").failure
@@ -132,7 +134,8 @@ def test_a_project_is_told_to_choose_first_and_then_to_repeat_the_command(lab, m
     lab.run(f"{shop.compose} up -d", "n1")
     shop.write()
     lab.switch_off("n1")
-    new, command = new_machine(lab, monkeypatch)
+    new = installed_machine(lab, monkeypatch)
+    command = f"edgek node add pi@{new.place} --replace n1"
 
     failure = lab.attempt(f"{command} --yes", "n2").failure
 
