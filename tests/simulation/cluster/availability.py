@@ -61,6 +61,7 @@ class Availability:
         self.world = world
         self.judged = 0  # deletions of ready pods that were compared with a minimum
         self.deleted_at: dict[str, float] = {}  # by the uids of pods
+        self._deleters: dict[str, Machine] = {}  # likewise
         self._losses: list[Loss] = []
 
     def loses_power(self, machine: Machine) -> None:
@@ -74,6 +75,7 @@ class Availability:
         found = (agent.snapshot.find(w.key) for w in writes if isinstance(w, Delete))
         pods = [p for p in found if isinstance(p, Pod) and p.metadata.uid not in self.deleted_at]
         self.deleted_at |= {pod.metadata.uid: agent.now for pod in pods}
+        self._deleters |= {pod.metadata.uid: agent.machine for pod in pods}
         for pod in () if who in EXEMPT else pods:
             if self._serves(pod, agent):
                 self._judge(pod, agent, who)
@@ -106,7 +108,16 @@ class Availability:
         machines = self.world.machines.values()
         boxes = [box for machine in machines for box in machine.containers.values() if box.ready]
         boxes += [loss.box for loss in self._losses if self._is_unnoticed(loss, agent)]
-        return list({box.uid: box for box in boxes if box.uid not in self.deleted_at}.values())
+        return list({box.uid: box for box in boxes if self._stays(box, agent)}.values())
+
+    def _stays(self, box: Container, agent: Agent) -> bool:
+        """A deletion on the other side of a partition has ended nothing on this side."""
+        deleter = self._deleters.get(box.uid)
+        if deleter is None:
+            return True
+        known = agent.snapshot.find(box.key)
+        is_unaware = known is not None and known.metadata.deletion_timestamp is None
+        return is_unaware and not self._is_connected(deleter, agent)
 
     def _is_unnoticed(self, loss: Loss, agent: Agent) -> bool:
         peer = agent.view.peers.get(loss.host)
