@@ -9,6 +9,7 @@ from __future__ import annotations
 import importlib
 import os
 import sys
+from collections.abc import Collection
 from contextlib import suppress
 
 import click
@@ -46,6 +47,7 @@ _IGNORE_NAMESPACE = frozenset(
     }
 )
 _OF_THE_VERB = ("-n", "--namespace", "--as", "--as-group")  # They may also stand before it.
+_TYPED = "edgek.typed"  # the key of the command's words in click's `meta`
 _TRUE = frozenset({"true", "client", "server"})  # the latter two of --dry-run
 _FALSE = frozenset({"false", "none"})
 
@@ -53,6 +55,7 @@ _FALSE = frozenset({"false", "none"})
 class Verbs(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Move global flags such as -n behind the last word of the verb, which is what has them."""
+        ctx.meta[_TYPED] = list(args)
         command: click.Command | None = self
         head, moved, rest = list[str](), list[str](), list(args)
         verb = ""
@@ -154,6 +157,12 @@ class _CommandLine(caller.Caller):
     def name(self) -> str:
         context = click.get_current_context(silent=True)
         return " ".join(("edgek", *(context.command_path.split()[1:] if context else ())))
+
+    def again(self, *added: str, without: Collection[str] = ()) -> str:
+        from edgek.cli import retyping
+
+        context = click.get_current_context()
+        return retyping.line(context, context.meta[_TYPED], added, without)
 
     def warn(self, text: str) -> None:
         from edgek.cli.output import formats

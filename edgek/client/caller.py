@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
+from collections.abc import Collection
+
 
 class Caller:
     def name(self) -> str:
         """For example, "edgek scale". The agent records it as the writer of a change."""
         return "edgek"
+
+    def again(self, *added: str, without: Collection[str] = ()) -> str:
+        """Return the running command's line with these words, and without those options."""
+        return shlex.join([*self.name().split(), *added])
 
     def warn(self, text: str) -> None:
         """Pass on a warning that came with an answer."""

@@ -1,4 +1,10 @@
-"""How a procedure or the client talks to a person. `cli/console.py` has the terminal's console."""
+"""How a procedure or the client talks to a person. `cli/console.py` has the terminal's console.
+
+A command asks two kinds of question. `require_consent` asks whether to carry out the plan that the
+command names, and --yes answers that. `decide` asks about data: which copy to take, or whether to
+accept a loss that the command did not name. Only a person, or a command that states the choice,
+answers that.
+"""
 
 from __future__ import annotations
 
@@ -78,3 +84,65 @@ def require_consent(console: Console, question: str = "Go on?", *, yes: bool) ->
         raise Failure("nothing was changed: there is no terminal to ask", "to agree, add --yes")
     if not console.confirm(question):
         raise Failure("nothing was changed")
+
+
+class Choice(NamedTuple):
+    key: str  # what a person types to choose it among several
+    text: str  # what it does, as it reads after "To", such as "start empty"
+    command: str  # the command line that states it, and so is not asked this question
+
+
+class Question(NamedTuple):
+    """A question about data. To change nothing is always a further choice."""
+
+    facts: Sequence[str]  # the sentences that say why it is asked
+    choices: Sequence[Choice]
+    otherwise: str = ""  # how to remove the cause, such as "put the folder back"
+    default: Choice | None = None  # what Enter chooses, which must lose nothing of value
+
+
+class Undecided(Failure):
+    """No choice was made, so the project must stay as it is. A command goes on with the others."""
+
+
+def decide(console: Console, question: Question, *, yes: bool, dry_run: bool) -> Choice:
+    """Return what a person at a terminal chooses. Call it before anything changes.
+
+    Raises Undecided if the person declines, and for a script, --yes and a dry run, which are told
+    the command for each choice. The question may be unexpected, so it is asked only where it is
+    seen."""
+    if yes or dry_run or not (console.can_ask and console.is_live and question.choices):
+        raise refusal(question)
+    for fact in question.facts:
+        console.note(one_line(fact))
+    if choice := _ask(console, question):
+        return choice
+    raise Undecided("nothing was changed", one_line(question.otherwise))
+
+
+def refusal(question: Question) -> Undecided:
+    """Return the error that has the facts, and each choice's command on a line of its own."""
+    first, *lines = map(one_line, question.facts)
+    for choice in question.choices:
+        lines += [f"To {one_line(choice.text)}:", f"  {one_line(choice.command)}"]
+    if question.otherwise:
+        advice = one_line(question.otherwise)
+        lines.append(f"Or {advice}." if question.choices else f"{_capitalised(advice)}.")
+    return Undecided(f"nothing was changed: {first}", "\n  ".join(lines))
+
+
+def _ask(console: Console, question: Question) -> Choice | None:
+    if len(question.choices) == 1:
+        (choice,) = question.choices
+        text = f"{_capitalised(one_line(choice.text))}?"
+        return choice if console.confirm(text, default=choice == question.default) else None
+    by_key = {choice.key: choice for choice in question.choices}
+    for key, choice in by_key.items():
+        console.note(f"  {key}  {one_line(choice.text)}")
+    console.note("  n  change nothing")
+    default = question.default.key if question.default else "n"
+    return by_key.get(console.prompt("Which?", default=default, choices=[*by_key, "n"]))
+
+
+def _capitalised(text: str) -> str:
+    return text[:1].upper() + text[1:]

@@ -5,7 +5,6 @@ import pytest
 from edgek.api.apps import Deployment
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.stored import digests, offers
-from edgek.cli.console import Terminal
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.projects.updates.triggers import start_update
 from tests.simulation.cluster import pods
@@ -53,7 +52,6 @@ class Lab:
 
 @pytest.fixture
 def lab(request, monkeypatch):
-    monkeypatch.setattr(Terminal, "is_live", Terminal.can_ask)
     monkeypatch.setattr(pods, "FAILING", 0.0)  # `up` reports even a pull that fails only once.
     with small_limits():
         made = Lab(getattr(request, "param", BENCHES))

@@ -7,7 +7,6 @@ import shutil
 import pytest
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.cli.console import Terminal
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict
 from edgek.server.native import project_move
@@ -16,11 +15,6 @@ from tests.simulation.commands.site import COMPOSE_FILE, FILES
 STARTED_EMPTY = "was missing, so `up` started it empty"
 REPLACED = "`up` has given app other files in its place"
 RENAMED = COMPOSE_FILE.replace(" db:", " new:")
-
-
-@pytest.fixture(autouse=True)
-def _questions_are_seen(monkeypatch):
-    monkeypatch.setattr(Terminal, "is_live", Terminal.can_ask)
 
 
 def yes(*_):

@@ -1,0 +1,42 @@
+"""The command that a refusal prints is the typed one, with a choice added."""
+
+import shlex
+
+import click
+import pytest
+
+from edgek.cli import root
+from edgek.client import caller
+
+
+@pytest.mark.parametrize(
+    ("typed", "without", "expected"),
+    [
+        ("project restore shop --yes", [], "project restore --x 'a b' shop --yes"),
+        ("project restore shop --at now -y", ["--at"], "project restore --x 'a b' shop -y"),
+        ("project restore --at=now shop -y", ["--at", "--yes"], "project restore --x 'a b' shop"),
+        ("-n lab volume recover db", [], "-n lab volume recover --x 'a b' db"),
+        ("compose -p up up -d", [], "compose -p up up --x 'a b' -d"),
+        (
+            "compose run -e A=secret -eB=secret --env=C=secret -e D app ls -e",
+            [],
+            "compose run --x 'a b' -e A=VALUE -e B=VALUE --env C=VALUE -e D app ls -e",
+        ),
+    ],
+)
+def test_again(monkeypatch, typed, without, expected):
+    lines = []
+    invoke = click.Command.invoke
+
+    def record(command, ctx):
+        if isinstance(command, click.Group):
+            return invoke(command, ctx)
+        return lines.append(caller.current.again("--x", "a b", without=without))
+
+    monkeypatch.delenv("SUDO_USER", raising=False)
+    monkeypatch.setattr(click.Command, "invoke", record)
+    assert root.run(shlex.split(typed)) == 0
+    assert lines == [f"edgek {expected}"]
+    monkeypatch.setenv("SUDO_USER", "owner")
+    root.run(shlex.split(typed))
+    assert lines[1] == f"sudo edgek {expected}"
