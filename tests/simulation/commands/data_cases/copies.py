@@ -1,0 +1,1 @@
+"""Commands that could take more than one copy, or a damaged one."""

@@ -1,0 +1,1 @@
+"""Changes that would start a service without its data."""

@@ -1,0 +1,1 @@
+"""Changes of version that would rewind data, or that could not be undone."""
