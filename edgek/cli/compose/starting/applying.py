@@ -14,15 +14,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
-from edgek.cli.compose.starting import (
-    grants,
-    leaving,
-    links,
-    own_folder,
-    ports,
-    questions,
-    selection,
-)
+from edgek.cli.compose.starting import grants, leaving, links, own_folder, ports, selection
 from edgek.cli.compose.starting.selection import containers_of, key_of
 from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
@@ -33,6 +25,7 @@ from edgek.procedures import point_question
 from edgek.procedures.manifests import apply_request, lacking_grants, one_project, projects, pruning
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.manifests.prerequisites import lack_lines
+from edgek.procedures.up import versions
 from edgek.projects import stopping
 from edgek.projects.compose import changes
 from edgek.projects.compose.dependencies import with_dependencies
@@ -167,16 +160,16 @@ class ServiceApply:
         asks = console.can_ask and console.is_live and not flags.agreed
         undone = preview.get("undoneImages", [])
         volumes = selection.named_volumes(request.docs)
-        is_empty = partial(questions.has_empty_data, context.client, context.namespace)
+        is_empty = partial(versions.has_empty_data, context.client, context.namespace)
         empty = [it for it in undone if not self._runs(it["container"]) and is_empty(it, volumes)]
-        if questions.wants_retry(console, undone, empty, asks=asks and not self._data_for):
+        if versions.wants_retry(console, undone, empty, asks=asks and not self._data_for):
             request.flags["retry"] = True
             preview = request.preview()
         elif asks:
             self.kept_earlier = [it["container"] for it in undone]
         if not flags.agreed:
             rewinds = preview.get("rewinds", [])
-            questions.confirm_rewinds(console, rewinds, asks=asks, retry=flags.retry)
+            versions.confirm_rewinds(console, rewinds, asks=asks, retry=flags.retry)
         return preview
 
     def _runs(self, container: str) -> bool:
