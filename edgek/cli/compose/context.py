@@ -8,10 +8,9 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
-from edgek.cli.compose import origin
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.procedures.manifests import locating
+from edgek.procedures.manifests import locating, origin
 from edgek.projects.compose.names import dns_name, project_name
 
 if TYPE_CHECKING:

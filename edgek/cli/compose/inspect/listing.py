@@ -14,12 +14,13 @@ import click
 
 from edgek import __version__
 from edgek.api.document import Doc
-from edgek.cli.compose import origin, services
+from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
 from edgek.cli.output.formats import warn
 from edgek.client.failure import Failure
+from edgek.procedures.manifests import origin
 from edgek.projects.compose.names import dns_name
 from edgek.util.humanize import binary_size
 

@@ -14,8 +14,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services, waiting
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import build, pull
-from edgek.cli.compose.starting import grants, leaving, links, own_folder, ports, selection
-from edgek.cli.compose.starting.selection import containers_of, key_of
+from edgek.cli.compose.starting import grants, leaving, links, own_folder
 from edgek.cli.objects import renames
 from edgek.cli.objects.rollout import RESTARTED
 from edgek.cli.output.formats import warn
@@ -25,7 +24,8 @@ from edgek.procedures import point_question
 from edgek.procedures.manifests import apply_request, lacking_grants, one_project, projects, pruning
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.manifests.prerequisites import lack_lines
-from edgek.procedures.up import versions
+from edgek.procedures.up import ports, selection, versions
+from edgek.procedures.up.selection import containers_of, key_of
 from edgek.projects import stopping
 from edgek.projects.compose import changes
 from edgek.projects.compose.dependencies import with_dependencies

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 import click
 
 from edgek.api.pruning import PROJECT
-from edgek.cli.compose import origin
 from edgek.cli.compose.starting import leaving
 from edgek.cli.console import Terminal
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.following import poll
 from edgek.client.watching import Deadline
+from edgek.procedures.manifests import origin
 
 if TYPE_CHECKING:
     from edgek.api.document import Doc

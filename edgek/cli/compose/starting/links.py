@@ -9,12 +9,12 @@ import os
 from pathlib import Path
 
 from edgek.api.document import annotations_of
-from edgek.cli.compose import origin
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.starting import grants, leaving, own_folder
 from edgek.cli.console import Terminal
 from edgek.client import kinds, moves
 from edgek.client.failure import Failure
+from edgek.procedures.manifests import origin
 from edgek.projects.compose.project import Project
 
 

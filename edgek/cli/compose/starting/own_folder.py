@@ -6,10 +6,10 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from edgek.cli.compose import origin
 from edgek.cli.compose.context import Context
 from edgek.client import kinds
 from edgek.client.failure import Failure
+from edgek.procedures.manifests import origin
 from edgek.projects.compose.project import Project
 
 

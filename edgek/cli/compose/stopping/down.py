@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.api.document import Doc
-from edgek.cli.compose import flags, origin, progress, services
+from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
 from edgek.cli.compose.stopping import lifecycle, volumes
@@ -22,7 +22,7 @@ from edgek.cli.output.formats import warn
 from edgek.client import kinds, pods
 from edgek.client.failure import Failure
 from edgek.client.watching import Deadline
-from edgek.procedures.manifests import one_project, projects, trust
+from edgek.procedures.manifests import one_project, origin, projects, trust
 from edgek.projects.compose.names import dns_name
 from edgek.projects.membership import ONE_OFF, SERVICE, USED_BY_PODS, service_of
 from edgek.projects.stopping import depends_on_any

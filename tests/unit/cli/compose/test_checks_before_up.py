@@ -7,11 +7,12 @@ import pytest
 from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, LINKED
 from edgek.cli.compose import waiting
-from edgek.cli.compose.starting import grants, links, own_folder, ports
+from edgek.cli.compose.starting import grants, links, own_folder
 from edgek.cli.compose.stopping import lifecycle
 from edgek.client.failure import Failure
 from edgek.network import listeners
 from edgek.procedures.manifests import compose, lacking_grants
+from edgek.procedures.up import ports
 from edgek.projects.compose.host import SOURCE, Host
 from edgek.projects.membership import SERVICE
 

@@ -5,9 +5,9 @@ import json
 import pytest
 
 from edgek.cli.compose.context import Context
-from edgek.cli.compose.starting import selection
 from edgek.cli.compose.waiting import StartWait
 from edgek.client.failure import Failure
+from edgek.procedures.up import selection
 from edgek.projects.membership import SERVICE
 from edgek.projects.start_report import Report, Stage, Start
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.cli.output.formats import warn
+from edgek.client import caller
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.procedures.manifests import locating
@@ -152,7 +152,8 @@ def _check_by_objects(implied: Implied, here: str) -> None:
         raise _mismatch(implied, "is a namespace whose workloads are not from a Compose file")
     else:
         for name in others:
-            warn(f"this command is about {implied.name}, but the folder also runs as -p {name}")
+            text = f"this command is about {implied.name}, but the folder also runs as -p {name}"
+            caller.current.warn(text)
 
 
 def _check_services(implied: Implied, created: set[str]) -> None:

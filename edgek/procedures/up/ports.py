@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 from edgek.api.document import Doc
 from edgek.api.kinds.hostports import ANY, AS_DOCKER, HostPort
-from edgek.cli.compose import origin
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.manifests import origin
 from edgek.projects.compose.needs import pod_of
 from edgek.projects.membership import service_of
 
