@@ -230,6 +230,8 @@ def _validate_source(found: Findings, spec: PersistentVolumeSpec) -> None:
         others = (kind for kind in rules.HOST_PATH_TYPES if kind not in DIRECTORY_TYPES)
         refused = dict.fromkeys(others, "a volume is a directory; use a hostPath in the pod")
         found.one_of("spec.hostPath.type", spec.host_path.type, DIRECTORY_TYPES, refused)
+    if spec.nfs is not None and ":" in spec.nfs.path:
+        found.bad("spec.nfs.path", "expected a path without ':'", "the server belongs in `server`")
     if spec.nfs is not None and spec.nfs.server.split() != [spec.nfs.server]:
         found.bad("spec.nfs.server", "expected a host name or an address")
 

@@ -75,8 +75,8 @@ def reclaim_policy(found: Findings, at: str, policy: str | None) -> None:
 
 def directory(found: Findings, at: str, path: str) -> None:
     found.valid(at, path, absolute_path_problem)
-    if ":" in path or ".." in path.split("/"):
-        found.bad(at, f"expected a path without ':' and '..', got {show(path)}")
+    if ".." in path.split("/"):
+        found.bad(at, f"expected a path without '..', got {show(path)}")
 
 
 def _default(storage_class: StorageClass) -> StorageClass:

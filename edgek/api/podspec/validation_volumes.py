@@ -87,9 +87,7 @@ def volume_mounts(
                 "FieldValueNotFound",
             )
         found.valid(f"{at}.mountPath", m.mount_path, absolute_path_problem)
-        if ":" in m.mount_path:
-            found.bad(f"{at}.mountPath", f"expected a path without ':', got {show(m.mount_path)}")
-        elif m.mount_path.strip("/") == "" and m.mount_path:
+        if m.mount_path.strip("/") == "" and m.mount_path:
             found.bad(f"{at}.mountPath", "expected a path below /, got the root itself")
         _part(found, at, m)
 
@@ -244,8 +242,6 @@ def _empty_dir(found: Findings, at: str, source: EmptyDirVolumeSource) -> None:
 
 def _host_path(found: Findings, at: str, source: HostPathVolumeSource) -> None:
     found.valid(f"{at}.path", source.path, absolute_path_problem)
-    if ":" in source.path:
-        found.bad(f"{at}.path", f"expected a path without ':', got {show(source.path)}")
     found.one_of(f"{at}.type", source.type, HOST_PATH_TYPES)
 
 

@@ -166,7 +166,8 @@ class DeviceWatch:
         plain = []
         for path in held:
             source = self._twin(path) or os.path.realpath(path)
-            if source == path or not os.path.isabs(path):  # The second is a CDI name.
+            is_cdi_name = not os.path.isabs(path)
+            if is_cdi_name or (source == path and ":" not in path):  # Podman splits it at colons.
                 plain.append(path)
             elif not any(Path(path).is_relative_to(m.destination) for m in own):
                 sources[path] = source

@@ -5,7 +5,9 @@ from __future__ import annotations
 import subprocess
 
 import pytest
+import trio
 
+from edgek.api.decoding import decode
 from edgek.api.kinds.pod import DEVICES_CURRENT
 from tests.integration.pods.real_pods import end, said, shell, start, until_said
 from tests.support.pods.podman_agent import running_agent
@@ -72,3 +74,34 @@ async def test_any_user_opens_the_granted_devices_and_no_others(host):
             assert said(host, name).split() == ["ttyUSB0", "serial/by-id/stick", "end"], name
         assert DEVICES_CURRENT not in str(agent.status["views"])
         await end(agent, "views", grace=0)
+
+
+async def test_paths_with_colons_work_as_devices_and_as_volumes(host):
+    link, raw = "serial/by-path/pci-0000:00:14.0-usb-0:2:1.0-port0", "bsg/0:0:0:0"
+    script = f"""mkdir -p serial/by-path edgek/serial/by-path bsg
+        ln -s ../../ttyUSB0 {link} && mknod -m 666 edgek/{link} c 1 5 && mknod -m 666 {raw} c 1 5
+        mkdir ../run-12:30 && echo data > ../run-12:30/file"""
+    await trio.run_process(["sh", "-ec", f"umask 022; {script}"], cwd=host.home / "dev")
+    opens = "busybox head -c 0 /dev/$name && echo $name"
+    look = f"for name in ttyS9 {link} {raw}; do {opens}; done; cat /a:b/file; echo end"
+    mounts = [
+        {"name": "stick", "mountPath": "/dev/ttyS9"},
+        {"name": "stick", "mountPath": f"/dev/{link}"},
+        {"name": "folder", "mountPath": "/a:b", "readOnly": True},
+    ]
+    volumes = [
+        {"name": "stick", "hostPath": {"path": f"/dev/{link}"}},
+        {"name": "folder", "hostPath": {"path": str(host.home / "run-12:30")}},
+    ]
+    container = shell(
+        f"{look}; exec sleep 1000", volumeMounts=mounts, resources={"limits": {"a.b/raw": "1"}}
+    )
+    doc = pod_document(
+        "colons", container=container, volumes=volumes, securityContext={"runAsUser": 1000}
+    )
+    assert decode.examine(doc)[1] == []
+    async with running_agent(host, devices=[f"a.b/stick=/dev/{link}", "a.b/raw=/dev/bsg"]) as agent:
+        await start(agent, doc)
+        await until_said(host, "end")
+        assert said(host).split() == ["ttyS9", link, raw, "data", "end"]
+        await end(agent, "colons", grace=0)

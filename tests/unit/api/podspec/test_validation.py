@@ -302,7 +302,7 @@ def test_the_number_of_containers_is_bounded():
     one_refusal(doc, "spec.containers", "at most 64")
 
 
-@pytest.mark.parametrize("path", ["x", "", "/a/../b", "/a:b", "/", "/a\0"])
+@pytest.mark.parametrize("path", ["x", "", "/a/../b", "/", "/a\0"])
 def test_mount_paths(path):
     doc = pod(container(volumeMounts=[{"name": "v", "mountPath": path}]), volumes=[{"name": "v"}])
     assert list(refused(doc)) == [f"{C}.volumeMounts[0].mountPath"]
