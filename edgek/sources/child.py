@@ -30,8 +30,7 @@ def main() -> None:
     images: dict[str, bool] = {}
     routed: list[str] = []
     if hosts is not None:
-        as_docker = options["as_docker"]
-        options["survey"] = partial(_host, hosts, volumes, ports, images, routed, as_docker)
+        options["survey"] = partial(_host, hosts, volumes, ports, images, routed)
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))  # in case the agent dies
     tree, warnings = Tree(root), list[FieldError]()
@@ -47,7 +46,7 @@ def main() -> None:
         how = objects.Options(**options, on_record=records.append, on_definition=definitions.append)
         names = [path]
         if whole:
-            environment = find.Environment(how.variables, selects=how.selects)
+            environment = find.Environment(how.variables)
             names = find.units(path, tree, warnings, recursive=True, environment=environment)
         found = _read(path, names, tree, warnings, how, bytes_max)
         manifests = load_written(found, path, namespace=namespace)
@@ -80,7 +79,6 @@ def _host(
     ports: Mapping[str, Sequence[int]],
     asked: dict[str, bool],
     routed: list[str],
-    as_docker: bool,
     project: str,
 ) -> Host:
     """Return a project's state as the agent sent it. The images that it needs go into `asked`,
@@ -98,7 +96,7 @@ def _host(
         routed.append(image)
         return ports.get(image)
 
-    return evolve(host, as_docker=as_docker, volumes_of=volumes_of, ports_of=ports_of)
+    return evolve(host, volumes_of=volumes_of, ports_of=ports_of)
 
 
 def _read(

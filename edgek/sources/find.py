@@ -21,7 +21,6 @@ class Environment(NamedTuple):
 
     variables: Mapping[str, str] = {}
     env_files: Sequence[str] = ()
-    selects: bool = True
 
 
 def compose_files_in(folder: str) -> list[str]:
@@ -130,7 +129,7 @@ def _names_files(
     recursive: bool,
 ) -> bool:
     """Return whether COMPOSE_FILE makes a project of a folder without a usual Compose file."""
-    variables, env_files, selects = environment
+    variables, env_files = environment
     is_given = any(name.startswith(VARIABLE_PREFIX) for name in variables)
     if not (is_given or env_files or os.path.isfile(folder / ".env")):
         return False
@@ -146,10 +145,7 @@ def _names_files(
         message = f"is not used for {folder}, because its first file is in another folder"
         warnings.append(FieldError(selection.FILE, message, f"set it in a .env beside {files[0]}"))
         return False
-    if not selects:
-        message = f"in {folder}, it {selection.NOT_YET}"
-        warnings.append(FieldError(selection.FILE, message, selection.HOW_TO_FOLLOW))
-    return selects
+    return True
 
 
 def _holds(file: str, tree: Tree) -> str:

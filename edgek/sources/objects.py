@@ -34,8 +34,6 @@ class Options(NamedTuple):
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
-    as_docker: bool = True  # as in Host, if there is no `survey`
-    selects: bool = True  # Variables such as COMPOSE_FILE choose files.
     purpose: names.Purpose = names.Purpose.RUN
     needs_values: bool = True  # as in `Inputs`
     on_definition: Callable[[str], None] | None = None  # as in `Inputs`
@@ -95,7 +93,6 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
         no_deps=options.no_deps,
         folder=folder,
         project_directory=options.project_directory,
-        selects=options.selects,
         purpose=options.purpose,
         needs_values=options.needs_values,
         on_definition=options.on_definition,
@@ -118,8 +115,7 @@ def translated(
     from edgek.projects.compose.translate import translate
 
     warnings += project.warnings
-    survey = options.survey or (lambda _: Host(as_docker=options.as_docker))
-    host = survey(dns_name(project.name))
+    host = options.survey(dns_name(project.name)) if options.survey else Host()
     folder = os.path.abspath(project.folder) if options.host_paths else None
     site = Site(tree, folder, options.node, host)
     paths = Ungranted()

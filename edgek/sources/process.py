@@ -41,25 +41,6 @@ class Built(NamedTuple):
     missing: tuple[str, ...] = ()  # those of `images` that may be pulled, and are not on this host
 
 
-class Dialect(NamedTuple):
-    """How Compose files are read. A project keeps an earlier version's way until it changes."""
-
-    as_docker: bool = True  # Both are as in `objects.Options`.
-    selects: bool = True
-    surveys: bool = True  # What the project has in the cluster counts, and so do images' VOLUMEs.
-
-
-NEWEST = Dialect()
-DIALECTS = (
-    NEWEST,
-    Dialect(surveys=False),
-    Dialect(selects=False, surveys=False),
-    Dialect(as_docker=False),
-    Dialect(as_docker=False, surveys=False),
-    Dialect(as_docker=False, selects=False, surveys=False),
-)
-
-
 def file_of(manifest: Manifest) -> str:
     return getattr(manifest.place.spot, "file", "")
 
@@ -74,7 +55,6 @@ async def build(
     recursive: bool = True,
     variables: Mapping[str, str] | None = None,
     node: str = "",
-    dialect: Dialect = NEWEST,
     cluster: Cluster | None = None,
     pulls: bool = True,
 ) -> Built:
@@ -88,14 +68,14 @@ async def build(
     question = [
         os.path.join(os.getcwd(), root),
         path,
-        {**options, "as_docker": dialect.as_docker, "selects": dialect.selects},
+        options,
         namespace,
         bytes_max,
         recursive,
         TIME_LIMIT_S,
     ]
     request = pickle.dumps(question)
-    if cluster is None or not dialect.surveys:
+    if cluster is None:
         return await _ask_child(path, request + pickle.dumps((None, {}, {})))
     built = await _ask_child(path, request + pickle.dumps((await cluster.survey(), {}, {})))
     if built.errors and not built.routed:  # A router may only lack its image's port.

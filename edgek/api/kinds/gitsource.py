@@ -16,6 +16,7 @@ SYNC = "edgek.dev/sync-requested-at"  # A new value fetches and applies at once.
 CREATOR = "edgek.dev/created-by-gitsource"  # on each object that it has created: its name
 READY, REACHABLE = "Ready", "Reachable"
 PENDING = "Pending"  # the reason of a failure that may end by itself
+HELD = "Held"  # the reason of Ready while a project keeps its objects after an upgrade
 _HOST = r"(\w[\w.-]*@)?(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 _URL = rf"(((https?|ssh)://{_HOST}(:\d+)?|file://)/|{_HOST}:(?![-:]|//))[!-~]*"
 _REF = r"(?!.*(\.\.|//))\w[\w./+@-]*"

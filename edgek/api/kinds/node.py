@@ -46,6 +46,7 @@ AGENT_REACHES_PEERS, UNREACHED_INDEX = "AgentReachesPeers", "unreached"
 HOST_IS_ON = "HostIsOn"  # never stored: clients see it on an unreachable Node whose host is on
 MANIFESTS_APPLIED = "ManifestsApplied"
 MANIFEST_PENDING = "ManifestPending"  # its reason while the file is only waiting
+MANIFEST_HELD = "ManifestHeld"  # the state of a project that keeps its objects after an upgrade
 MANIFEST_CONFLICT, MANIFEST_MOVED = "ManifestConflict", "ManifestMoved"
 PART_TIME = "edgek.dev/part-time"  # a label: "true" if the host is switched off on purpose at times
 # The labels that each host sets itself. People have set all others.

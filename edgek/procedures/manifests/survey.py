@@ -59,8 +59,6 @@ def host(
         ports_of=cache(ports_of),
         has_check=cache(partial(_image_fact, client, "hasCheck")),
         limits=status.get("containerLimits", {}),
-        # An editor cannot list the Members. An older agent does not answer this.
-        as_docker=status.get("featureLevel", 0) >= 4,
     )
 
 

@@ -19,10 +19,6 @@ def apply(draft: Draft, unit: Unit) -> None:
     service has its Service and its resolver."""
     service = unit.node
     _warn_of_ignored_options(draft, unit)
-    if not draft.site.host.as_docker:
-        for at in filter(None, (service["domainname"], service["dns_opt"])):
-            draft.warn(at, "it has no effect yet", "upgrade every member, and apply again")
-        return
     unit.annotate(options.DOCKER_DEFAULTS, unit.name)
     _add_aliases(draft, unit)
     for at in service["dns_opt"].each():
@@ -39,7 +35,7 @@ def hostname(draft: Draft, unit: Unit) -> str:
     name, domain = unit.node["hostname"].value, unit.node["domainname"].value
     written = f"{name}/{domain}" if domain else name
     is_valid = re.fullmatch(options.FORMS[options.HOSTNAME][0], written, re.ASCII)
-    if not (draft.site.host.as_docker and is_valid and unit.owner == unit.key):
+    if not (is_valid and unit.owner == unit.key):
         return str(unit.pod["hostname"])
     if written != unit.pod["hostname"]:
         unit.annotate(options.HOSTNAME, written)

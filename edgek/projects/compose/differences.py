@@ -57,7 +57,7 @@ def _lacks_check(draft: Draft, unit: Unit) -> bool:
     host = draft.site.host
     if unit.workload["kind"] == "Job" or containers.check_of(unit.node):
         return False
-    if not host.as_docker or lifetime.is_unchecked(unit.node):
+    if lifetime.is_unchecked(unit.node):
         return True
     return host.has_check(unit.container["image"]) is False
 

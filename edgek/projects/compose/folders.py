@@ -184,7 +184,7 @@ def _is_ready(draft: Draft, bind: _Bind, *, is_fresh: bool) -> bool:
 
     If the project `is_fresh`, which means that it runs on no host path, the grant may follow."""
     host = draft.site.host
-    may_follow = is_fresh and host.as_docker and _can_be_granted(draft, bind)
+    may_follow = is_fresh and _can_be_granted(draft, bind)
     return bind.is_data or (host.has_folder_claims and (may_follow or host.keeps_owners(bind.path)))
 
 

@@ -34,13 +34,11 @@ def extend(draft: Draft) -> None:
     first = next((spec for spec in specs.values() if "rollback" in spec), None)
     if first is None:
         return
-    project_policy = draft.objects.get(("WorkloadPolicy", "images"))
-    if project_policy is None:
-        draft.refuse(draft.root, "`update` in x-edgek needs feature level 4", "upgrade every host")
-    elif all(other == first for other in specs.values()):
-        project_policy[0]["spec"] |= first
+    project_policy = draft.objects["WorkloadPolicy", "images"][0]["spec"]
+    if all(other == first for other in specs.values()):
+        project_policy |= first
     else:
-        del project_policy[0]["spec"]["images"]
+        del project_policy["images"]
         for key, fields in specs.items():
             unit = draft.units[key]
             draft.workload_policy(unit, "images", unit.node, **fields)
@@ -66,7 +64,7 @@ def _policy_fields(draft: Draft, unit: Unit) -> Doc:
     if "follow" not in own and _label(unit, ENABLE) in ("false", "f", "0"):
         follow = PIN
         spared = "Watchtower's label enable=false"
-    if spared and ("WorkloadPolicy", "images") in draft.objects:
+    if spared:
         from edgek.api.stored.offers import SPARED  # Its import would slow every apply down.
 
         unit.workload["metadata"].setdefault("annotations", {})[SPARED] = spared

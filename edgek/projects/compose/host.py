@@ -85,8 +85,6 @@ def _unknown(_image: str, _pull: bool = False) -> None:
 class Host:
     """The defaults know nothing, so bind mounts stay what they were before feature level 4."""
 
-    # Services may use feature level 4. If not, the objects are exactly those of 2026.12.2.
-    as_docker: bool = True
     has_folder_claims: bool = False  # Every member of the cluster understands them.
     gives_grants: bool = False  # `edgek host folder` works on the host that has the files.
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners

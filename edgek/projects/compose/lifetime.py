@@ -3,9 +3,6 @@
 A service without `restart` that a reboot or edgek interrupts is retried until it has run for ten
 minutes, since its peers may come back later. One that ends by itself is Settled with the exit code
 0, and otherwise Unsettled. It runs again only in a new pod. A restart pulls no image.
-
-While a member is below feature level 4, an apply makes services that always restart and that ignore
-their image's HEALTHCHECK.
 """
 
 from __future__ import annotations
@@ -41,7 +38,7 @@ def is_unchecked(service: Node) -> bool:
 
 def annotate(draft: Draft, unit: Unit) -> None:
     """Annotate the pod with the service's restart rule and the settings of its health check."""
-    if not draft.site.host.as_docker or unit.workload["kind"] == "Job":
+    if unit.workload["kind"] == "Job":
         return
     unit.annotate(options.RESTART, f"{unit.name}={restart_of(draft, unit.node)}")
     if not is_unchecked(unit.node):

@@ -146,8 +146,7 @@ def _publish_ports(draft: Draft, unit: Unit) -> None:
             entry = {"containerPort": target, "hostPort": published, **protocol}
             draft.put(entry, "hostIP", at, "" if address in _FAMILIES else address)
             draft.append(unit.container, "ports", at, entry)
-            if draft.site.host.as_docker:
-                unit.annotate(hostports.AS_DOCKER, "true")
+            unit.annotate(hostports.AS_DOCKER, "true")
             if not hostports.is_loopback(address):  # A host always reaches its own pods.
                 draft.admit(unit, at, {"port": target, **protocol}, _FAMILIES.get(address, ""))
 
@@ -174,7 +173,7 @@ def _set_resolver(draft: Draft, unit: Unit) -> None:
     config: Doc = {}
     draft.put(config, "nameservers", service["dns"], (service["dns"].value or [])[:3])
     draft.put(config, "searches", service["dns_search"])
-    if draft.site.host.as_docker and mode not in ("host", "none") and unit.owner == unit.key:
+    if mode not in ("host", "none") and unit.owner == unit.key:
         config["options"] = [{"name": "ndots", "value": "1"}]  # See `podstate.has_docker_names`.
     draft.put(unit.pod, "dnsConfig", service, config)
     if not service["dns"]:

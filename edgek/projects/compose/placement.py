@@ -16,7 +16,7 @@ def place(draft: Draft) -> None:
     for unit in free:
         if draft.site.node and "ports" in unit.container and "nodeName" not in unit.pod:
             _keep_ports_here(draft, unit)
-    for unit in free if draft.site.host.as_docker else ():
+    for unit in free:
         is_single = unit.workload["spec"].get("replicas", 1) == 1
         is_placed = unit.pod.keys() & {"nodeName", "affinity"}
         if is_single and not is_placed and networks.has_peers(draft, unit):
@@ -67,7 +67,7 @@ def _keep_ports_here(draft: Draft, unit: Unit) -> None:
     address, such as loopback, is of no use on another host."""
     node = draft.site.node
     members = [u for u in draft.units.values() if u.owner == unit.owner]
-    may_leave = draft.site.host.as_docker and not any(member.claims for member in members)
+    may_leave = not any(member.claims for member in members)
     is_bound = any("hostIP" in port for port in unit.container["ports"])
     if may_leave and is_bound and "nodeSelector" not in unit.pod:
         unit.pod["nodeName"] = node

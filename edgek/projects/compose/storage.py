@@ -87,7 +87,7 @@ def mount(draft: Draft, unit: Unit) -> None:
     for at in service["tmpfs"].each():
         target, _, flags = at.value.partition(":")
         add_mount(draft, unit, at, dns_name(f"{unit.name}{target}"), _memory(flags), target)
-        if "ro" in flags.split(",") and draft.site.host.as_docker:
+        if "ro" in flags.split(","):
             unit.container["volumeMounts"][-1]["readOnly"] = True
     if size := service["shm_size"]:
         add_mount(draft, unit, size, f"{unit.name}-shm", _memory(f"size={size.value}"), "/dev/shm")
@@ -314,7 +314,7 @@ def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
         draft.warn(at["mode"], "every user of the container can read the file")
     if at["mode"]:  # The file is root's, and its reader may be any user.
         item["mode"] = at["mode"].value & 0o777 | 0o444
-    elif entry["executable"] and draft.site.host.as_docker:
+    elif entry["executable"]:
         item["mode"] = 0o755
     data = {} if entry["external"] else {item["key"]: entry["data"].value}
     name, source = _holder(draft, unit, entry, kind, name, data, [item])

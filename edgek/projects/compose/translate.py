@@ -37,7 +37,7 @@ from edgek.projects.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_n
 from edgek.projects.compose.host import Ungranted
 from edgek.projects.compose.project import Project
 
-_FIRST = ("Namespace", "PersistentVolumeClaim", "Secret", "ConfigMap", "NetworkPolicy")
+_FIRST = ("Namespace", "PersistentVolumeClaim", "Secret", "ConfigMap", "NetworkPolicy", "Service")
 _COMPLETED = "service_completed_successfully"
 _CONDITIONS = {"service_started": "started", "service_healthy": "healthy", _COMPLETED: "completed"}
 
@@ -77,15 +77,13 @@ def translate(
     for unit in draft.units.values():
         if unit.owner == unit.key:
             _finish(draft, unit)
-    if site.host.as_docker:
-        pods = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
-        spec = {"targets": {"kind": "Deployment", "selector": pods}, "images": {"follow": "Pin"}}
-        draft.add("edgek.dev/v1", "WorkloadPolicy", "images", root, spec=spec | {"together": True})
+    pods = {"matchExpressions": [{"key": SERVICE, "operator": "Exists"}]}
+    spec = {"targets": {"kind": "Deployment", "selector": pods}, "images": {"follow": "Pin"}}
+    draft.add("edgek.dev/v1", "WorkloadPolicy", "images", root, spec=spec | {"together": True})
     following.extend(draft)
     if draft.errors:
         raise invalid(draft.errors, project.file)
-    first = (*_FIRST, "Service") if site.host.as_docker else _FIRST
-    order = {kind: n for n, kind in enumerate(first)}
+    order = {kind: n for n, kind in enumerate(_FIRST)}
     found = sorted(draft.objects.values(), key=lambda it: order.get(it[0]["kind"], len(order)))
     return [Written(doc, draft.place(doc, at.place.spot)) for doc, at in found]
 
@@ -140,21 +138,17 @@ def _check_container_names(draft: Draft, project: Project) -> None:
 
 def _workload(draft: Draft, service: Node, name: str, *, is_job: bool) -> Doc:
     """Add and return a service's Deployment or Job, as yet without containers."""
-    restart = service["restart"]
     replicas = _replicas(service)
     spec = Doc()
     pod: Doc = {"containers": []}
     if is_job:
-        rule = lifetime.restart_of(draft, service) if draft.site.host.as_docker else ""
+        rule = lifetime.restart_of(draft, service)
         limit = int(rule.partition(":")[2] or 0)
-        retries = (rule or restart.value or "no") not in ("no", "unset") and not limit
+        retries = rule not in ("no", "unset") and not limit
         pod["restartPolicy"] = "OnFailure" if retries else "Never"
         spec |= {} if retries else {"backoffLimit": limit}
         spec |= {} if replicas == 1 else {"completions": replicas, "parallelism": replicas}
     else:
-        if restart.value == "no" and not draft.site.host.as_docker:
-            hint = f"to run it once, let another service wait for it with {_COMPLETED}"
-            draft.warn(restart, "a service that ends is started again", hint)
         spec |= {} if replicas == 1 else {"replicas": replicas}
         spec["selector"] = {"matchLabels": {SERVICE: name}}
     spec["template"] = {"metadata": {"labels": {SERVICE: name}}, "spec": pod}
@@ -197,7 +191,7 @@ def _finish(draft: Draft, unit: Unit) -> None:
         or any(lasting & volume.keys() for volume in pod.get("volumes", ()))
     ):
         unit.workload["spec"] = {"strategy": {"type": "Recreate"}, **spec}
-    elif draft.site.host.as_docker and networks.has_peers(draft, unit) and order != "start-first":
+    elif networks.has_peers(draft, unit) and order != "start-first":
         # The old pod stops first, as in Docker, so that the new one can have its address.
         rolling = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}
         strategy = rolling if spec.get("replicas", 1) > 1 else {"type": "Recreate"}

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from attrs import evolve
 
-from edgek.api import config_references, levels, pruning
+from edgek.api import config_references, pruning
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.document import Document
@@ -49,10 +49,6 @@ class Committer:
         index, elsewhere = records.split(docs, self._node, self._removed)
         return {name: self._complete(applied) for name, applied in index.items()}, elsewhere
 
-    def has_level_4(self) -> bool:
-        """Whether every member would run Compose services as Docker does."""
-        return levels.common(self._cache.snapshot.list(Member), self._node) >= 4
-
     def _removed(self, node: str) -> bool:
         return self._store.is_deleted(ObjectKey(Member.KIND, "", node))
 
@@ -84,7 +80,7 @@ class Committer:
         # Deletions come first, so that a renamed Service can reuse its address and ports.
         going = self.deletes(deletes)
         writes = [*going, *admitted, self._record(applied)]
-        writes += self.project_records(f"{shown(name)} on {self._node}", own_files)
+        writes += self.project_records(author_of(name, self._node), own_files)
         writes += self.histories(writes) if own_files else []
         done = await gate.commit(self._store, self._cache, writes)
         now = dict(zip(keys, done[len(going) :], strict=False))
@@ -275,6 +271,11 @@ class Committer:
     def _uid(self, key: ObjectKey) -> str:
         doc = self._store.get(key)
         return str(doc["metadata"].get("uid") or "") if doc is not None else ""
+
+
+def author_of(file: str, node: str) -> str:
+    """Return the author that the record of a project's own files names for a file."""
+    return f"{shown(file)} on {node}"
 
 
 def _is_compose_service(doc: Document) -> bool:

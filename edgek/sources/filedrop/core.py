@@ -23,7 +23,7 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 from edgek.api.config_references import ACROSS_NAMESPACES
-from edgek.api.kinds.node import MANIFEST_CONFLICT, MANIFEST_MOVED
+from edgek.api.kinds.node import MANIFEST_CONFLICT, MANIFEST_HELD, MANIFEST_MOVED
 from edgek.api.meta import ObjectKey
 from edgek.util.classes import evolve, field, frozen
 from edgek.util.humanize import first_few
@@ -48,7 +48,7 @@ class ManifestFile:
     def may_list(self, key: ObjectKey) -> bool:
         """Whether the object may have been moved into this file. A broken file may have been cut
         short, so it protects every Namespace: deleting one also deletes what no file restores."""
-        if not self.error:
+        if not self.error or self.reason == MANIFEST_HELD:
             return key in self.keys
         return self.mentions is None or key.name in self.mentions or key.kind == "Namespace"
 
@@ -60,6 +60,7 @@ class Origin:
     installation: str = ""  # the node's id, which is new when a host is installed anew
     births: tuple[int, ...] = ()  # of the directory and a linked folder, in ns; 0 if unknown
     written_s: float = math.inf  # when a release that noted no births wrote the record
+    release: str = ""  # of a Compose project: the release that reads it as it is applied
 
 
 @frozen

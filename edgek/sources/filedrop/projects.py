@@ -7,6 +7,9 @@ Files that arrive before their kustomization count as plain manifests. If a fold
 kustomization, its objects stay and its other files are not applied. To make it a folder of plain
 manifests, remove its link until the objects are gone. The host is Unsettled while the
 kustomization is missing.
+
+After an upgrade, a Compose project may be held until one of its files is saved. See
+`sources/upgrade_hold.py`.
 """
 
 from __future__ import annotations
@@ -23,16 +26,18 @@ from pathlib import Path
 import trio
 from attrs import Factory, define
 
-from edgek.api.kinds.node import MANIFEST_PENDING
+from edgek import __version__
+from edgek.api.kinds.node import MANIFEST_HELD, MANIFEST_PENDING
 from edgek.api.manifest import Manifest
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.projects.compose.names import VARIABLE_PREFIX, files_in
-from edgek.sources import process
+from edgek.sources import process, upgrade_hold
 from edgek.sources.cluster import Cluster
 from edgek.sources.filedrop import upgrade, watching
-from edgek.sources.filedrop.core import ManifestFile
+from edgek.sources.filedrop.commits import author_of
+from edgek.sources.filedrop.core import UNSURE, Applied, ManifestFile
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, KUSTOMIZATIONS, Read, explain, shown
 from edgek.sources.tree import Stamp, stamp
 
@@ -47,20 +52,19 @@ class _Project:
     manifests: tuple[Manifest, ...]  # only until they are applied
     inputs: dict[str, Stamp]
     uses: frozenset[str]  # the real paths of `inputs`
-    dialect: process.Dialect
     unfollowed: str  # the warnings about variables such as COMPOSE_FILE
     records: tuple[ProjectRecord, ...]  # of its own files, only until they are applied
     awaited: tuple[str, ...] = ()  # the images to pull before it is applied
     has_pulled: bool = False  # Their pull has ended, whether or not it succeeded.
     definitions: tuple[str, ...] = ()  # as in `Built`
+    is_saved: bool = False  # One of its files has changed since this agent first built it.
 
 
 @define
 class Projects:
     _config: Config
     _watcher: watching.DirectoryWatcher
-    _applied: Callable[[str], ManifestFile | None]
-    _has_level_4: Callable[[], bool]
+    _applied: Callable[[str], Applied | None]
     _cluster: Cluster
     _nursery: trio.Nursery
     _built: dict[str, _Project] = Factory(dict)
@@ -113,6 +117,9 @@ class Projects:
         below = os.path.realpath(self._config.manifests_dir / folder) + "/"
         return any(path.startswith(below) for one in self._built.values() for path in one.uses)
 
+    def is_compose(self, head: str) -> bool:
+        return head in self._built and os.path.basename(head) not in KUSTOMIZATIONS
+
     def definitions(self, head: str) -> list[str]:
         """Return the files that can decide which objects a project has, and what those may do."""
         if head not in self._built:
@@ -135,8 +142,8 @@ class Projects:
 
     async def _current(self, head: str, *, parse: bool) -> _Project | None:
         """The project as its files are now, or None while they are changing."""
-        project, dialect = self._built.get(head), process.Dialect(self._has_level_4())
-        has_pulled = False
+        project = self._built.get(head)
+        has_pulled = is_saved = False
         if project is not None:
             same, settled = await trio.to_thread.run_sync(self._compare, project)
             if not settled:
@@ -145,12 +152,12 @@ class Projects:
             is_outdated = not same or (has_pulled and project.awaited)
             if not is_outdated and (project.manifests or project.seen.error or not parse):
                 return project
-            dialect = project.dialect if same else dialect
-        before, project = project, await self._build(head, project, dialect, has_pulled=has_pulled)
-        applied = None if before or head.endswith(tuple(KUSTOMIZATIONS)) else self._applied(head)
-        if applied and applied.hash not in ("", project.seen.hash):
-            project = await self._as_applied(head, project, applied.hash)
+            is_saved = project.is_saved or not same
+        before, project = project, await self._build(head, project, has_pulled=has_pulled)
+        project.is_saved = is_saved
         self._built[head] = project
+        if self._is_held(head, project):
+            project.seen, project.manifests = self._held(head, project.seen), ()
         if project.awaited:
             self._nursery.start_soon(self._pull, head, project)
         if before is None or (before.seen, before.uses) != (project.seen, project.uses):
@@ -163,15 +170,30 @@ class Projects:
         project.has_pulled = True
         self._watcher.look_at(head)
 
-    async def _as_applied(self, head: str, project: _Project, digest: str) -> _Project:
-        """Prefer a dialect that gives what is applied, since an upgrade must change no project."""
-        for dialect in process.DIALECTS:
-            if dialect != project.dialect:
-                other = await self._build(head, None, dialect)
-                if other.seen.hash == digest:
-                    other.inputs = project.inputs | other.inputs
-                    return other
-        return project
+    def _is_held(self, head: str, project: _Project) -> bool:
+        """Whether another release applied these very files, and they now give something else."""
+        applied = self._applied(head)
+        if project.is_saved or applied is None or not self.is_compose(head):
+            return False
+        if applied.origin.release == __version__ or applied.hash in ("", UNSURE):
+            return False
+        if applied.hash == project.seen.hash:
+            return False
+        store, author = self._cluster.store, author_of(head, self._config.node_name)
+        return not any(upgrade_hold.is_edited(store, files, author) for files in project.records)
+
+    def _held(self, head: str, now: ManifestFile) -> ManifestFile:
+        """Return the state of a held project, given what its files would give now."""
+        kept = f"{shown(head)}: it keeps its objects as they are, because"
+        if now.error and now.reason != MANIFEST_PENDING:
+            message = f"{kept} {upgrade_hold.REFUSED}; correct it: {now.error}"
+        else:
+            file = shlex.quote(shown(str(self._config.manifests_dir.absolute() / head)))
+            message = (
+                f"{kept} {upgrade_hold.DIFFERS}; to apply it, which may restart its services, "
+                f"run `sudo touch {file}`"
+            )
+        return ManifestFile("", now.keys, error=message, reason=MANIFEST_HELD)
 
     def _follow(self, head: str, inputs: Collection[str]) -> None:
         """Watches a project's files. Those beside it are looked at again after the new listing."""
@@ -185,14 +207,7 @@ class Projects:
         ages = (abs(time.time() - one[0] / 1e9) for one in (*now.values(), *gone) if one)
         return now == project.inputs, all(age >= watching.SETTLE_S for age in ages)
 
-    async def _build(
-        self,
-        head: str,
-        before: _Project | None,
-        dialect: process.Dialect,
-        *,
-        has_pulled: bool = False,
-    ) -> _Project:
+    async def _build(self, head: str, before: _Project | None, *, has_pulled: bool) -> _Project:
         file = self._config.manifests_dir.absolute() / head
         own, root, path, name = await trio.to_thread.run_sync(_locate, file)
         built = await process.build(
@@ -202,7 +217,6 @@ class Projects:
             node=self._config.node_name,
             bytes_max=self._config.body_bytes_max,
             recursive=False,
-            dialect=dialect,
             cluster=None if file.name in KUSTOMIZATIONS else self._cluster,
             pulls=False,
         )
@@ -242,7 +256,6 @@ class Projects:
                 built.manifests,
                 inputs,
                 uses,
-                dialect,
                 "; ".join(unfollowed),
                 built.records,
                 awaited,

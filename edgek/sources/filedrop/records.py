@@ -2,7 +2,7 @@
 
 A record is written in the same transaction as its objects, so the two agree after a crash or a
 restore from backup. Deleting a record deletes no object: the file is applied again at the next
-start. Earlier releases ignore `origin`, and do not write it.
+start. Earlier releases ignore `origin` and `release`, and do not write them.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ def document(node: str, applied: Applied) -> dict[str, Any]:
     ]
     key = key_of(node, applied.file)
     origin = " ".join(map(str, (applied.origin.installation, *applied.origin.births)))
+    release = {"release": applied.origin.release} if applied.origin.release else {}
     return {
         "apiVersion": "v1",
         "kind": "ConfigMap",
@@ -44,6 +45,7 @@ def document(node: str, applied: Applied) -> dict[str, Any]:
             "directory": applied.directory,
             "objects": "\n".join(lines),
             "origin": origin,
+            **release,
         },
     }
 
@@ -63,7 +65,7 @@ def parse(doc: Document) -> tuple[str, Applied] | None:
             if mark:
                 held.add(key)
         installation, *births = data.get("origin", "").split(" ")
-        origin = Origin(installation, tuple(map(int, births)))
+        origin = Origin(installation, tuple(map(int, births)), release=data.get("release", ""))
         return data["node"], Applied(
             data["file"], data["hash"], data["directory"], objects, frozenset(held), origin
         )

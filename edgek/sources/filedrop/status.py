@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from edgek.api.kinds.node import MANIFEST_PENDING
+from edgek.api.kinds.node import MANIFEST_HELD, MANIFEST_PENDING
 from edgek.api.meta import ObjectKey
 from edgek.host.facts.health import PartHealth
 from edgek.sources.filedrop.core import Applied, Complain, Elsewhere, ManifestFile
@@ -63,7 +63,7 @@ def status(
 
 def health(complaints: Iterable[Complain]) -> PartHealth:
     """Sum up the files that are not applied, for the Node's condition. Refusals come first."""
-    files = [c for c in complaints if c.file and c.reason != "ManifestKept"]
+    files = [c for c in complaints if c.file and c.reason not in ("ManifestKept", MANIFEST_HELD)]
     if not files:
         return PartHealth(ok=True)
     first = min(files, key=lambda c: (c.reason == MANIFEST_PENDING, c.file))

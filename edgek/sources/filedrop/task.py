@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING
 import trio
 from attrs import evolve
 
+from edgek import __version__
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Namespace, Node, Service
-from edgek.api.kinds.node import MANIFEST_MOVED, MANIFEST_PENDING, MANIFESTS_APPLIED
+from edgek.api.kinds.node import MANIFEST_HELD, MANIFEST_MOVED, MANIFEST_PENDING, MANIFESTS_APPLIED
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.registry import KINDS
@@ -246,8 +247,7 @@ class FileDrop:
             self._projects = Projects(
                 self._config,
                 self._watching,
-                self._as_applied,
-                self._committer.has_level_4,
+                lambda head: self._index.get(head),
                 Cluster(self._store, self._images),
                 self._nursery,
             )
@@ -260,7 +260,8 @@ class FileDrop:
         """Turn a change or removal of a linked file into an error, if a pod may have made it."""
         applied = self._index.get(name)
         before = applied.hash if applied and applied.hash else None
-        if found.changing or before == (found.seen.hash if found.seen else None):
+        is_held = found.seen is not None and found.seen.reason == MANIFEST_HELD
+        if found.changing or is_held or before == (found.seen.hash if found.seen else None):
             return found
         writer = await self._writer_behind_link(name)
         if not writer:
@@ -364,7 +365,8 @@ class FileDrop:
     def _origin(self, name: str) -> core.Origin:
         folders = sorted({"", os.path.dirname(name)})
         births = tuple(self._watching.listing.births.get(folder, 0) for folder in folders)
-        return core.Origin(self._store.node_id, births)
+        is_compose = self._projects is not None and self._projects.is_compose(name)
+        return core.Origin(self._store.node_id, births, release=__version__ if is_compose else "")
 
     def _plan(self, identity: str, moved: dict[str, str]) -> list[core.Action]:
         before = self._elsewhere

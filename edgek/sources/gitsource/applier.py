@@ -18,10 +18,13 @@ from collections.abc import Callable, Collection, Mapping
 from functools import cached_property
 from hashlib import blake2b
 
+from edgek import __version__
 from edgek.api.codec import unstructure_part
+from edgek.api.document import Document
 from edgek.api.kinds.gitsource import CREATOR, GitSource
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store import preview
@@ -40,10 +43,11 @@ from edgek.sources.filedrop.reading import shown
 from edgek.sources.gitsource import marks
 from edgek.sources.process import file_of
 from edgek.status.settledness import fields
-from edgek.util.classes import evolve, frozen
+from edgek.util.classes import evolve, field, frozen
 from edgek.util.timeslice import TimeSlice
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
+DELETED = "was deleted"
 _FIXED = "differs in a field that cannot be changed"
 Changes = dict[str, list[str]]  # a phrase for each object, by the reason of their Event
 
@@ -57,6 +61,10 @@ class Commit:
     path: str  # as in the spec
     units: Mapping[str, list[str]]  # as in `Built`
     own_files: tuple[ProjectRecord, ...] = ()  # of its Compose projects
+    held: Mapping[str, str] = field(factory=dict)  # as `held_projects.find` returns them
+
+    def is_held(self, doc: Document) -> bool:
+        return project_of(doc) in self.held
 
     @cached_property
     def expiring(self) -> dict[ObjectKey, str]:
@@ -69,6 +77,11 @@ class Commit:
         return {key: f"{key}\t{digests[file].hexdigest()}" for key, file in jobs.items()}
 
 
+def project_of(doc: Document) -> str:
+    """Return the Compose project that an object belongs to, or ""."""
+    return str((doc["metadata"].get("labels") or {}).get(COMPOSE_PROJECT, ""))
+
+
 def _expires(manifest: Manifest) -> bool:
     return "ttlSecondsAfterFinished" in manifest.doc.get("spec", {})
 
@@ -79,12 +92,13 @@ class Applier:
     def __init__(self, config: Config, store: Store, cache: Cache, source: GitSource) -> None:
         self._config, self._store, self._cache, self._source = config, store, cache, source
         self._committer = Committer(config, store, cache)
-        self.has_level_4 = self._committer.has_level_4
         self.elsewhere: dict[ObjectKey, str] = {}  # the file or GitSource that lists it too
         self.applied, self.commit = core.Applied(str(source.key), "", source.metadata.uid or ""), ""
         self._records: dict[ObjectKey, core.Applied] = {}
         self._projects = ""  # JSON: the path, and the parts of each kustomization
         self._expiring: set[str] = set()  # the lines of `Commit.expiring` that have been applied
+        self.held_projects: dict[str, str] = {}  # as in `Commit.held`
+        self.is_of_another_release = False  # It may read a Compose project differently.
         for doc in store.list("ConfigMap", RECORDS_NAMESPACE).docs:
             node, one = records.parse(doc) or ("", None)
             if one is not None and one.directory == self.applied.directory:
@@ -92,6 +106,8 @@ class Applier:
                 self._records[key], self.applied, self.commit = one, one, doc["data"]["commit"]
                 self._projects = doc["data"].get("kustomizations", "")
                 self._expiring.update(doc["data"].get("expiring", "").splitlines())
+                self.held_projects |= json.loads(doc["data"].get("heldProjects", "{}"))
+                self.is_of_another_release |= one.origin.release != __version__
             elif one is not None and not (node and store.is_deleted(ObjectKey("Member", "", node))):
                 self.elsewhere |= dict.fromkeys(one.listed, one.file)
         # A crash may have left out a uid, and an object that two nodes created may have a new one.
@@ -122,22 +138,25 @@ class Applier:
 
         Raises as `Committer.apply` does. Nothing has changed then."""
         before, wanted = self.applied, commit.manifests
+        arriving = [m for m in wanted.values() if not commit.is_held(m.doc)]
         (action,) = core.plan(
             {before.file: core.ManifestFile(commit.digest, tuple(wanted))},
             {before.file: before},
             before.directory,
             again={before.file},
-            is_kept=self._awaited(wanted, wanted.values() if only is None else ()),
+            is_kept=self._awaited(wanted, commit.held, arriving if only is None else ()),
         )
         assert isinstance(action, core.Apply)  # A source has fewer objects than the plan's limit.
         # The record of an earlier release omits kustomizations or Jobs, so it is written again.
         is_noted = self._projects or not any(commit.units.values())
         is_noted = is_noted and self._expiring.issuperset(commit.expiring.values())
+        is_noted = is_noted and not (self.is_of_another_release and commit.own_files)
+        is_noted = is_noted and self.held_projects == commit.held
         if only is not None and not only and not action.deletes and is_noted:
             return {}
         if only is None:
-            self._committer.refuse_second_writer(before.file, wanted.values(), action.deletes)
-        manifests = tuple(m for key, m in wanted.items() if only is None or key in only)
+            self._committer.refuse_second_writer(before.file, arriving, action.deletes)
+        manifests = tuple(m for m in arriving if only is None or m.key in only)
         manifests = tuple(m for m in manifests if not self._is_left_alone(m))
         due = await self._hooks_due(commit, bool(action.deletes))
         done = {k for k, line in commit.expiring.items() if line in self._expiring and k not in due}
@@ -152,12 +171,14 @@ class Applier:
         admitted = [w if objects[w.key] == ADOPTED else self._marked(w) for w in admitted]
         objects |= action.held
         held = frozenset(key for key, _ in action.held)
-        after = core.Applied(before.file, commit.digest, before.directory, objects, held)
+        origin = core.Origin(release=__version__)
+        after = core.Applied(before.file, commit.digest, before.directory, objects, held, origin)
         key = records.key_of(me, f"{before.directory} {commit.digest} {sorted(self._records)}")
         writes = [*self._committer.deletes(action.deletes, replaced), *admitted]
         writes += [*map(Delete, self._records), self._record(key, after, commit)]
         if only is None:  # A repair records nothing, since it may follow a mere upgrade.
             own_files = [evolve(record, folder="") for record in commit.own_files]
+            own_files = [record for record in own_files if record.project not in commit.held]
             writes += self._committer.project_records(before.file, own_files)
             writes += self._committer.histories(writes) if own_files else []
         await gate.commit(self._store, self._cache, writes)
@@ -182,7 +203,7 @@ class Applier:
         find, turn = self._cache.snapshot.find, TimeSlice()
         due = [key for key, m in commit.manifests.items() if marks.is_due_again(m.obj, find(key))]
         for manifest in commit.manifests.values() if due else ():
-            if deletes or await self.drift(manifest):
+            if deletes or (not commit.is_held(manifest.doc) and await self.drift(manifest)):
                 return due
             await turn.rest()
         return ()
@@ -196,17 +217,29 @@ class Applier:
         return old["metadata"]["uid"] if is_needed else ""
 
     def _awaited(
-        self, listed: Collection[ObjectKey], arriving: Collection[Manifest] = ()
+        self,
+        listed: Collection[ObjectKey],
+        held_projects: Collection[str],
+        arriving: Collection[Manifest] = (),
     ) -> Callable[[ObjectKey], str]:
         """As `Committer.awaited`, with the reasons that only a GitSource has."""
         if not self._source.spec.prune:
             return lambda _: "spec.prune is true"
         rule, others = self._committer.awaited(listed, arriving), self.elsewhere
-        return lambda key: f"it has also left {others[key]}" if key in others else rule(key)
+
+        def until(key: ObjectKey) -> str:
+            doc = self._store.get(key)
+            if doc is not None and project_of(doc) in held_projects:
+                return "its project is applied again"
+            return f"it has also left {others[key]}" if key in others else rule(key)
+
+        return until
 
     def kept(self) -> list[str]:
         there = sorted(self.applied.held & self.applied.objects.keys())
-        reasons = zip(there, map(self._awaited(self.listed), there), strict=True)
+        reasons = zip(
+            there, map(self._awaited(self.listed, self.held_projects), there), strict=True
+        )
         return [f"{key} is kept until {reason}" for key, reason in reasons if reason]
 
     async def drift(self, manifest: Manifest) -> str:
@@ -215,7 +248,7 @@ class Applier:
             return ""
         old = self._store.get(manifest.key)
         if old is None or old["metadata"].get("deletionTimestamp"):
-            return "" if _expires(manifest) else "was deleted"
+            return "" if _expires(manifest) else DELETED
         try:
             batch = Batch(self._store, self._config, self._cache, from_file=True)
             doc = await batch.admit(manifest.doc, old, apply=True, validated=manifest.obj)
@@ -236,6 +269,8 @@ class Applier:
         projects = json.dumps([commit.path, {unit: p for unit, p in commit.units.items() if p}])
         doc["data"] |= {"commit": commit.id, "files": lines, "kustomizations": projects}
         doc["data"]["expiring"] = "\n".join(commit.expiring.values())
+        if commit.held:
+            doc["data"]["heldProjects"] = json.dumps(commit.held)
         return Apply(key, doc)
 
     def _marked(self, write: Write) -> Write:

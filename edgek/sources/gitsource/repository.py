@@ -35,7 +35,6 @@ class Repositories:
         source: GitSource,
         secret: Mapping[str, bytes],
         variables: Mapping[str, bytes],
-        dialect: process.Dialect = process.NEWEST,
     ) -> tuple[str, process.Built]:
         spec = source.spec
         checkouts = self._config.state_dir / ".checkout"
@@ -55,7 +54,6 @@ class Repositories:
                 namespace=spec.namespace or "default",
                 bytes_max=self._config.body_bytes_max,
                 variables={name: v.decode(errors="replace") for name, v in variables.items()},
-                dialect=dialect,
                 cluster=self._cluster,
             )
         except OSError as error:

@@ -35,15 +35,16 @@ from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Invalid
 from edgek.projects.compose.host import SOURCE
+from edgek.sources import upgrade_hold
 from edgek.sources.filedrop.core import may_release
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
-from edgek.sources.gitsource import marks
+from edgek.sources.gitsource import held_projects, marks
 from edgek.sources.gitsource.applier import Applier, Changes, Commit
 from edgek.sources.gitsource.errors import Refused, Unreachable
 from edgek.sources.gitsource.hiding import hidden
 from edgek.sources.gitsource.repository import Repositories
-from edgek.sources.process import DIALECTS, Dialect
 from edgek.util.backoff import next_backoff_s
+from edgek.util.classes import evolve
 from edgek.util.timeslice import TimeSlice
 
 log = logging.getLogger(__name__)
@@ -52,8 +53,14 @@ PAUSE_S = 0.25  # between steps, so that a burst of changes is compared once
 RETRY_S = 1.0  # for what no event announces; it doubles up to the interval after a failure
 LISTED_MAX = 20  # entries of each list in the status
 SURVEY_LEVEL = 5  # Members of this feature level read a Compose project with the claims it has.
+# What the releases have put at the end of a commit's digest. The first one is written today.
+_DIGEST_ENDINGS = (b"4sc", b"4s", b"4", b"sc", b"s", b"")
 
 Data = Mapping[str, bytes]
+
+
+class _NowRefused(EdgekError):
+    """Another release has applied this very commit, and this one refuses it."""
 
 
 class Sources:
@@ -211,6 +218,11 @@ class _Follower:
                 self._note(kind.READY, "False", error.reason, str(error))
             self._note(kind.REACHABLE, "False", error.reason, str(error))
             return False
+        except _NowRefused as error:
+            kept = f"commit {head[:12]} keeps its objects as they are"
+            message = f"{kept}, because {upgrade_hold.REFUSED}: {self._hidden(str(error))}"
+            self._note(kind.READY, "True", kind.HELD, message)
+            passing = False
         except EdgekError as error:
             reason = kind.PENDING if error.retryable else error.reason
             self._note(kind.READY, "False", reason, about + self._hidden(_text(error)))
@@ -222,48 +234,64 @@ class _Follower:
         else:
             if commit is not self._good:
                 self._good, self._changed, self._drift = commit, set(commit.manifests), {}
-            self._note(kind.READY, "True", "Applied", f"commit {commit.id[:12]} is applied")
+            self._note(
+                kind.READY, "True", kind.HELD if commit.held else "Applied", _applied(commit)
+            )
             passing = False
         self._note(kind.REACHABLE, "True", "Reachable", "")
         return passing
 
     async def _commit(self, source: GitSource, head: str, secret: Data) -> Commit:
         """Fetches only if something has changed. A lasting error is remembered likewise."""
-        spec = source.spec
         if self._read is None or self._read[0] != (head, self._inputs):
-            variables = self._data(spec.variables_ref)
-            version = spec.variables_ref and self._version(spec.secrets()[-1])
-            request = source.metadata.annotations.get(kind.SYNC)
-
-            def digest(id_: str, dialect: Dialect) -> str:
-                parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
-                parts += b"4" if dialect.as_docker else b""
-                parts += b"s" if dialect.selects else b""
-                parts += b"c" if dialect.surveys else b""
-                return blake2b(parts, digest_size=16).hexdigest()
-
-            # The applied commit is read as it was then, so that an upgrade changes no project.
-            applier, ways = self._applier(source), {digest(head, way): way for way in DIALECTS}
-            dialect = ways.get(applier.applied.hash, Dialect(applier.has_level_4()))
+            variables = self._data(source.spec.variables_ref)
             try:
-                id_, built = await self._agent.git.read(source, secret, variables, dialect)
-                if not built.manifests:
-                    raise Invalid(f"{spec.path or 'it'} has no objects, so nothing is deleted")
+                commit = await self._checkout(source, head, secret, variables)
             except EdgekError as error:
                 if error.retryable:
                     raise
                 self._read = (head, self._inputs), error
             else:
-                objects = {m.key: m for m in built.manifests}
-                warnings = _listed([self._hidden(str(warning)) for warning in built.warnings])
-                path = spec.path or ""
-                commit = Commit(
-                    id_, digest(id_, dialect), objects, warnings, path, built.units, built.records
-                )
-                self._read = (id_, self._inputs), commit
+                self._read = (commit.id, self._inputs), commit
         if isinstance(found := self._read[1], EdgekError):
             raise found.with_traceback(None)
         return found
+
+    async def _checkout(
+        self, source: GitSource, head: str, secret: Data, variables: Data
+    ) -> Commit:
+        """Read the newest commit, and find the projects that it must leave as they are."""
+        spec = source.spec
+        version = spec.variables_ref and self._version(spec.secrets()[-1])
+        request = source.metadata.annotations.get(kind.SYNC)
+
+        def digest(id_: str, applied: str) -> str:
+            parts = repr((id_, spec.path, spec.namespace, version, request)).encode()
+            known = [blake2b(parts + end, digest_size=16).hexdigest() for end in _DIGEST_ENDINGS]
+            return applied if applied in known else known[0]
+
+        try:
+            id_, built = await self._agent.git.read(source, secret, variables)
+        except Invalid as error:
+            applier = self._applier(source)
+            is_applied = digest(head, applier.applied.hash) == applier.applied.hash
+            if is_applied and applier.is_of_another_release:
+                raise _NowRefused(_text(error)) from error
+            raise
+        if not built.manifests:
+            raise Invalid(f"{spec.path or 'it'} has no objects, so nothing is deleted")
+        applier = self._applier(source)
+        commit = Commit(
+            id_,
+            digest(id_, applier.applied.hash),
+            {manifest.key: manifest for manifest in built.manifests},
+            _listed([self._hidden(str(warning)) for warning in built.warnings]),
+            spec.path or "",
+            built.units,
+            built.records,
+        )
+        held = await held_projects.find(self._agent.store, source, applier, commit)
+        return evolve(commit, held=held)
 
     async def _maintain(self, source: GitSource) -> None:
         """Finds and repairs drift, and deletes what no longer needs to be kept."""
@@ -275,7 +303,8 @@ class _Follower:
         changed, self._changed = self._changed | self._drift.keys(), set()
         for key in sorted(changed):
             self._drift.pop(key, None)
-            if how := await applier.drift(good.manifests[key]):
+            manifest = good.manifests[key]
+            if not good.is_held(manifest.doc) and (how := await applier.drift(manifest)):
                 other = applier.elsewhere.get(key)
                 self._drift[key] = f"{how}, and is also in {other}" if other else how
             await turn.rest()
@@ -339,6 +368,17 @@ class _Follower:
         if secret is None:
             raise Refused(f"there is no Secret {ref.name} in {kind.SECRETS_NAMESPACE}")
         return {name: base64.b64decode(value) for name, value in secret.data.items()}
+
+
+def _applied(commit: Commit) -> str:
+    message = f"commit {commit.id[:12]} is applied"
+    if not commit.held:
+        return message
+    if len(commit.held) == 1:
+        kept = f"the project {min(commit.held)} keeps its objects as they are"
+    else:
+        kept = f"each of the projects {', '.join(commit.held)} keeps its objects as they are"
+    return f"{message}, but {kept}, because {upgrade_hold.DIFFERS}"
 
 
 def _edits(obj: Object) -> object:

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.advice import command
-from edgek.api.kinds.gitsource import PENDING, REACHABLE, READY, SYNC, GitSource
+from edgek.api.kinds.gitsource import HELD, PENDING, REACHABLE, READY, SYNC, GitSource
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.api.steps import Step, edgek
@@ -46,6 +46,10 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
             steps = [Step("check the server, the spec and the Secret, then run:", wait)]
         return Settled(UNSETTLED, ready.message or "", since_s, remedy=steps)
     warnings, left_s = [], 0.0
+    if ready.reason == HELD:
+        steps = [Step("push a commit that changes it"), Step("apply it as it is with:", sync)]
+        remedy = f"push a commit that changes it, or apply it as it is with: {sync}"
+        warnings.append(Caution(ready.message or "", remedy, steps=steps))
     if status.drift:
         more = "; and more" if status.drift[3:] else ""
         text = f"the cluster has drifted from git: {'; '.join(status.drift[:3])}{more}"

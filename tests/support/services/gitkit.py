@@ -47,8 +47,7 @@ class FakeGit:
     async def head(self, spec, secret):
         return (await self._tip(spec))[0]
 
-    async def read(self, source, secret, variables, dialect):
-        self.as_docker, self.selects, self.surveys = dialect
+    async def read(self, source, secret, variables):
         commit, text = await self._tip(source.spec)
         self.fetches, self.secrets = self.fetches + 1, (secret, variables)
         manifests = []

@@ -95,7 +95,6 @@ def choose(
     project: Project,
     containers: Sequence[Container],
     every: Sequence[Container],
-    namespace: str,
     console: Console,
 ) -> dict[str, Image]:
     """Return each service's image, with the name that it gets in edgek. Raises Failure.
@@ -103,7 +102,6 @@ def choose(
     One's own image keeps its name, so that the next build can replace it. A pulled one is named
     after its digest, because an imported name hides the registry's tag from every project.
     `every` are all of Docker's containers."""
-    has_records = cluster.host(namespace).as_docker
     described = describe(containers)
     known = cluster.images()
     chosen = {}
@@ -115,7 +113,7 @@ def choose(
         if not runs(OWN, built_for):
             hint = f"edgek emulates no processor, so add `--without {container.service}`"
             raise Failure(f"the image {written} is for {built_for}, and this host is {OWN}", hint)
-        may_pin = has_records and service.get("pull_policy") != "never"
+        may_pin = service.get("pull_policy") != "never"
         may_be_pulled = may_pin and container.service not in project.built
         name = None
         if "@" in written:

@@ -63,7 +63,7 @@ def make(
         replacement.add_to(plan, every, records, group, without)
     with plan.checking():
         kept = plan.source.containers
-        plan.images = images.choose(plan.source.project, kept, every, record.namespace, console)
+        plan.images = images.choose(plan.source.project, kept, every, console)
         plan.host_notes += registries.notes(plan.images.values())
         docs = grants.find(plan)
         underscored = (c.service for c in kept if c.name == f"{c.project}_{c.service}_1")

@@ -20,7 +20,7 @@ from edgek.projects.compose.reading import builds, paths, volumes_from
 from edgek.projects.compose.reading.inputs import Inputs
 from edgek.projects.compose.reading.merging import SECTIONS, Merger, Scope
 from edgek.projects.compose.reading.parsing import drop_reset, drop_unused
-from edgek.projects.compose.reading.selection import Request, Selection, select, select_as_before
+from edgek.projects.compose.reading.selection import Request, Selection, select
 from edgek.projects.compose.reading.values import Report, Value
 from edgek.projects.compose.reading.variables import read_env, substitute
 from edgek.util.classes import evolve, frozen
@@ -63,7 +63,6 @@ def load(
     no_deps: bool = False,
     folder: str = "",
     project_directory: str = "",
-    selects: bool = True,
     purpose: Purpose = Purpose.RUN,
     needs_values: bool = True,
     only_mounts: bool = False,
@@ -71,12 +70,11 @@ def load(
 ) -> Project:
     """Load a project. `variables` win over `env_files`, which replace `.env`. Raises Invalid.
 
-    If a `folder` was named, COMPOSE_FILE replaces `files`. Without `selects`, no variable chooses
-    files. `needs_values` and `on_definition` are as in `Inputs`, and `only_mounts` in `Report`."""
+    If a `folder` was named, COMPOSE_FILE replaces `files`. `needs_values` and `on_definition` are
+    as in `Inputs`, and `only_mounts` in `Report`."""
     given = _Variables(variables)
     inputs = Inputs(tree, Report(only_mounts=only_mounts), on_definition, needs_values)
-    choose = select if selects else select_as_before
-    chosen = choose(Request(files, env_files, folder, project_directory), inputs, given)
+    chosen = select(Request(files, env_files, folder, project_directory), inputs, given)
     loader, root, name = _merged(chosen, inputs, name, default_name, project_directory, purpose)
     report = loader.report
     defined = root.entries("services")

@@ -8,7 +8,6 @@ from __future__ import annotations
 import posixpath
 from collections import ChainMap
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import NamedTuple
 
 from edgek.api.machinery.places import FileSpot
@@ -27,8 +26,6 @@ _DISABLE = "COMPOSE_DISABLE_ENV_FILE"
 ORPHANS = "COMPOSE_REMOVE_ORPHANS"
 _TRUE = ("1", "t", "T", "true", "True", "TRUE")
 _FALSE = ("0", "f", "F", "false", "False", "FALSE")
-NOT_YET = "is not followed yet, so the project differs from what Docker would run"
-HOW_TO_FOLLOW = "save the Compose file again, or for git run `edgek sync`; services may restart"
 
 
 class Request(NamedTuple):
@@ -51,24 +48,6 @@ def select(request: Request, inputs: Inputs, variables: dict[str, str]) -> Selec
     selector = _Selector(request, inputs, _known(variables))
     selector.read_env_files()
     return selector.choose()
-
-
-def select_as_before(request: Request, inputs: Inputs, variables: dict[str, str]) -> Selection:
-    """Choose as versions up to 2026.12.3 did, and warn if `select` would choose otherwise."""
-    known = _known(variables)
-    selector = _Selector(request, inputs, known)
-    for file in request.env_files or [selector.path(".env")]:
-        selector.read(file, required=bool(request.env_files))
-    report = Report()
-    with suppress(Invalid):
-        today = select(request, Inputs(inputs.tree, report), variables)
-        if list(today.files) == list(request.files) and today.known == known:
-            inputs.report.warnings += report.warnings
-            return Selection(request.files, known)
-    for name in (FILE, _ENV_FILES, _DISABLE):
-        if name in known:
-            inputs.report.warn(selector.place(name), NOT_YET, HOW_TO_FOLLOW)
-    return Selection(request.files, known)
 
 
 def files_for(request: Request, tree: Tree, variables: Mapping[str, str]) -> list[str]:

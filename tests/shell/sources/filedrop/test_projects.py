@@ -10,7 +10,6 @@ from edgek.api.meta import ObjectKey
 from edgek.api.stored import project_record
 from edgek.cluster.store.api import Create, Delete
 from edgek.sources.filedrop import upgrade
-from edgek.sources.filedrop.commits import Committer
 from tests.shell.sources.filedrop.busy_folder import DEADLINE_S, busy, says, world  # noqa: F401
 from tests.shell.sources.filedrop.watched_folder import directory, key, manifest, quick  # noqa: F401
 from tests.support.clients import needs, on_path  # noqa: F401
@@ -177,45 +176,6 @@ async def test_a_compose_project_follows_its_files_and_is_named_after_its_link(w
         await world.state_is("blog/compose.yaml", "Applied")
         await world.rest()
         assert world.store.list("ConfigMap").revision == revision
-
-
-async def test_an_upgrade_changes_a_project_only_when_it_is_saved(world, monkeypatch):
-    def marks():
-        (doc,) = world.store.list("Deployment").docs
-        return doc["spec"]["template"]["metadata"].get("annotations", {})
-
-    world.write("blog.yaml", "services: {web: {image: nginx}}")
-    with monkeypatch.context() as older:
-        older.setattr(Committer, "has_level_4", lambda _: False)
-        async with world.agent(DEADLINE_S):
-            await world.state_is("blog.yaml", "Applied")
-    async with world.agent(DEADLINE_S):
-        await world.drop.level()
-        assert not marks()
-        (world.directory / "blog.yaml").touch()
-        await world.until(lambda: "edgek.dev/restart" in marks())
-
-
-async def test_an_upgrade_tells_of_compose_file_and_follows_it_at_the_next_change(world, tmp_path):
-    def image():
-        (doc,) = world.store.list("Deployment").docs
-        return doc["spec"]["template"]["spec"]["containers"][0]["image"]
-
-    project = tmp_path / "blog"
-    write(project, {"compose.yaml": "services: {web: {image: plain}}"})
-    (world.directory / "blog").symlink_to(project)
-    async with world.agent(DEADLINE_S):  # An earlier version leaves the same record.
-        await world.state_is("blog/compose.yaml", "Applied")
-    write(project, {".env": "COMPOSE_FILE=compose.yaml:prod.yaml"})
-    write(project, {"prod.yaml": "services: {web: {image: prod}}"})
-    async with world.agent(DEADLINE_S):
-        await world.drop.level()
-        assert "COMPOSE_FILE: is not followed yet" in str(world.drop.status())
-        assert image() == "plain"
-        (project / "compose.yaml").touch()
-        await world.until(lambda: image() == "prod" and len(world.drop.status()) == 1)
-        write(project, {"prod.yaml": "services: {web: {image: newer}}"})
-        await world.until(lambda: image() == "newer")
 
 
 async def test_linked_files_that_a_pod_can_write_stay_as_they_were_applied(world, tmp_path):

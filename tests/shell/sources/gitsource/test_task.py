@@ -17,7 +17,6 @@ from edgek.errors import Invalid, StoreUnavailable
 from edgek.sources.filedrop.commits import Committer
 from edgek.sources.gitsource.errors import Refused, Unreachable
 from edgek.sources.gitsource.hiding import hidden
-from edgek.sources.process import Dialect
 from edgek.status.behaviours.registry import explain
 from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 from tests.support.objects.gatewaykit import gateway_class
@@ -387,40 +386,12 @@ def test_the_usual_urls_are_accepted(url):
     assert load(json.dumps(gitsource(url=url)).encode())[0].obj.spec.url == url
 
 
-async def test_an_applied_commit_is_read_as_it_was_when_a_member_was_older(monkeypatch):
-    with monkeypatch.context() as older:
-        older.setattr(Committer, "has_level_4", lambda _: False)
-        async with following(maps("a")) as it:
-            assert not it.git.as_docker
-    before = it.store.revision()
-    async with it.agent():
-        assert await it.rests()
-        assert (it.git.as_docker, it.store.revision()) == (False, before)
-        await it.push(maps("b"))
-        assert it.git.as_docker
-
-
 async def test_the_wait_for_a_home_node_is_as_old_as_its_absence():
     async with following(maps("a")) as it:
         await trio.sleep(240)
         it.cache.present(NodeLiveness(away={"n": Away(trio.current_time() - 20)}))
         assert "waiting for its home node n" in it.verdict().reason
         assert it.verdict().since_s == pytest.approx(20)
-
-
-async def test_a_commit_from_before_compose_file_was_followed_is_read_as_it_was(monkeypatch):
-    with monkeypatch.context() as older:
-        older.setattr(
-            "edgek.sources.gitsource.task.Dialect", lambda _: Dialect(selects=False, surveys=False)
-        )
-        async with following(maps("a")) as it:
-            assert not it.git.selects
-    before = it.store.revision()
-    async with it.agent():
-        assert await it.rests()
-        assert (it.git.selects, it.store.revision()) == (False, before)
-        await it.push(maps("b"))
-        assert it.git.selects
 
 
 async def test_a_commit_records_a_projects_files_but_an_upgrade_does_not():

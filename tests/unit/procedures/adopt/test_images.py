@@ -13,7 +13,6 @@ from edgek.client.failure import Failure
 from edgek.procedures.adopt.common import cluster
 from edgek.procedures.adopt.project import images
 from edgek.procedures.docker import docker
-from edgek.projects.compose.host import Host
 from tests.unit.procedures.adopt.containers import container
 
 SOURCE = "containerd.io/distribution.source."
@@ -41,13 +40,12 @@ def store(monkeypatch):
         monkeypatch.setattr(docker, "inspect", lambda *_: [about | store.about])
         project = SimpleNamespace(doc={"services": {"app": {"image": name}}}, built=())
         own = [container(Image=name)]
-        return images.choose(project, own, own + store.others, "shop", Terminal())["app"]
+        return images.choose(project, own, own + store.others, Terminal())["app"]
 
     monkeypatch.setattr(docker, "uses_containerd", lambda: True)
     monkeypatch.setattr(docker, "run", lambda *_: "0\n4\n5\n")  # the sizes of `docker history`
     monkeypatch.setattr(images, "_saved", saved)
     monkeypatch.setattr(images, "_labelled_sources", lambda _: [])
-    monkeypatch.setattr(cluster, "host", lambda _: Host())
     monkeypatch.setattr(cluster, "images", lambda: store.known)
     store.choose = choose
     images._archives.clear()

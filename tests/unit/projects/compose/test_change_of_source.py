@@ -167,25 +167,22 @@ def test_a_read_only_file_keeps_its_claim_or_is_copied(tmp_path, granted):
 
 
 @pytest.mark.real_clock
-async def test_the_agent_reads_the_cluster_unless_a_project_is_as_a_release_applied_it(tmp_path):
+async def test_the_agent_reads_the_cluster_and_the_images(tmp_path):
     async def volumes(_image, *, pull):
         return ["/db"]
 
     async def images():
         return SimpleNamespace(volumes=volumes)
 
-    async def built_claims(dialect):
-        cluster = Cluster(project, images)
-        built = await process.build(
-            tmp_path, name="x", bytes_max=1 << 20, dialect=dialect, cluster=cluster
-        )
+    async def built_claims(cluster):
+        built = await process.build(tmp_path, name="x", bytes_max=1 << 20, cluster=cluster)
         assert not built.errors
         return [m.key.name for m in built.manifests if m.key.kind == pruning.CLAIM]
 
     project = Project(tmp_path, "./data:/data")
     project.deliver("apply")
-    assert await built_claims(process.NEWEST) == ["folder-data", "app-db"]
-    assert await built_claims(process.Dialect(surveys=False)) == ["bind-data"]
+    assert await built_claims(Cluster(project, images)) == ["folder-data", "app-db"]
+    assert await built_claims(None) == ["bind-data"]
 
 
 @pytest.mark.long

@@ -2,13 +2,8 @@
 
 import pytest
 
-from edgek.api import levels
 from edgek.api.codec import structure_lenient
-from edgek.projects.compose.draft import Site
-from edgek.projects.compose.host import Host
-from edgek.projects.compose.reading.loading import load
-from edgek.projects.compose.translate import translate
-from tests.support.objects.compose import Files, web
+from tests.support.objects.compose import web
 
 KEYS = "hostname: Mail, domainname: example.org, dns_opt: [rotate], tmpfs: ['/a:ro'], configs: [c]"
 CONFIG = "configs: {c: {file: ./run.sh}}"
@@ -21,19 +16,6 @@ def test_keys_that_need_level_4():
     assert result.container()["volumeMounts"][0]["readOnly"]
     assert result.mounts()["/c"][0]["configMap"]["items"][0]["mode"] == 0o755
     assert not result.warnings
-
-
-def test_beside_an_older_member_they_change_nothing():
-    def objects(keys, file, warnings):
-        text = f"services: {{web: {{image: a, {keys}}}}}\nconfigs: {{c: {{file: {file}}}}}"
-        tree = Files({"app/compose.yaml": text.encode(), f"app/{file}": b"true"})
-        site = Site(tree, host=Host(as_docker=False))
-        return [w.value for w in translate(load(["app/compose.yaml"], tree, {}), site, warnings)]
-
-    docs = objects(KEYS, "run.sh", warnings := [])
-    assert docs == objects("hostname: mail, tmpfs: [/a], configs: [c]", "text", [])
-    assert max(levels.needed(doc["kind"], doc) for doc in docs) < 4
-    assert [w.path for w in warnings] == ["services.web.domainname", "services.web.dns_opt"]
 
 
 def test_a_project_keeps_its_tags_and_updates_as_one():

@@ -68,7 +68,6 @@ def test_a_deadline_needs_no_policy_and_exposed_ports_reach_the_service(tmp_path
         ("{minAge: 1h}", "follow: tell", {}),
         ("{follow: tell, minage: 1h}", "minAge", {}),
         *((f"{{deadline: {bad}}}", "a duration", {}) for bad in ("0", "30", "[1m]", "", "999h")),
-        ("tell", "feature level 4", {"as_docker": False}),
     ],
 )
 def test_a_mistake_is_refused(tmp_path, value, words, options):

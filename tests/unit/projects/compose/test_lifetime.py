@@ -3,7 +3,6 @@
 import pytest
 
 from tests.support.objects.compose import web
-from tests.unit.projects.compose.loaded import read
 
 
 @pytest.mark.parametrize(
@@ -48,8 +47,3 @@ def test_an_awaited_service_is_retried_as_often_as_it_says():
 )
 def test_the_images_check_is_used_unless_it_is_switched_off(check, entry):
     assert web(f"healthcheck: {check}").notes().get("edgek.dev/healthcheck") == entry
-
-
-def test_beside_an_older_member_nothing_is_annotated(tmp_path):
-    docs = read(tmp_path, "services: {web: {image: a, restart: 'no'}}", as_docker=False)
-    assert "annotations" not in docs["Deployment/web"]["spec"]["template"]["metadata"]
