@@ -106,6 +106,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         hooks.HOOKS: 5,
         options.ONE_OFF: 5,
         options.VOLUME_FEATURES: 5,
+        options.EXISTING_PATHS: 8,
     },
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3) | {OWN_ADDRESS: 6},
 }

@@ -70,6 +70,14 @@ def trust_option(**how: Any) -> Callable[[F], F]:
     return click.option("--trust-files", is_flag=True, help=text, **how)
 
 
+switch_data_option = click.option(
+    "--switch-data",
+    multiple=True,
+    metavar="OLD=NEW",
+    help="Let Compose services leave the volume or folder OLD for NEW. May be repeated.",
+)
+
+
 all_option = click.option(
     "--all", "everything", is_flag=True, help="All objects of the kind in the namespace."
 )

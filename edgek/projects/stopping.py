@@ -33,14 +33,14 @@ class Step(NamedTuple):
 
 def in_stop_order(workloads: Sequence[Document]) -> list[Document]:
     """Return the workloads, each before those that it depends on."""
-    return list(_with_dependencies(reversed(workloads), lambda _: workloads, set()))[::-1]
+    return list(with_dependencies(reversed(workloads), lambda _: workloads, set()))[::-1]
 
 
 def depends_on_any(
     workload: Document, others: Iterable[Document], peers: Sequence[Document]
 ) -> bool:
     """Return whether the workload is one of the others, or depends on one through its peers."""
-    needed = _with_dependencies([workload], lambda _: peers, set())
+    needed = with_dependencies([workload], lambda _: peers, set())
     return not set(map(_uid, needed)).isdisjoint(map(_uid, others))
 
 
@@ -61,7 +61,7 @@ def plan_start(
     another way starts only if a person chose it `by_name`. Pods that have exited are replaced.
     """
     named = {_uid(workload) for workload in chosen if by_name}
-    for workload in _with_dependencies(chosen, peers_of, set()):
+    for workload in with_dependencies(chosen, peers_of, set()):
         replicas = replicas_before_stop(workload)
         if is_stopped(workload) and (replicas or _uid(workload) in named):
             yield Step(workload, scaling_patch(workload, replicas or 1, note=None))
@@ -105,7 +105,7 @@ def has_exited(pod: Document) -> bool:
     return all("terminated" in status.get("state", ()) for status in statuses)
 
 
-def _with_dependencies(
+def with_dependencies(
     workloads: Iterable[Document], peers_of: Lookup, seen: set[str]
 ) -> Iterator[Document]:
     """Yield each workload once, after its peers that have a container for which it waits."""
@@ -117,7 +117,7 @@ def _with_dependencies(
         awaited = re.findall(r":(.*?)=", annotations.get(DEPENDS_ON, ""))
         if awaited:
             needed = [peer for peer in peers_of(workload) if _has_container(peer, awaited)]
-            yield from _with_dependencies(needed, peers_of, seen)
+            yield from with_dependencies(needed, peers_of, seen)
         yield workload
 
 

@@ -20,7 +20,6 @@ from edgek.api.revisions import RESTORE_IMAGES
 from edgek.api.stored.update_record import update_of
 from edgek.controllers.storage import losses
 from edgek.projects.updates.records import undone
-from edgek.status.explain.renames import has_started_empty, replaced_in
 from edgek.status.explain.rewinds import is_by_hand
 
 READS: tuple[type[Object], ...] = (PersistentVolumeClaim, Deployment, Pod)
@@ -45,7 +44,7 @@ def steps(
     for obj in objects:
         if isinstance(obj, PersistentVolumeClaim):
             spans = sorted(set(map(losses.span, losses.of(obj))))
-            if spans or obj.key in reported or has_started_empty(obj) or replaced_in(obj, objects):
+            if spans or obj.key in reported:
                 yield Step(obj.key, _patch(obj, mark), spans, causes=reported.pop(obj.key, ()))
         elif isinstance(obj, Deployment):
             yield from _failed_image(obj)

@@ -38,9 +38,7 @@ FOLDER, FOLDER_NODE = "edgek.dev/folder", "edgek.dev/folder-node"
 FOLDER_CLASS = "edgek-folder"
 LINKED = "edgek.dev/linked"  # "true": the project reaches the folder through a symbolic link
 FORMER_FOLDERS = "edgek.dev/former-folders"  # the last that moves have left, as lines of NODE:PATH
-# Times at which `up` went on without the claim's files: after a person's yes, or without asking.
-LEFT_AT, STARTED_EMPTY_AT = "edgek.dev/left-at", "edgek.dev/started-empty-at"
-LEFT_MOUNT = "edgek.dev/left-mount"  # "TIME SERVICE:PATH": where `up` replaced it without asking
+LEFT_AT = "edgek.dev/left-at"  # when a person chose to go on without its files
 
 
 @frozen(kw_only=True)

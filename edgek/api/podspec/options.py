@@ -23,6 +23,7 @@ from edgek.api.podspec.spec import PodSpec
 
 DEPENDS_ON = "edgek.dev/depends-on"
 DOCKER_DEFAULTS = "edgek.dev/docker-defaults"
+EXISTING_PATHS = "edgek.dev/existing-paths"  # hostPath volumes whose paths are never created
 FILL_VOLUMES = "edgek.dev/fill-volumes"
 HEALTHCHECK = "edgek.dev/healthcheck"
 HOST_NAMES = "edgek.dev/host-names"
@@ -57,6 +58,7 @@ _LIMIT = (
 FORMS: Mapping[str, tuple[str, str, str]] = {
     DEPENDS_ON: (f"{_NAME}:{_NAME}=(started|healthy|completed)", "web:db=healthy", "container"),
     DOCKER_DEFAULTS: (_NAME, "web", "container"),
+    EXISTING_PATHS: (_NAME, "data", "volume"),
     FILL_VOLUMES: (_NAME, "data", "volume"),
     HEALTHCHECK: (f"{_NAME}={_CHECK}", "web=30:0:0:60:0", "container"),
     HOST_NAMES: (f"({DNS_NAME})", "host.docker.internal", ""),

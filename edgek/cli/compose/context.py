@@ -34,7 +34,6 @@ class Context:
         self.ansi: str = flags.get("ansi") or "auto"
         self.is_quiet = flags.get("progress") == "quiet"
         self.began = time.monotonic()
-        self.shown_grants: set[str] = set()  # their commands, so that none is printed twice
 
     @classmethod
     def of_applied(cls, client: Client, namespace: str) -> Context:

@@ -1,4 +1,4 @@
-"""Declares --trust-files, and the flags of Docker Compose that edgek ignores or refuses."""
+"""Declares --yes and --trust-files, and the flags of Docker Compose that are ignored or refused."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import click
 
 from edgek.cli.options import F, trust_option
 from edgek.client.failure import Failure
+
+yes = click.option("-y", "--yes", is_flag=True, help="Run sudo for missing grants, without asking.")
 
 
 def trust_files(command: F) -> F:

@@ -10,6 +10,7 @@ from edgek.cli import options, reading
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.client import kinds
+from edgek.client.failure import Failure
 from edgek.procedures.manifests.reader import Reader
 
 
@@ -29,6 +30,7 @@ edgek apply -f app.py --set replicas=3 --values site.yaml --prune
 @reading.values_options
 @reading.compose_options
 @reading.prune_option
+@options.switch_data_option
 @options.namespace_option
 @click.option("--dry-run", is_flag=True, help="Show what would change, but change nothing.")
 @options.output_option
@@ -45,7 +47,8 @@ def apply(
     """Create or update objects from manifests.
 
     All files are checked first. If there are errors, each is shown with its file and line, and
-    nothing is applied. Otherwise all objects are stored in one step.
+    nothing is applied. Otherwise all objects are stored in one step, except those of a Compose
+    project with an open question about its data.
     """
     from edgek.client.http import Client
     from edgek.procedures.manifests import apply_request
@@ -76,6 +79,8 @@ def apply(
 
         sys.stderr.writelines(f"{line}\n" for line in renames.after(client, outcomes))
     sys.stderr.writelines(f"{line}\n" for line in lack_lines(response["lacks"]))
+    if refusals := response["refusals"]:
+        raise Failure("\n".join(f"project {name}: {why}" for name, why in refusals.items()))
     if wait and not dry_run:
         from edgek.client.settling import wait_settled
 

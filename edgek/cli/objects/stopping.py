@@ -90,7 +90,9 @@ def start(**opts: Any) -> None:
     def peers_of(workload: Document) -> list[Doc]:
         return _of_project(client, _target(workload).namespace)
 
-    for step in start_workloads(client, _asked(client, **opts), peers_of, by_name=by_name):
+    workloads = _asked(client, **opts)
+    check_folders(client, workloads, peers_of)
+    for step in start_workloads(client, workloads, peers_of, by_name=by_name):
         target = _target(step.workload)
         if step.has_requests():
             output.write(f"{target} started\n")
@@ -108,6 +110,18 @@ def stop_workloads(
         namespace = workload["metadata"]["namespace"]
         fetch = partial(_pods_of, client, workload)
         ending.wait_for_pods(client, namespace, fetch, deadline, fail_fast=fail_fast)
+
+
+def check_folders(
+    client: Client, workloads: Sequence[Doc], peers_of: stopping.Lookup, *, dry_run: bool = False
+) -> None:
+    """Ask about the missing folders of Compose services and their dependencies. Raises Failure."""
+    if any(map(compose_project, workloads)):
+        from edgek.cli.console import Terminal
+        from edgek.procedures.up import mount_question
+
+        starting = list(stopping.with_dependencies(workloads, peers_of, set()))
+        mount_question.before_start(client, Terminal(), starting, dry_run=dry_run)
 
 
 def start_workloads(

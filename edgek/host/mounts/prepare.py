@@ -29,7 +29,7 @@ from pathlib import Path
 from edgek.api.container import Container, VolumeMount
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
-from edgek.api.podspec.options import DOCKER_DEFAULTS
+from edgek.api.podspec.options import DOCKER_DEFAULTS, EXISTING_PATHS, listed
 from edgek.api.volume import EmptyDirVolumeSource, HostPathVolumeSource, Volume
 from edgek.config import Config
 from edgek.errors import ConfigError
@@ -119,7 +119,8 @@ def prepare(
                 _write_whole(path, zone)
                 sources[volume.name] = Source(path, read_only=False, host_path=False)
             elif not system_files.is_left_out(volume.host_path):
-                path = _host_path(volume.host_path, config, reach, root, workload)
+                creates = volume.name not in listed(pod.metadata.annotations, EXISTING_PATHS)
+                path = _host_path(volume.host_path, config, reach, root, workload, creates=creates)
                 sources[volume.name] = Source(path, read_only=False, host_path=True)
         except ConfigError as error:
             if not missing:
@@ -266,6 +267,8 @@ def _host_path(
     reach: Callable[[Path], Path],
     root: Root | None,
     workload: Object | None,
+    *,
+    creates: bool,
 ) -> Path:
     named, kind = Path(source.path), source.type or ""
     if not named.is_absolute() or ".." in named.parts:
@@ -278,7 +281,8 @@ def _host_path(
 
         Protected.of(config).check(named)  # before anything is created there
     try:
-        mode = _mode_of(path, kind, root if path != named else None)
+        # The type Directory creates nothing, and `_mode_of` checks no type.
+        mode = _mode_of(path, kind if creates else "Directory", root if path != named else None)
     except OSError as error:
         from edgek.host.mounts import folders
 

@@ -25,7 +25,8 @@ PATH = "/apis/edgek.dev/v1/apply"
 
 def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str, Any]:
     """Return the agent's whole response. `how` holds the request's flags: dryRun and plan. Its
-    "leftovers" are the objects to prune. Raises Failure, with places if there are any."""
+    "leftovers" are the objects to prune, and its "refusals" say why a project was left out. Raises
+     Failure, with places if there are any."""
     console, prune = reader.console, reader.options.prune
     loaded = files.stated(reader, namespace)
     if names := reader.namespaces:
@@ -53,16 +54,21 @@ def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str
         more = projects.leftovers(client, console, project, previews, prune=prune)
         leftovers += [it for it in more if it.key not in known]
     leftovers = pruning.judged(client, leftovers, previews) if leftovers else []
-    if names and first.get("nextPoints"):
-        from edgek.procedures import point_question
+    answers = None
+    if names:
+        from edgek.procedures.up import with_manifests
 
-        dry_run = bool(how.get("dryRun"))
-        point_question.before_apply(client, first["nextPoints"], console, dry_run=dry_run)
+        answers = with_manifests.ask(client, reader, request.docs, first)
+        request.docs = [doc for doc in request.docs if answers.allows(doc)]
+        leftovers = [it for it in leftovers if answers.allows(it.doc)]
     response = request.send(**how)
     if not how.get("dryRun"):
         reader.trust.remember()
+        if answers:
+            answers.note_left()
     lacks = request.with_grants(response.get("lacks", lacks))
-    return {**response, "lacks": lacks, "leftovers": leftovers}
+    refusals = answers.refusals if answers else {}
+    return {**response, "lacks": lacks, "leftovers": leftovers, "refusals": refusals}
 
 
 class Request:

@@ -145,6 +145,7 @@ class Reading:
         )
         with self.asking_before_errors():
             written = objects.translated(project, self.tree, warnings, options, reader.ungranted)
+        reader.projects[written[0].value["metadata"]["name"]] = project
         is_named = bool(options.name or os.environ.get("COMPOSE_PROJECT_NAME"))
         self.consent.check_project(project, [it.value for it in written], is_named=is_named)
         if surveys and node:

@@ -22,3 +22,4 @@ class ReadOptions(NamedTuple):
     profiles: Sequence[str] = ()
     without: Sequence[str] = ()
     env_files: Sequence[str] = ()
+    switch_data: Sequence[str] = ()

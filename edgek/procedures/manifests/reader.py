@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from edgek.procedures.manifests.read_options import ReadOptions
     from edgek.procedures.manifests.trust import Trust
     from edgek.projects.compose.host import Host, Ungranted
+    from edgek.projects.compose.project import Project
 
 
 class Reader:
@@ -32,13 +33,14 @@ class Reader:
         self._warned: set[str] = set()
         self.runs: dict[tuple[object, ...], Rendered] = {}  # by the application and its values
         self.last_run: Rendered | None = None
-        # About the Compose projects. The last three have an entry for each project's namespace.
+        # About the Compose projects. The last four have an entry for each project's namespace.
         self.merged_files: list[str] = []  # those on the command line, which are one project
         self.first_project: str | None = None  # its file or folder
         self.namespaces: list[str] = []  # of all projects in the files
         self.trees: dict[tuple[str, ...], CachedTree] = {}  # by the folder and the named files
         self.unneeded_images: set[str] = set()  # of services that are read, but not applied
         self.unpulled_images: set[str] | None = None  # If set, the caller warns of them.
+        self.projects: dict[str, Project] = {}
         self.hosts: dict[str, Host] = {}
         self.ungranted: dict[str, Ungranted] = {}
         self.records: dict[str, dict[str, str]] = {}  # of a project's own files, encoded

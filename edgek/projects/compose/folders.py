@@ -221,15 +221,14 @@ def _add(draft: Draft, bind: _Bind, claim: Held, *, is_top: bool) -> None:
         if not draft.site.host_dir and claim.path == claim.folder:  # It may be that very folder.
             message = f"the data is {claim.where()}, and files anywhere else are not used"
         elif claim.volume and claim.path == claim.folder and claim.is_linked:
-            hint = "put the link back, or to use these, run `edgek compose up -d` in a terminal"
+            hint = "put the link back, or to use these, run `edgek compose up -d`"
         elif claim.volume and claim.path == claim.folder and bind.is_linked:  # No move follows it.
             delete = f"edgek delete -n {draft.namespace}"
             stop = f"{delete} deploy,job -l {PROJECT}={draft.namespace}"
             drop = f"{delete} pvc/{claim.name} pv/{claim.volume}"
             hint = f"to use these instead, run `{stop} && {drop}`, and apply again"
             if draft.site.host.resolve(claim.path) == bind.path:
-                message = f"{claim.path} has become a link to {bind.path}"
-                hint = "to use the data there, run `edgek compose up -d` in a terminal"
+                return  # The folder has become a link to its data, which `up` asks about.
         elif claim.volume and claim.path == claim.folder:
             hint = f"to make this the project's folder, run `edgek project move {to_here}`"
         draft.warn(bind.at, message, hint)

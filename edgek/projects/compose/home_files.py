@@ -13,13 +13,11 @@ import shlex
 from collections import ChainMap
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.errors import FieldError, Invalid
-from edgek.projects.compose.host import Host, Mounted
 from edgek.projects.compose.names import VARIABLE_PREFIX, Purpose, dns_name, files_in, project_name
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.reading import loading
@@ -97,25 +95,6 @@ def load(
         only_mounts=True,
         on_definition=require_recorded,
     )
-
-
-def claimed_mounts(record: ProjectRecord, host: Host) -> Iterator[Mounted]:
-    """Yield the recorded files' mounts of claims that the project still has. Raises Invalid."""
-    project = load(record, record.folder or "/", name_of(record))
-    tops = sorted((project.path(top), held.name) for top, held in host.folders.items())
-    for service, doc in project.doc["services"].items():
-        for mount in doc.get("volumes", ()):
-            source = mount.get("source", "")
-            if mount["type"] == "bind":
-                path = PurePosixPath(project.path(source))
-                found = [(c, str(path.relative_to(t))) for t, c in tops if path.is_relative_to(t)]
-            else:
-                names = project.doc["volumes"].get(source, {}).get("name"), source
-                part = mount.get("volume", {}).get("subpath", "")
-                found = [(dns_name(n), part) for n in names if n and dns_name(n) in host.claims]
-            target = posixpath.normpath(mount["target"])
-            for claim, part in found[:1]:
-                yield Mounted(dns_name(service), target, "", claim, part, "", False, "", False)
 
 
 def at(record: ProjectRecord, path: str) -> HomeFiles:

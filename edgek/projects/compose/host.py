@@ -47,6 +47,9 @@ class Mounted(NamedTuple):
     is_copy: bool  # It is a ConfigMap or a Secret.
     node: str  # where the service runs, if that is known
     is_pinned: bool  # The pod template names that node.
+    share: str = ""  # the SERVER:PATH of a file server
+    is_read_only: bool = False
+    has_started: bool = True  # The service has run with it, as far as its pods tell.
 
 
 class Unkept(NamedTuple):

@@ -56,7 +56,7 @@ def holds(top: str, path: str) -> bool:
 def has_files(draft: Draft, path: str) -> bool:
     """Return whether the source has a file at or below a relative path, or cannot tell."""
     tree = draft.site.tree
-    paths = [posixpath.normpath(posixpath.join(draft.folder, path))]
+    paths = [_in_tree(draft, path)]
     with suppress(OSError):
         for place in paths:
             names = tree.names(place)
@@ -76,6 +76,8 @@ def mount(draft: Draft, unit: Unit) -> None:
         found = {"bind": _bind, "volume": _volume, "tmpfs": _tmpfs}[at["type"].value]
         name, source, part = found(draft, unit, at)
         name = add_mount(draft, unit, at, name, source, at["target"].value, part)
+        if "hostPath" in source and _must_exist(at):
+            unit.annotate(options.EXISTING_PATHS, name)
         if claimed := source.get("persistentVolumeClaim"):
             unit.claims.append(claimed["claimName"])
             if at["type"].value == "volume" and not part and not at["volume"]["nocopy"]:
@@ -247,8 +249,6 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         draft.refuse(at, "there is no Docker socket", hint)
     if at["bind"]["propagation"].value not in (None, "private", "rprivate"):
         draft.warn(at, "mounts do not propagate", "see `edgek help monitoring`")
-    if at["bind"]["create_host_path"].value is False:
-        draft.warn(at["bind"]["create_host_path"], "it has no effect: a missing folder is created")
     if found := _folder(draft, unit, at):
         return found
     relative = not path.startswith("/")
@@ -259,11 +259,23 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         files = {} if claimed else dict(_files(draft, path))
         if files:
             return _of_tree(draft, unit, at, path, files)
+        if _must_exist(at) and not claimed and draft.site.tree.names(_in_tree(draft, path)) is None:
+            message = f"{path} is missing, and its mount has `create_host_path: false`"
+            draft.refuse(at, message, "add the folder, or use a named volume")
     except OSError as error:
         hint = "mount data from a named volume, or from an absolute path"
         draft.refuse(at, f"read {path}: {error.strerror or error}", hint)
     shared = bind_claim(path)
     return *claim(draft, shared.origin, at), shared.sub_path
+
+
+def _must_exist(at: Node) -> bool:
+    """Return whether a mount forbids creating its source, which either syntax allows."""
+    return at["bind"]["create_host_path"].value is False
+
+
+def _in_tree(draft: Draft, path: str) -> str:
+    return posixpath.normpath(posixpath.join(draft.folder, path))
 
 
 def _files(draft: Draft, top: str) -> Iterator[tuple[str, tuple[bytes, bool]]]:

@@ -19,6 +19,7 @@ from edgek.api.kinds.persistentvolumeclaim import (
 from edgek.api.kinds.pod import unkept_paths
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.host.mounts import folders
+from edgek.projects import stopping
 from edgek.projects.compose.host import SOURCE, Held, Host, Mounted, Unkept
 
 FOLDER_LEVEL = levels.ANNOTATIONS["PersistentVolumeClaim"][FOLDER]
@@ -41,12 +42,12 @@ def host(docs: Lister, project: str, node: str = "") -> Host:
     return Host(
         has_folder_claims=bool(node) and _peers_know_folder_claims(docs, node),
         granted=granted,
-        folders=_folder_claims(docs, claims),
+        folders=folder_claims(docs, claims),
         claims={claim["metadata"]["name"] for claim in claims},
         runs=bool(pods),
         image_claims=_claimed_image_volumes(claims),
         unkept={volume for pod in pods for volume in _unkept_image_volumes(pod)},
-        mounted=[mount for workload in workloads for mount in _mounts(workload, pods)],
+        mounted=[mount for workload in workloads for mount in mounts_of(workload, pods)],
         images={container["image"] for container in containers},
         services=frozenset(container["name"] for container in containers),
         routed=_routed_ports(docs("Service", project)),
@@ -90,16 +91,16 @@ def _peers_know_folder_claims(docs: Lister, node: str) -> bool:
     return all(levels.advertised(annotations_of(peer)) >= FOLDER_LEVEL for peer in peers)
 
 
-def _folder_claims(docs: Lister, claims: Sequence[Document]) -> dict[str, Held]:
+def folder_claims(docs: Lister, claims: Sequence[Document]) -> dict[str, Held]:
     """Return the claims on folders, by the path that the Compose file has for each."""
     claims = [claim for claim in claims if {SOURCE, FOLDER} <= annotations_of(claim).keys()]
     if not claims:
         return {}
     volumes = {volume["metadata"]["name"]: volume for volume in docs("PersistentVolume", "")}
-    return {annotations_of(claim)[SOURCE]: _locate(claim, volumes) for claim in claims}
+    return {annotations_of(claim)[SOURCE]: locate(claim, volumes) for claim in claims}
 
 
-def _locate(claim: Document, volumes: Mapping[str, Document]) -> Held:
+def locate(claim: Document, volumes: Mapping[str, Document]) -> Held:
     """Describe a claim on a folder, with the node and the path that have its data now."""
     name = claim["metadata"]["name"]
     keys = (FOLDER, FOLDER_NODE, ONLY, SOURCE)
@@ -152,14 +153,16 @@ def _unkept_image_volumes(pod: Document) -> Iterator[Unkept]:
             yield Unkept(container["name"], container["image"], path)
 
 
-def _mounts(workload: Document, pods: Sequence[Document]) -> Iterator[Mounted]:
+def mounts_of(workload: Document, pods: Sequence[Document]) -> Iterator[Mounted]:
     """Yield each mount in a workload's pod template."""
     spec = workload["spec"]["template"]["spec"]
     volumes = {volume["name"]: volume for volume in spec.get("volumes", ())}
     node = spec.get("nodeName") or _only_node(workload, pods)
+    has_started = _has_started(workload, pods)
     for container in spec["containers"]:
         for mount in container.get("volumeMounts", ()):
             volume = volumes.get(mount["name"], {})
+            nfs = volume.get("nfs")
             yield Mounted(
                 service=container["name"],
                 target=posixpath.normpath(mount["mountPath"]),
@@ -170,7 +173,23 @@ def _mounts(workload: Document, pods: Sequence[Document]) -> Iterator[Mounted]:
                 is_copy="configMap" in volume or "secret" in volume,
                 node=node,
                 is_pinned=bool(spec.get("nodeName")),
+                share=f"{nfs['server']}:{nfs['path']}" if nfs else "",
+                is_read_only=bool(mount.get("readOnly")),
+                has_started=has_started,
             )
+
+
+def _has_started(workload: Document, pods: Sequence[Document]) -> bool:
+    """Return False for a workload that was only created, or whose pods all wait to start."""
+    own = [pod for pod in pods if _service_name(pod) == _service_name(workload)]
+    if not own:
+        was_stopped = stopping.is_stopped(workload) and workload["metadata"].get("generation") != 1
+        return was_stopped or stopping.has_ended(workload)
+    statuses = (it for pod in own for it in pod.get("status", {}).get("containerStatuses", ()))
+    return any(
+        it.get("restartCount") or it.get("lastState") or it.get("state", {}).keys() - {"waiting"}
+        for it in statuses
+    )
 
 
 def _only_node(workload: Document, pods: Sequence[Document]) -> str:

@@ -1,6 +1,6 @@
 """Warns of a claim that nothing uses any more while a newer one has its role, as after a Compose
-project or a volume was renamed, or a mount was corrected. It also warns of a folder that `up` has
-made anew without asking. The functions are pure.
+project or a volume was renamed, or a mount was corrected.
+The functions are pure.
 
 The old claim has the warning, so a claim in use costs no search, and a role that covers only the
 new namespace learns nothing of the old one.
@@ -8,18 +8,15 @@ new namespace learns nothing of the old one.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import PurePosixPath
 
-from edgek.api.advice import UP, command
+from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.persistentvolumeclaim import (
     IMAGE_VOLUME,
     LEFT_AT,
-    LEFT_MOUNT,
-    STARTED_EMPTY_AT,
     PersistentVolumeClaim,
 )
 from edgek.api.kinds.pod_state import created_at
@@ -31,7 +28,7 @@ from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.settled import Caution
-from edgek.controllers.storage.emptied import is_inbox, marked_at
+from edgek.controllers.storage.emptied import marked_at
 from edgek.projects import wording
 from edgek.projects.project import compose_name
 from edgek.status.explain.claim_words import dismissal, told
@@ -39,42 +36,17 @@ from edgek.status.explain.claim_words import dismissal, told
 
 def cautions(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Caution]:
     """Call it for a claim whose volume is usable."""
-    done = command("dismiss", old.key)
-    if has_started_empty(old):
-        back = "if it should have its files, stop the project and put them back"
-        accept = Step("end this warning with", dismissal(old))
-        yield Caution(
-            f"{old.folder()} was missing, so `up` started it empty",
-            f"{back}, or restore it; then, or to go on without them: `{done}`",
-            steps=(Step(back, then=accept), Step("restore it", then=accept), _go_on(old)),
-            told=told(old, snapshot, " was missing, so `up` started it empty"),
-        )
     if _is_used(old, snapshot):
         return
     corrected = list(_at_its_image_volume(old, snapshot))
     at_its_mounts = [*corrected, *_at_its_mounts(old, snapshot)]
-    has_told = False
     found = (*at_its_mounts, *_namesakes(old, snapshot))
     for new in {each.key: each for each in found}.values():
         if _is_same_place(old, new):
             continue
         came_later = new in corrected or created_at(new) > created_at(old)
         if came_later and _dismissed_at(old) < created_at(new) - times.SKEW_S:
-            has_told = True
             yield _succeeded(old, new, snapshot, is_at_its_mount=new in at_its_mounts)
-    if not has_told and (service := replaced_in(old, snapshot.list(Deployment, old.key.namespace))):
-        since = f"since `up` has given {service} other files in its place"
-        again = Step("if it should have this data, put the mount back and run", UP)
-        yield Caution(
-            f"nothing uses its data, {since}",
-            f"{again.text()}; or, to go on without it: `{done}`",
-            steps=(again, _go_on(old)),
-            told=told(old, snapshot, f" any more, {since}", start="Nothing uses the"),
-        )
-
-
-def _go_on(old: PersistentVolumeClaim) -> Step:
-    return Step("go on without those files with", dismissal(old))
 
 
 def _succeeded(
@@ -111,22 +83,6 @@ def _succeeded(
         ),
         told=told(old, snapshot, f" any more, and {fact}", now, "Nothing uses the"),
     )
-
-
-def replaced_in(claim: PersistentVolumeClaim, objects: Iterable[object]) -> str:
-    """Return the service that `up` has taken off the claim without asking, while that lasts."""
-    mark = re.fullmatch(r"(\d{1,12}) (.+?):(.*)", claim.metadata.annotations.get(LEFT_MOUNT, ""))
-    if not mark or int(mark[1]) <= _dismissed_at(claim):
-        return ""
-    specs = [each.template().spec for each in objects if isinstance(each, Deployment)]
-    owners = (spec for spec in specs if any(it.name == mark[2] for it in spec.containers))
-    is_off = any(_mounts(spec).get((mark[2], mark[3])) != claim.key.name for spec in owners)
-    return mark[2] if is_off else ""
-
-
-def has_started_empty(claim: PersistentVolumeClaim) -> bool:
-    """Return whether `up` has made the claim's folder anew, and nobody has accepted that."""
-    return marked_at(claim, STARTED_EMPTY_AT) > _dismissed_at(claim) and not is_inbox(claim)
 
 
 def _is_same_place(*pair: PersistentVolumeClaim) -> bool:

@@ -11,10 +11,11 @@ from edgek.cli.compose import services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.images import pull
 from edgek.cli.compose.inspect import logs, tables
-from edgek.cli.compose.starting import grants
 from edgek.client.failure import Failure
 from edgek.cluster.store.api import Delete
 from edgek.procedures.manifests import survey
+from edgek.procedures.up import grants
+from edgek.procedures.up.command import Command, Flags
 from tests.integration.cli.helpers import folder as folder
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import FakePodIO, serving
@@ -53,7 +54,8 @@ async def test_a_project_is_new_after_a_pull_and_until_an_apply(edgek, folder):
 
     def is_new():
         context.reader.hosts["blog"] = survey.host(context.client, "", "blog", pulls=None)
-        return grants._is_new(context)
+        up = Command(context.client, context.reader, "blog", "blog", ".", Flags(), dry_run=False)
+        return grants._is_new(up)
 
     with closing(context.client):
         await trio.to_thread.run_sync(pull._create_namespace, context)

@@ -93,12 +93,12 @@ async def test_other_verbs_are_not_turned_against_other_objects(site):
 
 
 async def test_what_the_first_apply_had_outlasts_edits_and_a_deletion(site):
-    await site.runs("volumes: ['.:/s', '/srv/a:/a:ro'], env_file: ../root.env, ports: ['80:80']")
+    await site.runs("volumes: ['.:/s', '/usr:/a:ro'], env_file: ../root.env, ports: ['80:80']")
     site.write({OVERRIDE: app("image: newer, volumes: ['./more:/more']"), "../root.env": "KEY=new"})
     await site.does("apply")
     await site.does("delete")
-    site.write({OVERRIDE: app("volumes: ['/srv/a:/a']")})
-    assert "mount /srv/a" in await site.refuses()
+    site.write({OVERRIDE: app("volumes: ['/usr:/a']")})
+    assert "mount /usr" in await site.refuses()
     (site.folder / OVERRIDE).unlink()
     await site.does("apply")
 

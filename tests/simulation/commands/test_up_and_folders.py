@@ -10,10 +10,9 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict
 from edgek.server.native import project_move
+from tests.simulation.commands.project import Project
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 
-STARTED_EMPTY = "was missing, so `up` started it empty"
-REPLACED = "`up` has given app other files in its place"
 RENAMED = COMPOSE_FILE.replace(" db:", " new:")
 
 
@@ -36,17 +35,9 @@ def remove_folder(site):
     return folder
 
 
-def test_a_script_starts_a_missing_folder_empty_and_status_says_so(site):
-    remove_folder(site)
-    site.run(f"{site.shop.compose} up -d")
-    site.wait(lambda: STARTED_EMPTY in status(site))
-    site.run("edgek project dismiss shop")
-    assert STARTED_EMPTY not in status(site)
-
-
 def test_a_terminal_is_asked_about_a_missing_folder_and_its_yes_is_final(site):
     folder = remove_folder(site)
-    site.refuses(f"{site.shop.compose} up -d", "nothing was started", answer=no)
+    site.refuses(f"{site.shop.compose} up -d", "nothing was changed", answer=no)
     assert not folder.exists()
     site.run(f"{site.shop.compose} up -d", answer=yes)
     site.world.net.run(70.0)
@@ -54,39 +45,77 @@ def test_a_terminal_is_asked_about_a_missing_folder_and_its_yes_is_final(site):
     assert "empty" not in status(site)
 
 
-def test_a_terminal_is_asked_before_a_mount_leaves_its_claim(site):
+def test_a_new_folder_is_created_unless_the_mount_forbids_it(site):
+    entry = "{type: bind, source: ./new, target: /new, bind: {create_host_path: false}}"
+    strict = COMPOSE_FILE.replace("- db:/db", f"- db:/db\n      - {entry}")
+    (site.shop.folder("n1") / "compose.yaml").write_text(strict)
+    for command in (f"{site.shop.compose} up -d", f"edgek apply -f {site.shop.path}"):
+        site.refuses(command, "new is missing, and its mount has `create_host_path", answer=yes)
+    assert not (site.shop.folder("n1") / "new").exists()
+    site.up(strict.replace(", bind: {create_host_path: false}", ""))
+    assert (site.shop.folder("n1") / "new").is_dir()
+
+
+def test_a_folder_that_no_service_has_run_on_is_not_missing(site):
+    site.run(f"{site.shop.compose} down")
+    site.up(COMPOSE_FILE.replace("- db:/db", "- db:/db\n      - ./new:/new"), "--no-start")
+    site.run(f"{site.shop.compose} start")
+    assert (site.shop.folder("n1") / "new").is_dir()
+
+
+@pytest.mark.parametrize("verb", ["up -d --force-recreate", "restart", "run --rm app"])
+def test_a_service_that_has_the_missing_folder_open_is_not_stopped(site, verb):
+    folder = site.shop.folder("n1") / "files"
+    folder.rename(away := folder.with_name("files.old"))
+    running = site.shop.containers()
+    assert "still has the old folder open" in advised(site, f"{site.shop.compose} {verb}")
+    assert site.shop.containers() == running
+    away.rename(folder)
+
+
+def test_leaving_a_claim_draws_no_warning_once_it_is_chosen(site):
     (site.shop.folder("n1") / "compose.yaml").write_text(RENAMED)
-    site.refuses(f"{site.shop.compose} up -d", "nothing was started", answer=no)
     result = site.attempt(f"{site.shop.compose} up -d", answer=yes)
     assert "leaves its data in the volume db" in result.notes
     assert not result.failure
     assert "taken its place" not in status(site)
 
 
-def test_a_script_is_warned_when_a_mount_leaves_its_claim(site):
-    site.up(RENAMED)
-    assert "taken its place" in status(site)
+def test_the_flag_accepts_only_the_switch_that_it_names(site):
+    (site.shop.folder("n1") / "compose.yaml").write_text(RENAMED)
+    for switch in ("db=other", "new=db", "db"):
+        site.refuses(f"{site.shop.compose} up -d --switch-data {switch}", "--switch-data db=new")
 
 
-@pytest.mark.parametrize("edited", [RENAMED, COMPOSE_FILE.replace("./files", "./other")])
-def test_a_mount_that_is_edited_after_down_is_asked_about(site, edited):
-    site.run(f"{site.shop.compose} down")
-    (site.shop.folder("n1") / "compose.yaml").write_text(edited)
-    site.refuses(f"{site.shop.compose} up -d", "nothing was started", answer=no)
-    site.up(edited)
-    assert REPLACED in status(site)
-    site.run("edgek project dismiss shop")
-    assert REPLACED not in status(site)
-
-
-def test_status_tells_of_a_host_path_in_place_of_a_claim_until_it_is_put_back(site):
+def test_a_host_path_in_place_of_a_claim_is_asked_about_and_so_is_the_way_back(site):
+    path = "/srv/shop-db"
     site.run(f"{site.shop.compose} stop")  # Simulated pods cannot mount a host path.
-    site.up(COMPOSE_FILE.replace("db:/db", f"{site.shop.path}-db:/db"), "--no-start")
-    assert REPLACED in status(site)
-    site.up(COMPOSE_FILE)
-    site.run(f"{site.shop.compose} down")
-    assert REPLACED not in status(site)
-    site.run(f"{site.shop.compose} up -d", answer=no)
+    (site.shop.folder("n1") / "compose.yaml").write_text(COMPOSE_FILE.replace("db:/", f"{path}:/"))
+    site.refuses(f"{site.shop.compose} create", f"/db becomes {path}")
+    site.run(f"{site.shop.compose} create --switch-data db={path}")
+    (site.shop.folder("n1") / "compose.yaml").write_text(COMPOSE_FILE)
+    site.refuses(f"{site.shop.compose} up -d", f"app leaves its data in {path}")
+
+
+def test_one_question_covers_a_missing_folder_and_a_renamed_volume(site):
+    folder, answers = remove_folder(site), []
+    (site.shop.folder("n1") / "compose.yaml").write_text(RENAMED)
+    site.refuses(f"{site.shop.compose} up -d", "nothing was changed", answer=no)
+    assert not folder.exists()
+    site.run(f"{site.shop.compose} up -d", answer=lambda: answers.append(1) or "y")
+    assert (len(answers), site.shop.running()) == (1, ["sound:1 on n1"])
+
+
+def test_apply_goes_on_with_the_other_projects(site):
+    shop, third = site.shop, f"{site.shop.path}-three"
+    shop.folder("n1", third).mkdir()
+    (shop.folder("n1", third) / "compose.yaml").write_text("services: {app: {image: 'sound:1'}}")
+    (shop.folder("n1") / "compose.yaml").write_text(RENAMED)
+    before = shop.state()
+    result = site.attempt(f"edgek apply -f {shop.path} -f {third} --prune")
+    assert "project shop: nothing was changed: app leaves its data" in result.failure
+    shop.expect_as(before, "after the apply of both")
+    assert Project(site.world, "shop-three").names("Deployment") == ["app"]
 
 
 def advised(site, command):
@@ -147,7 +176,8 @@ def test_a_folder_that_has_become_a_link_is_followed_after_one_question(site):
     shop, questions = site.shop, []
     before = shop.data(FILES)
     target = move_and_link(site)
-    site.refuses(f"{shop.compose} up -d --yes", "nothing was changed", answer=no)
+    site.refuses(f"{shop.compose} up -d --yes", "nothing was changed", answer=yes)
+    site.refuses(f"edgek apply -f {shop.path}", "edgek compose up -d --switch-data", answer=yes)
     site.run(f"{shop.compose} up -d", answer=lambda: questions.append(1) or "y")
     assert len(questions) == 1
     assert shop.directory(FILES) == target

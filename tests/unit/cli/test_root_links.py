@@ -13,7 +13,6 @@ import pytest
 
 from edgek.cli.compose.inspect import config
 from edgek.cli.compose.programs import cp as compose_cp
-from edgek.cli.compose.starting import leaving
 from edgek.cli.console import Terminal
 from edgek.cli.containers import container_path
 from edgek.cli.manifests import schema
@@ -23,6 +22,7 @@ from edgek.client.volumes import Place
 from edgek.host.facts import grant_file
 from edgek.procedures.backups import age, archive, writing
 from edgek.procedures.kit import kits
+from edgek.procedures.up.mount_question import make_folder
 from edgek.storage.file_access import Records, Refused
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the rule is root's")
@@ -131,9 +131,9 @@ def test_a_copy_does_not_follow_the_link_that_an_older_version_has_left(site):
 def test_no_folder_is_made_behind_a_link(site):
     (site.granted / "data").symlink_to(site.system)
     with pytest.raises(Failure, match="is a symbolic link"):
-        leaving._make_folder(site.granted / "data/new", agreed=True)
+        make_folder(site.granted / "data/new")
     assert not os.listdir(site.system)
-    leaving._make_folder(site.granted / "new/deeper", agreed=True)
+    make_folder(site.granted / "new/deeper")
     assert (site.granted / "new/deeper").is_dir()
 
 

@@ -4,7 +4,6 @@ import json
 import shutil
 
 import pytest
-import yaml
 
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolumeclaim as pvc
@@ -13,10 +12,8 @@ from edgek.controllers.storage import emptied
 from edgek.procedures.replace import handover
 from edgek.projects.compose import survey
 from edgek.server.dashboard.login_files import LoginFiles
-from edgek.status.explain import renames
 from edgek.storage.offsite import layout
 from tests.support import release
-from tests.support.benches.controllerkit import deployment_yaml
 from tests.support.paths import FIXTURES
 
 LISTING = (FIXTURES / "backup/restored-tag.json").read_text()
@@ -67,11 +64,8 @@ def test_a_claim_remembers_its_folders_and_what_became_of_them():
     former = {("cellar", "/srv/blog/data"), ("attic", "/srv/a:b/data")}
     assert survey._folders_of(CLAIM, {}) == former
     assert emptied.marked_at(claim, pvc.LEFT_AT) == 1800000000
-    assert emptied.marked_at(claim, pvc.STARTED_EMPTY_AT) == 1800000060
-    assert renames.has_started_empty(claim)
+    assert claim.metadata.annotations == MARKS  # also those that nothing reads any more
     assert MARKS[pvc.LINKED] == "true"
-    service = structure_lenient(yaml.safe_load(deployment_yaml()))
-    assert renames.replaced_in(claim, [service]) == "c"
 
 
 def test_a_restored_claim_knows_its_backups_from_before_the_restore():

@@ -18,13 +18,13 @@ from edgek.cli import options
 from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.programs.exec import ServiceCommand, program_of, program_options
-from edgek.cli.compose.starting import grants
 from edgek.cli.containers.exec import Program, variables
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.projects.compose.names import dns_name
 
 if TYPE_CHECKING:
+    from edgek.procedures.up.command import Command
     from edgek.projects.compose.one_off import Mount, Request
     from edgek.projects.compose.project import Project
 
@@ -59,7 +59,8 @@ edgek compose run --rm -T web export > export.json
 @click.option("-q", "--quiet", is_flag=True, help="Print no progress.")
 @click.option("--quiet-pull", is_flag=True, hidden=True)
 @click.option("--quiet-build", is_flag=True, hidden=True)
-@grants.yes_option
+@flags.yes
+@options.switch_data_option
 @flags.trust_files
 @flags.harmless("-l", "--label", takes_value=True)
 @flags.refused("--cap-add", takes_value=True, hint=_IN_FILE.format("cap_add"))
@@ -95,38 +96,41 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     project = one_project.load(choice)
     program = program_of(given | {"env": context.with_values(given["env"])})
     request = _request(context, project, service, program, given)
-    _prepare_project(context, project, service, given)
+    up = _prepare_project(context, project, service, given)
     try:
         objects = one_off.make(request, [it.doc for it in one_project.stated(choice, project)])
     except BadRequest as error:
         raise Failure(error.message, error.hint) from None
     _require_claims(context, request.mounts)
-    _offer_folders(context, request.mounts, agreed=given["yes"])
+    _offer_folders(up, request.mounts)
     pull.pin_images(context, request.service, objects.pod)
     sys.exit(one_off_pod.run(context, objects, program, remove=request.remove))
 
 
-def _prepare_project(context: Context, project: Project, service: str, given: Doc) -> None:
+def _prepare_project(context: Context, project: Project, service: str, given: Doc) -> Command:
     """Start the service's dependencies, and provide its image, volumes and networks."""
-    from edgek.cli.compose.starting.applying import ApplyFlags, ServiceApply
+    from edgek.cli.compose.starting.applying import ServiceApply
     from edgek.cli.compose.waiting import StartWait
+    from edgek.procedures.up.command import Flags
 
     active = project.doc["services"]
     depends_on = {} if given["no_deps"] else active[service].get("depends_on", {})
     needed = [name for name in depends_on if name in active]
-    plan = ApplyFlags(
+    plan = Flags(
         no_deps=given["no_deps"],
         remove_orphans=given["remove_orphans"],
         pull=None if given["pull"] == "policy" else given["pull"],
         build=given["build"] or None,
         quiet_pull=given["quiet_pull"] or given["quiet"],
         quiet_build=given["quiet_build"] or given["quiet"],
-        agreed=given["yes"],
+        yes=given["yes"],
+        switch_data=given["switch_data"],
     )
     chosen = ServiceApply(context, needed, plan, data_for=[service])
     running = chosen.apply()
     healthy = [name for name in needed if depends_on[name]["condition"] != "service_started"]
     StartWait(context, chosen.names, healthy=healthy, running=running).run()
+    return chosen.command
 
 
 def _request(
@@ -225,23 +229,25 @@ def _require_claims(context: Context, mounts: Sequence[Mount]) -> None:
             raise Failure(f"--volume: the project has no volume {name}", hint)
 
 
-def _offer_folders(context: Context, mounts: Sequence[Mount], *, agreed: bool) -> None:
+def _offer_folders(up: Command, mounts: Sequence[Mount]) -> None:
     """Create the missing folders of --volume, as Docker does, and offer the grants they lack."""
     from edgek.procedures.hosts import local_files
+    from edgek.procedures.up import grants
     from edgek.projects.compose.host import Ungranted
 
-    host = context.reader.hosts[context.namespace]
     ungranted = Ungranted()
     for source in filter(None, (mount.source.get("hostPath") for mount in mounts)):
         path = source["path"]
         if not os.path.exists(path):
             with suppress(OSError):  # The agent will say what it lacks.
                 local_files.make_folders(path)
-        if os.path.isdir(path) and not host.keeps_owners(path):
+        if os.path.isdir(path) and not up.host.keeps_owners(path):
             ungranted.add_folder(path)
     if ungranted.lacking:
-        context.reader.ungranted[context.namespace] = ungranted
-        grants.offer(context, [], agreed=agreed, required=True)
+        up.reader.ungranted[up.namespace] = ungranted
+        lacking = grants.show(up, [])
+        if not up.dry_run:
+            grants.provide(up, lacking, agreed=grants.agree(up, lacking, required=True))
 
 
 def _ports(text: str) -> list[Doc]:

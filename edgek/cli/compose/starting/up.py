@@ -1,11 +1,11 @@
-"""`edgek compose up` and `create`: their flags. `applying.py` applies the services.
+"""`edgek compose up` and `create`: their flags. `procedures/up` plans, and `applying.py` runs.
 
 `up` changes nothing if the image of a service that is down cannot be pulled. If the file names an
 undone tag and there is no terminal, it starts the earlier image and exits with 1. It warns and
 exits with 0 after a person's own restore, or if only a tag's newest image was undone.
 
 An awaited one-shot service is not run again while an update is on probation or undone, or with
---no-recreate. `up` makes a removed data folder again, which `start`, `apply` and a reboot never do.
+--no-recreate.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from edgek.cli import options
 from edgek.cli.compose import flags, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.inspect import logs
-from edgek.cli.compose.starting import grants
 from edgek.cli.compose.waiting import StartWait
 from edgek.client.failure import Failure
 
@@ -73,7 +72,8 @@ _create_options = options.stacked(
         help="Pull images: always, missing or never.",
     ),
     click.option("--quiet-pull", is_flag=True, help="Pull without printing the progress."),
-    grants.yes_option,
+    flags.yes,
+    options.switch_data_option,
     flags.trust_files,
 )
 
@@ -125,8 +125,8 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     version is ready. If it is undone, the exit code is 1. Without -d, the command prints the
     services' output, and Ctrl-C stops them.
 
-    Unless you add --yes, it asks on a terminal before it rewinds data, leaves data behind, or runs
-    another image than the file names.
+    It asks before it starts on a missing folder, rewinds data or leaves data behind. Without a
+    terminal or with --yes, it then changes nothing, and prints the command for each choice.
 
     A service that cannot start makes the exit code 1, but stays applied and starts once the cause
     is gone. With -d, Ctrl-C and --wait-timeout end only the wait. Without it, what services log
@@ -179,14 +179,15 @@ def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
 
 def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> ServiceApply:
     """Check the flags, and read the project. Raises Failure."""
-    from edgek.cli.compose.starting.applying import ApplyFlags, ServiceApply
+    from edgek.cli.compose.starting.applying import ServiceApply
+    from edgek.procedures.up.command import Flags
     from edgek.projects.compose.differences import underscore_warnings
 
     for one, other in _INCOMPATIBLE:
         if given.get(one) and given.get(other):
             raise Failure(f"--{one} cannot be combined with --{other}".replace("_", "-"))
-    plan = ApplyFlags(**{flag: given[flag] for flag in ApplyFlags._fields if flag in given})
-    plan = plan._replace(agreed=given["yes"], build=None)
+    plan = Flags(**{flag: given[flag] for flag in Flags._fields if flag in given})
+    plan = plan._replace(build=None)
     if given["no_build"]:
         plan = plan._replace(build=False)
     elif given["build"] or plan.pull == "build":

@@ -75,6 +75,7 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
         subject = f'service "{min(missing)}"' if missing else f'project "{context.name}"'
         raise Failure(f"{subject} has no container to start", "run `edgek compose up -d`")
     _refuse_ended_jobs(chosen if names else ())
+    _check_folders(context, chosen, with_dependencies=True)
     _replace_waiting_pods(context, [service for service in chosen if not is_down(service)])
     _stop(context, [service for service in chosen if is_down(service) and service.pods], None)
     awaited = _start(context, chosen, with_dependencies=True)
@@ -102,6 +103,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
     for service in chosen:
         for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
             raise Failure(f"nothing was restarted: host {node} of {service.name} is unreachable")
+    _check_folders(context, chosen, with_dependencies=False)
     _warn_of_unsaved_files(context, chosen)
     # The service may carry the caller's own connection, as a VPN does.
     on_hangup = signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -246,6 +248,13 @@ def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bo
     steps = stopping.start_workloads(context.client, workloads, lambda _: peers)
     started = [step.workload for step in steps if step.has_requests()]
     return [service.name for service in present if service.workload in started]
+
+
+def _check_folders(context: Context, chosen: Sequence[Service], *, with_dependencies: bool) -> None:
+    """Ask about the missing folders of the services that are about to start. Raises Failure."""
+    workloads = workloads_of(chosen)
+    peers = workloads_of(services.listed(context)) if with_dependencies else workloads
+    stopping.check_folders(context.client, workloads, lambda _: peers, dry_run=context.dry_run)
 
 
 def _replace_waiting_pods(context: Context, chosen: Sequence[Service]) -> None:

@@ -7,13 +7,14 @@ import pytest
 from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, LINKED
 from edgek.cli.compose import waiting
-from edgek.cli.compose.starting import grants, links, own_folder
 from edgek.cli.compose.stopping import lifecycle
 from edgek.client.failure import Failure
 from edgek.network import listeners
-from edgek.procedures.manifests import compose, lacking_grants
-from edgek.procedures.up import ports
-from edgek.projects.compose.host import SOURCE, Host
+from edgek.procedures.manifests import compose
+from edgek.procedures.up import own_folder, ports
+from edgek.procedures.up.command import Command, Flags
+from edgek.projects.compose import survey
+from edgek.projects.compose.host import SOURCE
 from edgek.projects.membership import SERVICE
 
 
@@ -55,62 +56,25 @@ def test_a_running_service_is_not_replaced_by_one_whose_port_is_taken(monkeypatc
 
 def test_a_new_folder_with_the_same_file_is_not_taken_for_a_renamed_one(tmp_path, monkeypatch):
     marks = {FOLDER: f"{tmp_path}/gone/data", FOLDER_NODE: "pi", SOURCE: "data"}
-    claims = client_with([{"metadata": {"annotations": marks}}])
+    claim = {"metadata": {"name": "folder-data", "annotations": marks}, "spec": {}}
+    client = SimpleNamespace(get=lambda path: {"items": [claim] if "/gone/" in path else []})
     (here := tmp_path / "new").mkdir()
-    monkeypatch.setattr(own_folder, "_with_same_files", lambda _: ["gone"])
-    claims.get = lambda path, get=claims.get: {} if "/new/" in path else get(path)
-    context = SimpleNamespace(client=claims, directory=str(here), namespace="new")
-    mounts = [{"type": "bind", "source": "./data"}]
+    monkeypatch.setattr(own_folder, "_with_same_files", lambda *_: ["gone"])
+    monkeypatch.setattr(compose, "local_node", lambda: "pi")
+    up = Command(client, None, "new", "new", str(here), Flags(), dry_run=False)
+    mounts = [{"type": "bind", "source": "./data", "target": "/data"}]
     project = SimpleNamespace(doc={"services": {"web": {"volumes": mounts}}})
-    own_folder.require(context, project)
+    own_folder.require(up, project, ())
     (here / "data").mkdir()
     with pytest.raises(Failure, match="the folder of gone is"):
-        own_folder.require(context, project)
-
-
-@pytest.mark.parametrize("now", ["first", "second", "plain"])
-def test_a_followed_link_is_offered_again_once_it_leads_elsewhere(tmp_path, monkeypatch, now):
-    for name in ("blog", "first/data", "second/data"):
-        (tmp_path / name).mkdir(parents=True)
-    data = tmp_path / "blog" / "data"
-    data.mkdir() if now == "plain" else data.symlink_to(tmp_path / now / "data")
-    marks = {FOLDER: f"{tmp_path}/first/data", FOLDER_NODE: "pi", SOURCE: "data", LINKED: "true"}
-    claims = client_with([{"metadata": {"name": "folder-data", "annotations": marks}}])
-    context = SimpleNamespace(client=claims, directory=data.parent, namespace="blog", dry_run=False)
-    mounts = [{"type": "bind", "source": "./data"}]
-    project = SimpleNamespace(doc={"services": {"web": {"volumes": mounts}}})
-    offered = []
-    monkeypatch.setattr(own_folder, "_with_same_files", lambda _: [])
-    monkeypatch.setattr(links, "Terminal", lambda: SimpleNamespace(can_ask=True, is_live=True))
-    monkeypatch.setattr(links, "_follow", lambda *given: offered.append(given[3]))
-    own_folder.require(context, project)
-    links.offer(context, project)
-    assert offered == ([] if now == "first" else [str(data.resolve())])
+        own_folder.require(up, project, ())
 
 
 @pytest.mark.parametrize("more", [{}, {FOLDER_NODE: "pi"}])
-def test_a_claim_that_an_editor_calls_linked_is_passed_over(tmp_path, monkeypatch, more):
-    (tmp_path / "data").mkdir()
+def test_a_claim_that_an_editor_calls_linked_is_passed_over(more):
     marks = {SOURCE: "data", LINKED: "true", **more}
-    claims = client_with([{"metadata": {"name": "mine", "annotations": marks}}])
-    context = SimpleNamespace(client=claims, directory=tmp_path, namespace="blog", dry_run=False)
-    mounts = [{"type": "bind", "source": "./data"}]
-    offered = []
-    monkeypatch.setattr(links, "Terminal", lambda: SimpleNamespace(can_ask=True, is_live=True))
-    monkeypatch.setattr(links, "_follow", lambda *given: offered.append(given))
-    links.offer(context, SimpleNamespace(doc={"services": {"web": {"volumes": mounts}}}))
-    assert offered == []
-
-
-def test_the_folders_are_checked_after_a_grant_has_discarded_the_survey(monkeypatch):
-    hosts = {"blog": Host()}
-    context = SimpleNamespace(name="blog", namespace="blog", dry_run=False, shown_grants=set())
-    context.client, context.reader = None, SimpleNamespace(hosts=hosts)
-    context.directory = "."
-    monkeypatch.setattr(compose, "local_node", lambda: "pi")
-    monkeypatch.setattr(lacking_grants, "find", lambda *_: ["sudo edgek host folder /a"])
-    monkeypatch.setattr(grants, "give", lambda *_: hosts.clear())
-    assert grants.offer(context, [], agreed=True)
+    claim = {"metadata": {"name": "mine", "annotations": marks}, "spec": {}}
+    assert not survey.folder_claims(lambda *_: [], [claim])
 
 
 def test_start_replaces_only_the_chosen_pods_that_cannot_start(monkeypatch):

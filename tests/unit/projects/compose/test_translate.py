@@ -311,10 +311,6 @@ def test_a_refusal_has_its_line_and_what_to_do(keys, rest, line, words):
         ("networks: {default: {ipv4_address: 10.0.0.2}}", "no effect"),
         ("volumes: [/srv/x:/x]", "any host"),
         ("volumes: [./conf:/x]", "mounted read-only"),
-        (
-            "volumes: [{type: bind, source: ./a, target: /a, bind: {create_host_path: false}}]",
-            "created",
-        ),
         ("dns: 192.0.2.1", "only if the cluster's"),
         ("depends_on: {db: {condition: service_healthy}}", "once it runs"),
     ],

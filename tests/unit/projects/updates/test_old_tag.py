@@ -8,9 +8,9 @@ from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.stored import digests
 from edgek.api.stored.group_record import REVERTING
 from edgek.api.stored.update_record import FAULT_PREFIX, update_of
-from edgek.cli.compose.starting import applying
 from edgek.cli.projects import listing
 from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.procedures.up import planning
 from edgek.projects.project import Project
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.points import restore_plan
@@ -132,7 +132,7 @@ def test_up_recreates_nothing_for_the_tag_that_runs_after_an_undo(edited, value)
     after = {**before, "spec": unstructure(site.deployment("web"))["spec"]}
     preview = {"kind": "Deployment", "outcome": "configured", "before": before, "after": after}
     is_replaced = site.pod_of("web").key != pod.key
-    assert applying._recreates(preview) == is_replaced == (value != edited)
+    assert planning._recreates(preview) == is_replaced == (value != edited)
 
 
 def test_the_failure_of_a_tag_that_never_started_takes_back_only_the_tag():
