@@ -7,7 +7,9 @@ error that the caller retries, and never deletes the wrong object.
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from attrs import evolve
 
@@ -17,6 +19,7 @@ from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.document import Document
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Apply, Create, Delete, Replace, Store, Write
@@ -32,6 +35,9 @@ from edgek.sources.filedrop import core, records
 from edgek.sources.filedrop.core import Applied, Elsewhere, Keyed, Origin
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.util.timeslice import TimeSlice
+
+if TYPE_CHECKING:
+    from edgek.sources.data_switch import Accepted
 
 log = logging.getLogger(__name__)
 
@@ -66,14 +72,15 @@ class Committer:
         """Applies a file. Returns its record and the keys of the objects that changed. The stored
         record lacks the uids of new objects until `complete` is called.
 
-        Raises Invalid with every error, Unavailable while one of the objects is terminating, or the
-        store's errors. Nothing has changed then.
+        Raises Invalid with every error, Unavailable while one of the objects is terminating,
+        Unanswered, or the store's errors. Nothing has changed then.
         """
         used = self._used_by(manifests, deletes)
         held = (*held, *used)
         deletes = tuple(each for each in deletes if each not in used)
         self.refuse_second_writer(name, manifests, deletes)
         admitted = await self.admitted(name, manifests, deletes)
+        switches = self.accepted_switches(manifests)
         keys = [write.key for write in admitted]
         objects = {**{key: self._uid(key) for key in keys}, **dict(held)}
         applied = Applied(name, hash_, directory, objects, frozenset(dict(held)), origin)
@@ -83,6 +90,7 @@ class Committer:
         writes += self.project_records(author_of(name, self._node), own_files)
         writes += self.histories(writes) if own_files else []
         done = await gate.commit(self._store, self._cache, writes)
+        await self.conclude_switches(switches)
         now = dict(zip(keys, done[len(going) :], strict=False))
         complete = {key: uid or now[key].doc["metadata"]["uid"] for key, uid in objects.items()}
         changed = tuple(key for key, written in now.items() if written.changed)
@@ -119,6 +127,22 @@ class Committer:
             if danger:
                 error = _placed(FieldError("", danger.message, danger.hint), name, manifest)
                 raise Invalid(str(error), (error,))
+
+    def accepted_switches(self, manifests: Collection[Manifest]) -> Sequence[Accepted]:
+        """Raise Unanswered if a Compose service would leave its data without a person's word."""
+        projects = {m.key.namespace for m in manifests if COMPOSE_SERVICE in m.obj.metadata.labels}
+        if not projects:
+            return ()
+        from edgek.sources import data_switch
+
+        return data_switch.check(self._store, manifests, projects)
+
+    async def conclude_switches(self, accepted: Sequence[Accepted]) -> None:
+        """Use up the answers of `accepted_switches`, after the commit."""
+        if accepted:
+            from edgek.sources import data_switch
+
+            await data_switch.conclude(self._store, accepted, time.time())
 
     def project_records(self, author: str, own_files: Collection[ProjectRecord]) -> list[Write]:
         """Return the writes that record Compose projects' own files, and log what is left out."""

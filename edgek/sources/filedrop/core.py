@@ -111,6 +111,7 @@ class Complain:
     file: str
     reason: str  # ManifestInvalid, ManifestConflict, ManifestLimit, ManifestKept, ManifestMoved
     message: str
+    facts: Mapping[str, str] = field(factory=dict)  # for the Node's condition
 
 
 Action = Apply | Delete | Complain

@@ -71,7 +71,7 @@ def health(complaints: Iterable[Complain]) -> PartHealth:
     if not message.startswith(shown(first.file)):
         message = f"{shown(first.file)}: {message}"
     more = f" (and {counted(len(files) - 1, 'more file')})" if len(files) > 1 else ""
-    return PartHealth(False, first.reason, message + more)
+    return PartHealth(False, first.reason, message + more, facts=dict(first.facts))
 
 
 def ignored(listing: Listing, unused: Mapping[str, str]) -> list[FileStatus]:

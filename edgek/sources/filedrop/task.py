@@ -28,6 +28,7 @@ from edgek.api.kinds.node import MANIFEST_HELD, MANIFEST_MOVED, MANIFEST_PENDING
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.registry import KINDS
+from edgek.api.stored import data_switch
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.node_liveness import BACK_S
@@ -471,6 +472,8 @@ class FileDrop:
             return Complain(name, MANIFEST_PENDING, f"{name}: {error}")
         self._refused[name] = self._hash(name)
         self._again.discard(name)
+        if error.reason == data_switch.REASON:
+            return Complain(name, error.reason, f"{name}: {error}", error.facts)
         return Complain(name, "ManifestRefused", str(error))
 
     def _retry(self, failed: bool) -> None:

@@ -164,6 +164,7 @@ class Applier:
         replaced = tuple([(m.key, u) for m in manifests if (u := await self._to_replace(m, due))])
         going = (*action.deletes, *replaced)
         admitted = await self._committer.admitted(before.file, manifests, going)
+        switches = self._committer.accepted_switches(manifests)
         if not home.may_act(self._source, self._cache.snapshot, me := self._config.node_name):
             raise Conflict(f"apply {before.file}: it has changed, or this node may not decide")
         new = {m.key for m in manifests if not self._uid(m.key)} | dict(replaced).keys()
@@ -182,6 +183,7 @@ class Applier:
             writes += self._committer.project_records(before.file, own_files)
             writes += self._committer.histories(writes) if own_files else []
         await gate.commit(self._store, self._cache, writes)
+        await self._committer.conclude_switches(switches)
         if new:
             after = evolve(after, objects=objects | {k: self._uid(k) for k in new})
             await self._store.commit([self._record(key, after, commit)])

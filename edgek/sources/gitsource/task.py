@@ -25,6 +25,7 @@ from edgek.api.kinds.persistentvolumeclaim import IMAGE_VOLUME
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.api.podspec.spec import LocalObjectReference
+from edgek.api.stored import data_switch
 from edgek.api.stored.home import HOME
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import PutStatus, Store, Write
@@ -122,9 +123,15 @@ class _Follower:
             or may_release(key, self._held)
         ):
             self._wake.set()
+        if data_switch.ANSWER in obj.metadata.annotations and self._awaits_answer():
+            self._poll_at = -math.inf
+            self._wake.set()
         if self._good and key in self._good.manifests and _edits(obj) != (prev and _edits(prev)):
             self._changed.add(key)
             self._wake.set()
+
+    def _awaits_answer(self) -> bool:
+        return any(condition.reason == data_switch.REASON for condition in self._conditions)
 
     async def run(self) -> None:
         agent = self._agent
@@ -225,7 +232,8 @@ class _Follower:
             passing = False
         except EdgekError as error:
             reason = kind.PENDING if error.retryable else error.reason
-            self._note(kind.READY, "False", reason, about + self._hidden(_text(error)))
+            facts = error.facts if reason == data_switch.REASON else {}
+            self._note(kind.READY, "False", reason, about + self._hidden(_text(error)), **facts)
             passing = error.retryable
         except Exception as error:  # A repository must not stop one agent after another.
             log.exception("gitsource.bug key=%s", source.key)
@@ -319,7 +327,7 @@ class _Follower:
             changes["Repaired"] = [f"{key} {self._drift.pop(key)}" for key in sorted(repairs)]
             self._report(changes)
 
-    def _note(self, type_: str, status: str, reason: str, message: str) -> None:
+    def _note(self, type_: str, status: str, reason: str, message: str, **facts: str) -> None:
         generation = self._source.metadata.generation
         old = get_condition(self._conditions, type_)
         same = old and (old.reason, old.observed_generation) == (reason, generation)
@@ -331,6 +339,7 @@ class _Follower:
             reason=reason,
             message=shown(message) or None,
             observed_generation=generation,
+            facts=facts,
         )
         if new.message and new.message != (old and old.message):
             self._event(reason, new.message, "Normal" if status == "True" else "Warning")

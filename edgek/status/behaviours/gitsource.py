@@ -10,6 +10,7 @@ from edgek.api.kinds.gitsource import HELD, PENDING, REACHABLE, READY, SYNC, Git
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
 from edgek.api.steps import Step, edgek
+from edgek.api.stored import data_switch
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers import settled
@@ -41,7 +42,9 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
     if ready.status != "True":
         push = Step("push a commit that corrects or reverts it")
         steps = [push, Step("remove the cause and run:", sync)]
-        if ready.reason != "Invalid":
+        if ready.reason == data_switch.REASON:
+            steps = data_switch.steps(ready.facts)
+        elif ready.reason != "Invalid":
             wait = sync.plus("--wait")
             steps = [Step("check the server, the spec and the Secret, then run:", wait)]
         return Settled(UNSETTLED, ready.message or "", since_s, remedy=steps)

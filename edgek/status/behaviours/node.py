@@ -34,6 +34,7 @@ from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.steps import Step, edgek, sudo_edgek
+from edgek.api.stored import data_switch
 from edgek.cluster.cache import hosts, part_time, port_reports
 from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.cache.snapshot import Snapshot
@@ -159,6 +160,9 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
     files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
     if files is not None and files.status == "False":
         since_s = seconds_since(files.last_transition_time, now)
+        if files.reason == data_switch.REASON:
+            reason = f"a change in the manifests folder waits for you: {files.message}"
+            return Settled(UNSETTLED, reason, since_s, remedy=data_switch.steps(files.facts))
         what = _FILE_REMEDIES.get(files.reason or "", "correct or remove that file")
         remedy = f"{what} in the manifests folder of {node.metadata.name}"
         if files.reason != MANIFEST_PENDING:

@@ -130,15 +130,17 @@ def test_a_script_gets_the_chosen_data_with_the_printed_command(site, name, word
 def test_the_change_of_a_source_waits_for_the_step_that_status_names(site, name):
     case = CASES[name]
     situation = case.prepare(site)
-    running, data = site.shop.running(), site.shop.data()
+    running, data = site.shop.containers(), site.shop.data()
 
     situation.change_at_source()
     site.world.net.run(70.0)
 
     status = json.loads(site.attempt("edgek status -o json").output)
-    assert (site.shop.running(), site.shop.data()) == (running, data)
+    assert site.shop.containers() == running
+    assert data <= site.shop.data()  # The containers go on writing.
     assert status["settled"]["state"] == "Unsettled"
     (cause,) = status["causes"]
-    command = next(step["command"] for step in cause["advice"] if step["command"])
+    steps = (cause.get("message") or cause["advice"])["steps"]
+    command = next(step["command"] for step in steps if step["command"])
     type_in(site, shlex.join(command), situation.on)
     situation.outcomes[case.choices[0]]()

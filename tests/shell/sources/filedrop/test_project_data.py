@@ -4,10 +4,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from edgek.api.document import annotations_of
 from edgek.api.meta import ObjectKey
+from edgek.api.stored import data_switch
 from edgek.cli.console import Terminal
-from edgek.cluster.store.api import Delete
+from edgek.cluster.store.api import Delete, Replace
 from edgek.procedures.manifests import projects
+from edgek.sources.filedrop.status import health
 from tests.fakes.slow_images import SlowImages
 from tests.shell.sources.filedrop.busy_folder import (
     DEADLINE_S,
@@ -71,3 +74,33 @@ async def test_an_apply_says_that_the_folder_still_delivers_the_project(world, c
         previews = [{"namespace": project, "before": world.store.get(APP)}]
         projects.warn_of_other_sources(client, Terminal(), project, previews)
         assert ("deletes its workloads" in capsys.readouterr().err) == warns
+
+
+WITH_VOLUME = "name: shop\nservices: {app: {image: app, volumes: ['db:/db']}}\nvolumes: {db: }"
+SHOP = ObjectKey("Namespace", "", "shop")
+
+
+@pytest.mark.parametrize("is_removed_between", [False, True])
+async def test_a_renamed_volume_waits_for_an_answer_that_holds_once(world, is_removed_between):
+    def mounted():
+        volumes = world.store.get(APP)["spec"]["template"]["spec"]["volumes"]
+        return volumes[0]["persistentVolumeClaim"]["claimName"]
+
+    async def answer(value):
+        doc = world.store.get(SHOP)
+        meta = {**doc["metadata"], "annotations": {data_switch.ANSWER: value}}
+        await world.store.commit([Replace(SHOP, {**doc, "metadata": meta})])
+
+    world.write("compose.yaml", WITH_VOLUME)
+    async with world.agent(DEADLINE_S):
+        await world.state_is("compose.yaml", "Applied")
+        if is_removed_between:
+            await world.store.commit([Delete(APP)])
+        await answer("another")
+        world.write("compose.yaml", WITH_VOLUME.replace("db:", "new:"))
+        await says(world, "compose.yaml", "app leaves its data in the volume db")
+        assert is_removed_between or mounted() == "db"
+        await answer(health(world.drop._complaints.values()).facts[data_switch.DIGEST])
+        await world.state_is("compose.yaml", "Applied")
+        assert mounted() == "new"
+        assert data_switch.ANSWER not in annotations_of(world.store.get(SHOP))

@@ -3,6 +3,7 @@
 import os
 import shutil
 
+from tests.simulation.commands.data_cases import source
 from tests.simulation.commands.data_cases.case import Situation, case
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 from tests.simulation.storage import drive
@@ -72,12 +73,18 @@ def _edited(site, command, text=RENAMED, old="db", new="new"):
         assert not had & shop.data(new)
         assert had <= shop.data(old)
 
-    return Situation(command, {WITHOUT: goes_on_without})
+    return Situation(command, {WITHOUT: goes_on_without}, "", lambda: source.deliver(site, text))
 
 
-@case("compose up", WITHOUT)
+@case("compose up", WITHOUT, has_source=True)
 def up_with_a_renamed_volume(site):
     return _edited(site, f"{site.shop.compose} up -d")
+
+
+@case("compose up", WITHOUT, has_source=True)
+def up_with_a_volume_in_place_of_the_folder(site):
+    text = COMPOSE_FILE.replace("./files:", "new:") + "  new:\n"
+    return _edited(site, f"{site.shop.compose} up -d", text, FILES)
 
 
 @case("apply", WITHOUT)

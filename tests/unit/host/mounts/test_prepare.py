@@ -57,11 +57,13 @@ class MountSources:
             metadata=ObjectMeta(name=name, namespace="shop"), data=encoded
         )
 
-    def prepare(self, *volumes, mounts=None, uid="u-1", **spec):
+    def prepare(self, *volumes, mounts=None, uid="u-1", annotations=None, **spec):
         if mounts is None:
             mounts = tuple(VolumeMount(name=v.name, mount_path=f"/{v.name}") for v in volumes)
         pod = Pod(
-            metadata=ObjectMeta(name="web-0", namespace="shop", uid=uid),
+            metadata=ObjectMeta(
+                name="web-0", namespace="shop", uid=uid, annotations=annotations or {}
+            ),
             spec=PodSpec(
                 containers=(Container(name="c", volume_mounts=mounts),),
                 volumes=volumes,
@@ -230,6 +232,16 @@ def test_only_where_paths_alone_are_missing_nobody_tells_when_they_come(world):
     assert world.prepare(path).retry
     assert not world.prepare(path, files).retry
     assert not world.prepare().retry
+
+
+def test_a_path_that_must_exist_is_not_created_and_may_be_a_file(world):
+    place = world.path / "data"
+    volume = Volume(name="v", host_path=HostPathVolumeSource(path=str(place)))
+    strict = {"edgek.dev/existing-paths": "v"}
+    assert str(place) in world.prepare(volume, annotations=strict).missing[0]
+    assert not place.exists()
+    place.touch()
+    assert world.prepare(volume, annotations=strict).missing == ()
 
 
 def test_a_host_path_that_cannot_be_made_comes_with_the_command(world):

@@ -376,3 +376,14 @@ def test_a_service_can_ask_for_the_features_of_its_volumes(value, wanted):
     result = Result(f"services: {{web: {{image: a, x-edgek: {{volumeFeatures: {value}}}}}}}")
     marks = result.docs["Deployment/web"]["spec"]["template"]["metadata"]["annotations"]
     assert marks.get("edgek.dev/volume-features") == wanted
+
+
+def test_a_source_that_must_exist_is_never_created():
+    strict = "volumes: [{{type: bind, source: {}, target: /a, bind: {{create_host_path: false}}}}]"
+    assert web(strict.format("/srv/a")).notes()["edgek.dev/existing-paths"] == "srv-a"
+    assert "edgek.dev/existing-paths" not in web("volumes: [/srv/a:/a]").notes()
+    from_git = web(strict.format("./a"), files={"a/.gitkeep": b""}, host_dir=None)
+    assert from_git.named("PersistentVolumeClaim") == ["bind-a"]
+    with pytest.raises(Invalid) as raised:
+        web(strict.format("./a"), host_dir=None)
+    assert "a is missing" in raised.value.errors[0].message
