@@ -122,7 +122,7 @@ def new_owner(result: Result, log: Callable[[str], None]) -> Iterator[Owner]:
             hosts,
             laptop,
             client,
-            Terminal(hosts, log),
+            Terminal(hosts, log, is_attended="terminal" in result.shape),
             log,
             result.shape,
             on_release=bool(commit),

@@ -15,12 +15,14 @@ from datetime import datetime
 from typing import Any
 
 from tests.soak.hosts.base import Hosts
+from tests.soak.keyboard import Keyboard
 from tests.soak.observations import Span
 
 COMMAND_S = 300.0
 TIME = r"\d{4}-\d\d-\d\dT[\d:]{8}Z"
 LOSS = re.compile(rf"(?:any writes|(?<=Z) and) from ({TIME}) to ({TIME})")
 REWIND = re.compile(rf"(?:restored from snapshot \S+|with the data) of ({TIME})")
+CHOICE = re.compile(r"^ +To (.*):\n +(.*)$", re.MULTILINE)
 KIT_LOSS = re.compile(r"All that was written since ([\d: -]{19}) UTC \(.*\) is lost\.")
 
 
@@ -50,51 +52,74 @@ class Status:
 
 
 class Terminal:
-    def __init__(self, hosts: Hosts, log: Callable[[str], None]) -> None:
+    def __init__(self, hosts: Hosts, log: Callable[[str], None], *, is_attended: bool) -> None:
         self.node = "node1"  # where the owner is logged in
         self.commands: list[str] = []
         self.reported: set[Span] = set()  # what edgek has printed as lost or rewound
         self.status = Status()  # current only within `watching`
-        self.typed = ""  # set within `answering`
+        self.is_attended = is_attended  # The owner answers questions, and gives no --yes.
+        self._choice = ""  # set within `choosing`
         self._hosts = hosts
         self._log = log
         self._running: subprocess.Popen[str] | None = None
 
     def run(self, arguments: str, stdin: str = "") -> Done:
+        """Run a command. A script that is refused runs the printed command of its `choice`."""
+        if self.is_attended and not stdin:
+            return self._run_attended(arguments.replace(" --yes", ""))
+        with self._start(arguments) as process:
+            done = self._finish(process, arguments, stdin)
+        for text, printed in CHOICE.findall(done.err):
+            if self._choice and re.search(self._choice, text):
+                with self.choosing(""):
+                    return self._follow_printed(printed)
+        return done
+
+    def _run_attended(self, arguments: str) -> Done:
+        with Keyboard(self._choice) as keyboard, self._start(arguments, keyboard.device) as process:
+            done = self._finish(process, arguments, "")
+        self._log(keyboard.screen())
+        self._note_spans(keyboard.screen())
+        return Done(done.ok, done.out, keyboard.screen())
+
+    def _follow_printed(self, line: str) -> Done:
+        for step in line.split(" && "):
+            done = self.run(step.removeprefix("edgek "))
+            if not done.ok:
+                break
+        return done
+
+    def _finish(self, process: subprocess.Popen[str], arguments: str, stdin: str) -> Done:
         command = f"{self.node}$ edgek {arguments}"
-        self._log(f"{command}\n{stdin or self.typed}")
-        with self._input() as source, self._start(arguments, source) as self._running:
-            try:
-                out, err = self._running.communicate(stdin, COMMAND_S)
-            finally:
-                self._signal(self._running, signal.SIGKILL)
-        code = self._running.returncode
+        self._log(f"{command}\n{stdin}")
+        self._running = process
+        try:
+            out, err = process.communicate(stdin or None, COMMAND_S)
+        finally:
+            self._signal(process, signal.SIGKILL)
+        code, err = process.returncode, err or ""
         self.commands.append(f"{command}  # exit {code}" if code else command)
         self._log(f"exit {code}\n{err}{out}")
         self._note_spans(err + out)
         return Done(code == 0, out, err)
 
     @contextmanager
-    def answering(self, typed: str) -> Iterator[None]:
-        """Give each command a terminal as its input meanwhile, on which this line is typed."""
-        self.typed = typed
+    def choosing(self, choice: str) -> Iterator[None]:
+        """Meanwhile, answer a question about data with the choice that this pattern finds."""
+        before, self._choice = self._choice, choice
         try:
             yield
         finally:
-            self.typed = ""
+            self._choice = before
 
     @contextmanager
-    def _input(self) -> Iterator[int]:
-        if not self.typed:
-            yield subprocess.PIPE
-            return
-        keyboard, device = os.openpty()
+    def attended(self) -> Iterator[None]:
+        """Meanwhile, sit at a terminal even if the seed is a script."""
+        before, self.is_attended = self.is_attended, True
         try:
-            os.write(keyboard, f"{self.typed}\n".encode())
-            yield device
+            yield
         finally:
-            os.close(keyboard)
-            os.close(device)
+            self.is_attended = before
 
     def press_ctrl_c(self) -> None:
         if self._running:
@@ -132,11 +157,10 @@ class Terminal:
         self.reported |= {Span(seconds(since), time.time()) for since in REWIND.findall(text)}
         self.reported |= {Span(seconds(f"{at}Z"), time.time()) for at in KIT_LOSS.findall(text)}
 
-    def _start(self, arguments: str, source: int = subprocess.PIPE) -> subprocess.Popen[str]:
+    def _start(self, arguments: str, device: int = subprocess.PIPE) -> subprocess.Popen[str]:
         argv = self._hosts.command(self.node, "edgek", *shlex.split(arguments))
-        pipe = subprocess.PIPE
         return subprocess.Popen(
-            argv, stdin=source, stdout=pipe, stderr=pipe, text=True, process_group=0
+            argv, stdin=device, stdout=subprocess.PIPE, stderr=device, text=True, process_group=0
         )
 
     @staticmethod

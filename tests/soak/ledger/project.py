@@ -14,6 +14,7 @@ FEATURES = {
     "replica": 0.4,  # x-edgek: replica
     "old": 0.2,  # the hosts begin on the last release
     "older": 0.07,  # they begin on 2026.12.3; these seeds are among those of "old"
+    "terminal": 0.5,  # the owner answers questions at a terminal, and is no script with --yes
 }
 Shape = frozenset[str]
 

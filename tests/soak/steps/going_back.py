@@ -129,7 +129,7 @@ def confirm_restore(owner: Owner) -> None:
     _await_writes(owner)
     owner.began = time.time()
     terminal = owner.terminal
-    with terminal.answering("y"):
+    with terminal.attended():
         points.go_to(owner, owner.points[-1], owner.points[-1].name)
     with terminal.watching():
         if not waiting.until(lambda: terminal.status.state == "Settled"):

@@ -1,7 +1,6 @@
 """Steps in which a service could easily start on the wrong data, or a restore bring it back."""
 
 import shutil
-import subprocess
 from pathlib import Path
 
 import yaml
@@ -11,7 +10,6 @@ from tests.soak.owner import Owner
 from tests.soak.rules import Violation
 from tests.soak.steps import compose, copies, points, stores
 from tests.soak.steps.catalog import step
-from tests.soak.terminal import COMMAND_S
 
 
 def _is_at_rest(owner: Owner) -> bool:
@@ -68,12 +66,8 @@ def move_folder_away(owner: Owner) -> None:
     compose.take_down(owner, "down")
     data = _home(owner) / "data"
     away = data.rename(data.with_name("data.away"))
-    # `up` asks only if its output goes to a terminal too.
-    up = f"edgek {compose.command(owner, 'up -d')}"
-    argv = owner.hosts.command(owner.home, "script", "-qec", up, "/dev/null")
-    done = subprocess.run(argv, input="n\n", capture_output=True, text=True, timeout=COMMAND_S)
-    owner.log(f"{up}\n{done.stdout}")
-    if not done.returncode or "Start empty?" not in done.stdout or data.exists():
+    done = compose.up(owner)
+    if done.ok or "start empty" not in done.err.lower() or data.exists():
         owner.judge([Violation(5, "started-empty", "`up` has not asked about the missing ./data")])
     away.rename(data)
     owner.hosts.sync(owner.home)

@@ -121,9 +121,8 @@ def restore(owner: Owner, target: str) -> Done:
     began = time.time()
     version = owner.live_version()
     lacked = lacking(owner)
-    command = f"project restore ledger {target} --timeout 4m"
     with owner.laptop.images.withdrawn():
-        done = owner.edgek(command if owner.terminal.typed else f"{command} --yes")
+        done = owner.edgek(f"project restore ledger {target} --timeout 4m --yes")
     owner.before_restore = None
     if not done.ok or owner.is_struck():  # A repeated restore saves what the first has restored.
         return done

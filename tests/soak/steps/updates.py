@@ -77,7 +77,12 @@ def undo(owner: Owner) -> None:
 
 @step(12, can_undo)
 def undo_rollout(owner: Owner) -> None:
-    _judge_undo(owner, owner.edgek(f"rollout undo {APP} --with-data"))
+    _judge_undo(owner, owner.edgek(f"rollout undo {APP} --with-data{_yes(owner)}"))
+
+
+def _yes(owner: Owner) -> str:
+    """Return the flag for consent, which the releases' `rollout undo` lacks."""
+    return "" if owner.on_release else " --yes"
 
 
 def _judge_undo(owner: Owner, done: Done) -> None:
