@@ -33,7 +33,10 @@ ROOT = Path(__file__).resolve().parents[2]
 VENV = ROOT / ".venv"
 HELLO = sample.IMAGE
 CLONE_NEWNS = 0x20000
-MOUNT_OWN_FILES = 'mount --rbind "$0/media" /media && mount --bind "$0/fstab" /etc/fstab'
+# At a terminal, `mount` prints a hint about the newer fstab, which would pass for edgek's output.
+MOUNT_OWN_FILES = (
+    '{ mount --rbind "$0/media" /media && mount --bind "$0/fstab" /etc/fstab; } >/dev/null'
+)
 
 
 @dataclass(kw_only=True)

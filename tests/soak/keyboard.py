@@ -47,7 +47,7 @@ class Keyboard:
         os.close(self._own_end)
 
     def screen(self) -> str:
-        return ESCAPE.sub("", self._shown.decode(errors="replace"))
+        return ESCAPE.sub("", self._shown.decode(errors="replace")).replace("\r", "\n")
 
     def _read(self) -> None:
         with suppress(OSError):  # The device's last user has closed it.
