@@ -107,6 +107,9 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         options.ONE_OFF: 5,
         options.VOLUME_FEATURES: 5,
         options.EXISTING_PATHS: 8,
+        options.NO_LOG: 8,
+        options.OWN_DNS: 8,
+        options.PROBE_VARIABLES: 8,
     },
     "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3) | {OWN_ADDRESS: 6},
 }

@@ -625,6 +625,9 @@ class ActionRunner:
         log_path, termination_file = await self._write(
             partial(state.files.make, action.name, action.attempt)
         )
+        keeps_log = spec.name not in options.listed(state.pod.metadata.annotations, options.NO_LOG)
+        if not keeps_log:
+            await self._write(log_path.touch)  # Its readers get an empty log.
         signal_name = self._lifecycle.spec(action.name).stop_signal
         stop_signal = responses.stop_signal(signal_name) if signal_name else image.stop_signal
         held = deps.devices.take(state.uid, spec.name, classes(spec))
@@ -642,6 +645,7 @@ class ActionRunner:
             mounts=(*mounts, *bound),
             log_path=log_path,
             log_bytes_max=deps.config.container_log_bytes_max,
+            keeps_log=keeps_log,
             termination_file=termination_file,
             controllers=deps.runtime_info.controllers,
             devices=plain,

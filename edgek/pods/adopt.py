@@ -16,6 +16,7 @@ from edgek.api.kinds.pod_state import CUT_OFF, container_statuses, is_terminal
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerStateRunning, ContainerStatus, Pod
+from edgek.api.podspec.options import restart_rule
 from edgek.api.results import recorded_end
 from edgek.host.runtime.interface import Listed
 from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
@@ -125,9 +126,11 @@ def interrupted(c: ObservedContainer, wall: float) -> ObservedContainer:
 
 
 def run_once(pod: Pod) -> dict[str, ContainerKind]:
-    """Return the kinds of the containers that restartPolicy forbids to start again, by name."""
+    """Return the kinds of the containers that may not start again after a boot, by name."""
     if pod.spec.restart_policy != "Never":
-        return {}
+        names = (spec.name for spec in pod.spec.containers)
+        marks = pod.metadata.annotations
+        return {name: ContainerKind.APP for name in names if restart_rule(marks, name) == "no"}
     specs = (*pod.spec.init_containers, *pod.spec.containers)
     kinds = {spec.name: _kind(pod, spec) for spec in specs}
     return {name: kind for name, kind in kinds.items() if kind is not ContainerKind.SIDECAR}

@@ -43,7 +43,13 @@ def main() -> None:
         os.chdir(root)
         tree.check(path)
         whole = recursive and os.path.isdir(path)
-        how = objects.Options(**options, on_record=records.append, on_definition=definitions.append)
+        how = objects.Options(
+            **options,
+            secret_variables=options["variables"].keys(),
+            volumes_read={},
+            on_record=records.append,
+            on_definition=definitions.append,
+        )
         names = [path]
         if whole:
             environment = find.Environment(how.variables)
@@ -83,7 +89,7 @@ def _host(
 ) -> Host:
     """Return a project's state as the agent sent it. The images that it needs go into `asked`,
     and those whose ports it needs into `routed` too."""
-    host = hosts.get(project, Host())
+    host = hosts.get(project) or hosts[""]
 
     def volumes_of(image: str, may_pull: bool) -> Sequence[str] | None:
         # A project is read again at each start of the agent, which must not wait for a registry.

@@ -11,6 +11,7 @@ import trio
 from edgek.api.document import Document
 from edgek.cluster.store.api import Store
 from edgek.errors import EdgekError
+from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
     from edgek.images.store import ImageStore
@@ -25,16 +26,20 @@ class Cluster(NamedTuple):
     images: Images | None = None  # A witness has none.
 
     async def survey(self) -> dict[str, Host]:
-        """Return the state of every namespace, since a project's name is not known beforehand."""
-        from edgek.projects.compose import survey
+        """Return the state of every namespace, since a project's name is not known beforehand.
+
+        The key "" has that of a project without a namespace."""
+        from edgek.projects.compose import survey, volume_names
+        from edgek.projects.compose.host import Host
 
         def docs(kind: str, namespace: str) -> Sequence[Document]:
             return self.store.list(kind, namespace).docs
 
-        hosts = {}
+        volumes = volume_names.of(docs("PersistentVolumeClaim", ""))
+        hosts = {"": Host(volume_names=volumes)}
         for namespace in docs("Namespace", ""):
             name = namespace["metadata"]["name"]
-            hosts[name] = survey.host(docs, name)
+            hosts[name] = evolve(survey.host(docs, name), volume_names=volumes)
             await trio.lowlevel.checkpoint()
         return hosts
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.files.documents import Written, plain, read_all
@@ -12,6 +12,7 @@ from edgek.errors import FieldError
 from edgek.projects.compose import names
 from edgek.sources import find
 from edgek.sources.tree import KUSTOMIZATIONS, Tree, kustomization_in
+from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord
@@ -25,6 +26,7 @@ class Options(NamedTuple):
     name: str = ""
     default_name: str = ""  # instead of the name of its folder
     variables: Mapping[str, str] = {}
+    secret_variables: Collection[str] = ()  # those of `variables` that a Secret has
     profiles: Sequence[str] = ()
     without: Sequence[str] = ()  # services to leave out
     services: Sequence[str] = ()  # Their profiles are enabled too.
@@ -34,6 +36,8 @@ class Options(NamedTuple):
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
+    # As `Host.volume_names`, of the projects that were read before. Each project adds its own.
+    volumes_read: dict[tuple[str, str], str] | None = None
     purpose: names.Purpose = names.Purpose.RUN
     needs_values: bool = True  # as in `Inputs`
     on_definition: Callable[[str], None] | None = None  # as in `Inputs`
@@ -95,6 +99,7 @@ def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Pro
         project_directory=options.project_directory,
         purpose=options.purpose,
         needs_values=options.needs_values,
+        secret_variables=options.secret_variables,
         on_definition=options.on_definition,
     )
     if options.on_record:
@@ -110,15 +115,21 @@ def translated(
     ungranted: dict[str, Ungranted] | None = None,
 ) -> list[Written]:
     """Return a loaded project's objects. `ungranted` gets an entry for its namespace."""
+    from edgek.projects.compose import volume_names
     from edgek.projects.compose.draft import Site, dns_name
     from edgek.projects.compose.host import Host, Ungranted
     from edgek.projects.compose.translate import translate
 
     warnings += project.warnings
     host = options.survey(dns_name(project.name)) if options.survey else Host()
+    if options.volumes_read and host.volume_names is not None:
+        host = evolve(host, volume_names={**options.volumes_read, **host.volume_names})
     folder = os.path.abspath(project.folder) if options.host_paths else None
     site = Site(tree, folder, options.node, host)
     paths = Ungranted()
     if ungranted is not None:
         ungranted[dns_name(project.name)] = paths
-    return translate(project, site, warnings if options.warns else [], paths)
+    written = translate(project, site, warnings if options.warns else [], paths)
+    if options.volumes_read is not None:
+        options.volumes_read.update(volume_names.of(it.value for it in written))
+    return written

@@ -17,6 +17,7 @@ FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 SIGNALLED = "Killed"  # reason of an end: a person's signal, after which the container stays ended
+HOST_STOPPED = "HostStopped"  # reason of the end of a container that may not run after a boot
 CUT_OFF = "CutOff"  # reason of an end or a wait: its node is cut off or shuts down
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
 AWAITS_CLIENT = "WaitingForClient"  # waiting reason: a one-off pod starts when it is attached

@@ -7,7 +7,9 @@ a filled volume the image's mode and owner. HEALTHCHECK makes the image's check 
 of a container that has none, and a 0 among its CHECK_SETTINGS keeps the image's value. HOSTNAME
 allows dots, capitals and a domain. RESTART is Docker's rule, under which a completed pod counts as
 available. In ULIMITS, -1 is no limit. With ONE_OFF, a bare pod's only container starts when a
-client attaches, and `remove` deletes the pod after its exit.
+client attaches, and `remove` deletes the pod after its exit. With NO_LOG, a container's output is
+not stored. With OWN_DNS, the cluster's name server leaves outside names to those of `dnsConfig`.
+With PROBE_VARIABLES, `$(NAME)` in a probe's command may also be a variable from a Secret.
 """
 
 from __future__ import annotations
@@ -29,7 +31,10 @@ HEALTHCHECK = "edgek.dev/healthcheck"
 HOST_NAMES = "edgek.dev/host-names"
 HOSTNAME = "edgek.dev/hostname"
 INIT = "edgek.dev/init"
+NO_LOG = "edgek.dev/no-log"
 ONE_OFF = "edgek.dev/one-off"
+OWN_DNS = "edgek.dev/own-dns"
+PROBE_VARIABLES = "edgek.dev/probe-variables"
 RESTART = "edgek.dev/restart"
 ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
@@ -64,7 +69,10 @@ FORMS: Mapping[str, tuple[str, str, str]] = {
     HOST_NAMES: (f"({DNS_NAME})", "host.docker.internal", ""),
     HOSTNAME: (r"(\w[\w.-]{0,63})(?:/(\w[\w.-]{0,187}))?", "mail/example.org", ""),
     INIT: (_NAME, "web", "container"),
+    NO_LOG: (_NAME, "web", "container"),
     ONE_OFF: ("(keep|remove)", "keep", ""),
+    OWN_DNS: ("(true)", "true", ""),
+    PROBE_VARIABLES: (_NAME, "web", "container"),
     RESTART: (f"{_NAME}=({RESTART_RULE})", "web=on-failure:3", "container"),
     ULIMITS: (f"{_NAME}:{_LIMIT}={_AMOUNT}:{_AMOUNT}", "web:nofile=1024:4096", "container"),
     USERS: (f"{_NAME}=({_ID}(?::{_ID})?)", "web=www-data:www-data", "container"),

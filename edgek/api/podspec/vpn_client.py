@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
-from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.podspec.options import COMPOSE_SERVICE, OWN_DNS
 from edgek.api.podspec.validation_security import capability
 
 
@@ -29,7 +29,9 @@ def may_change_network(container: Container) -> bool:
 
 
 def has_own_name_servers(pod: Pod) -> bool:
-    """Return whether the pod's VPN client has `dns:`. The cluster's resolver then fails its
-    questions for names outside the cluster, so that its programs ask those servers. It does so even
-    before there is a tunnel."""
-    return bool(pod.spec.dns_config and pod.spec.dns_config.nameservers and client_of(pod))
+    """Return whether a Compose service or its VPN client has `dns:`. The cluster's resolver then
+    fails the pod's questions for names outside the cluster, so that its programs ask those servers.
+    It does so even before there is a tunnel."""
+    if not (pod.spec.dns_config and pod.spec.dns_config.nameservers):
+        return False
+    return OWN_DNS in pod.metadata.annotations or bool(client_of(pod))

@@ -2,7 +2,8 @@
 
 At a shutdown that the agent does not see, a server ends with 0 like a finished task. So an end is
 final only if the pod's sandbox outlives it, which is then noted on disk to last a reboot. An end
-by a person's signal is final whatever the restart rule says, as in Docker.
+by a person's signal is final whatever the restart rule says, as in Docker. So is the end of its
+host, for a container with the rule `no`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from signal import SIGKILL
 
 from attrs import evolve
 
-from edgek.api.kinds.pod_state import CUT_OFF, SIGNALLED
+from edgek.api.kinds.pod_state import CUT_OFF, HOST_STOPPED, SIGNALLED
 from edgek.api.podspec.options import restart_rule
 from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.pods.adopt import interrupted
@@ -35,12 +36,16 @@ def confirm(state: PodState, now: float) -> float:
         if c.phase is not Phase.RUNNING and _confirm_killed(state, c):
             continue
         is_forgotten = c.removed or (c.phase is Phase.CREATED and c.started_at)  # as at a reboot
-        if not ((is_ended := has_ended(state.pod, c)) or is_forgotten):
+        is_ended, stays_down = has_ended(state.pod, c), _stays_down_after_boot(state, c)
+        if not (is_ended or is_forgotten or stays_down):
             continue
         if (code := state.files.final_exit(c)) is not None:
             state.confirmed.add(c.id)
             c = evolve(c, phase=Phase.EXITED, exit_code=code, crashes=c.attempt, ran_s=inf)
             state.replace(evolve(c, reason=end_reason(code, oom=c.reason == "OOMKilled")))
+        elif stays_down:
+            state.confirmed.add(c.id)
+            state.replace(evolve(interrupted(c, c.finished_at or time.time()), reason=HOST_STOPPED))
         elif not is_ended:
             rule = restart_rule(state.pod.metadata.annotations, c.name)
             if c.phase is Phase.CREATED and rule == "unset":  # Its next run must count as resumed.
@@ -62,6 +67,13 @@ def note_signal(state: PodState, c: ObservedContainer, number: int, now: float) 
     """Remember that a person has sent this signal to a running container."""
     until = inf if number in (SIGKILL, c.stop_signal) else now + SIGNAL_ACTS_S
     state.signalled[c.id] = max(until, state.signalled.get(c.id, until))
+
+
+def _stays_down_after_boot(state: PodState, c: ObservedContainer) -> bool:
+    """Return whether the container has the rule `no`, and was started before the host booted."""
+    if c.phase is Phase.RUNNING or restart_rule(state.pod.metadata.annotations, c.name) != "no":
+        return False
+    return state.files.start_before_boot(c.name) == (c.attempt, c.id)
 
 
 def _confirm_killed(state: PodState, c: ObservedContainer) -> bool:

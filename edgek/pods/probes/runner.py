@@ -25,10 +25,12 @@ import trio
 from edgek import __version__
 from edgek.api.container import Container, GRPCAction, HTTPGetAction, Probe, TCPSocketAction
 from edgek.api.pod import Pod
+from edgek.api.podspec.options import PROBE_VARIABLES, listed
 from edgek.errors import EdgekError, NotFound
 from edgek.host.mounts.expansion import expand, written
 from edgek.host.runtime.exec.nsexec import Zygote
 from edgek.host.runtime.exec.oci import container_id
+from edgek.host.runtime.exec.overrides import NONE, Overrides
 from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.probes.grpc import NotServing, check_health
 from edgek.pods.probes.schedule import Due, Probes, Result
@@ -36,6 +38,8 @@ from edgek.util.classes import define, field
 from edgek.util.sockets import connect
 
 log = logging.getLogger(__name__)
+
+_EXPANDING = Overrides(expands=True)
 
 PROBE_BODY_BYTES_MAX = 10 << 10  # As in the kubelet, the rest of a body is ignored.
 REDIRECTS_MAX = 10
@@ -88,7 +92,8 @@ class Prober:
             was_ready=was.ready,
             unhealthy_s=unhealthy_s,
         )
-        loop = _ProbeLoop(self, probes, container, pid, address)
+        expands = container.name in listed(pod.metadata.annotations, PROBE_VARIABLES)
+        loop = _ProbeLoop(self, probes, container, pid, address, expands)
         await loop.run(report, emit)
 
     def known(self, pod: Pod, container: Container, pid: int) -> ProbeFacts:
@@ -110,12 +115,23 @@ class Prober:
         return ProbeFacts(started=False, ready=False)
 
     async def probe(
-        self, probe: Probe, container: Container, pid: int, address: str, timeout_s: float
+        self,
+        probe: Probe,
+        container: Container,
+        pid: int,
+        address: str,
+        timeout_s: float,
+        *,
+        expands: bool = False,
     ) -> Outcome:
         """Make one attempt, which ends within `timeout_s`. For a command, the time until it starts
-        is not counted. An attempt that a freeze of the pod interrupts is repeated afterwards."""
+        is not counted. An attempt that a freeze of the pod interrupts is repeated afterwards.
+
+        With `expands`, a command gets the variables that the container has, also from Secrets."""
         while True:
             async with self._gates.while_open(pid):
+                if expands and probe.exec is not None:
+                    return await self._exec(probe.exec.command, pid, timeout_s, _EXPANDING)
                 return await self._attempt(probe, container, pid, address, timeout_s)
 
     async def _attempt(
@@ -133,9 +149,11 @@ class Prober:
             return await probe_grpc(probe.grpc, address, timeout_s)
         return Result.SUCCESS, ""
 
-    async def _exec(self, argv: Sequence[str], pid: int, timeout_s: float) -> Outcome:
+    async def _exec(
+        self, argv: Sequence[str], pid: int, timeout_s: float, overrides: Overrides = NONE
+    ) -> Outcome:
         try:
-            done = await self._zygote.run(pid, argv, timeout_s=timeout_s)
+            done = await self._zygote.run(pid, argv, timeout_s=timeout_s, overrides=overrides)
         except EdgekError as error:
             # The pod worker sees a container's exit itself. Other errors are the agent's.
             return Result.UNKNOWN, str(error) if not isinstance(error, NotFound) else "gone"
@@ -157,6 +175,7 @@ class _ProbeLoop:
     _container: Container
     _pid: int
     _address: Callable[[], str]
+    _expands: bool  # as in `Prober.probe`
     _finished: trio.Event = field(factory=trio.Event)
 
     async def run(
@@ -181,7 +200,12 @@ class _ProbeLoop:
     async def _try(self, due: Due, emit: Callable[[str, str, str], None]) -> None:
         try:
             result, message = await self._prober.probe(
-                due.probe, self._container, self._pid, self._address(), due.timeout_s
+                due.probe,
+                self._container,
+                self._pid,
+                self._address(),
+                due.timeout_s,
+                expands=self._expands,
             )
         except Exception as error:  # A bug in one probe must not affect other pods.
             log.exception("probe.broke container=%s", self._container.name)

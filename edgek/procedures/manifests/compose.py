@@ -141,6 +141,7 @@ class Reading:
             node=node,
             host_paths=bool(node) or verb in _WITHOUT_AGENT,
             survey=partial(_survey, reader, node, pulls=pulls) if surveys else None,
+            volumes_read=reader.volumes_read,
             warns=verb != "delete",
         )
         with self.asking_before_errors():

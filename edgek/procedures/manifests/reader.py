@@ -43,6 +43,7 @@ class Reader:
         self.projects: dict[str, Project] = {}
         self.hosts: dict[str, Host] = {}
         self.ungranted: dict[str, Ungranted] = {}
+        self.volumes_read: dict[tuple[str, str], str] = {}  # as in `objects.Options`
         self.records: dict[str, dict[str, str]] = {}  # of a project's own files, encoded
 
     @cached_property

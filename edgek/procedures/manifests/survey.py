@@ -17,7 +17,7 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.host.mounts import folders
-from edgek.projects.compose import survey
+from edgek.projects.compose import survey, volume_names
 from edgek.projects.compose.host import Host, Ungranted, unknown_volumes_warning
 
 
@@ -54,6 +54,7 @@ def host(
     status = client.get("/apis/edgek.dev/v1/status?limits=true")
     return evolve(
         survey.host(readable_docs, project, node),
+        volume_names=volume_names.of(readable_docs("PersistentVolumeClaim", "")),
         gives_grants=bool(node) and _gives_grants(),
         volumes_of=volumes_of,
         ports_of=cache(ports_of),

@@ -13,11 +13,11 @@ from edgek.api.podspec import hooks, options
 from edgek.api.podspec.validation_security import capability
 from edgek.host.mounts.expansion import literal
 from edgek.projects.compose.draft import Draft, Node, Unit
-from edgek.projects.compose.reading.variables import SECRET_NAME
+from edgek.projects.compose.reading.variables import SECRET_NAME, SECRET_VALUE
 
-_SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|token|secret)=")
 _SIGNALS = {str(signal.value): signal.name for signal in Signals}
 _PULL = {"always": "Always", "never": "Never"}
+_UNCONFINED = "remove it if the service may run without the profile"
 _NEVER = 1_000_000  # Failures of a startup probe before a restart, which Compose never makes.
 
 
@@ -60,6 +60,7 @@ def describe(draft: Draft, unit: Unit) -> None:
         _set_user,
         _set_security_context,
         _set_process_options,
+        _set_logging,
         _set_resources,
         _set_gpus,
     ):
@@ -85,7 +86,7 @@ def _arguments(draft: Draft, unit: Unit, field: str, at: Node) -> list[str]:
 
     A word with a password is read from the Secret when the container starts."""
     words = at.value or ()
-    passwords = draft.passwords_in(at)
+    passwords = [password.value for password in draft.passwords_in(at)]
     # Spaces or quotes can spread a password over several words. Then every word is hidden.
     is_split = not all(any(password in word for word in words) for password in passwords)
     arguments = []
@@ -119,7 +120,7 @@ def _set_environment(draft: Draft, unit: Unit) -> None:
 
 def _may_be_secret(draft: Draft, key: str, at: Node) -> bool:
     """Return whether a variable's name or value suggests a password."""
-    return bool(SECRET_NAME.search(key) or _SECRET_VALUE.search(at.value) or draft.passwords_in(at))
+    return bool(SECRET_NAME.search(key) or SECRET_VALUE.search(at.value) or draft.passwords_in(at))
 
 
 def _set_hooks(draft: Draft, unit: Unit) -> None:
@@ -172,8 +173,9 @@ def _set_probes(draft: Draft, unit: Unit) -> None:
         return
     test = check["test"]
     if draft.passwords_in(test) and test.value[0] == "CMD":  # Its image may have no shell.
-        message = "viewers can read it, and its variable may be a password"
-        draft.warn(test, message, "write the test as one string, if the image has a shell")
+        words = Node(check_of(unit.node), test.place, test.path)
+        command = _arguments(draft, unit, "healthcheck", words)
+        unit.annotate(options.PROBE_VARIABLES, unit.name)
     elif draft.passwords_in(test):
         name = _add_secret_variable(draft, unit, "EDGEK_HEALTHCHECK", test, check_of(unit.node)[-1])
         command[-1] = f'eval "${name}"'
@@ -244,6 +246,10 @@ def _set_security_context(draft: Draft, unit: Unit) -> None:
             case ["seccomp", _]:
                 hint = "run `edgek convert` and set a seccompProfile; see `edgek help containers`"
                 draft.refuse(option, "a seccomp profile must be installed on the hosts", hint)
+            case ["apparmor", profile] if profile != "docker-default":
+                draft.refuse(option, "a rootless container has no AppArmor profile", _UNCONFINED)
+            case ["mask", _]:
+                draft.refuse(option, "no path can be masked", "mount a `tmpfs` over it")
             case _:
                 draft.warn(option, "it has no effect in a rootless container")
     draft.put(unit.container, "securityContext", service, context)
@@ -265,6 +271,16 @@ def _set_process_options(draft: Draft, unit: Unit) -> None:
     for name, at in service["sysctls"].items():
         entry = {"name": name, "value": at.value}
         draft.append(unit.pod.setdefault("securityContext", {}), "sysctls", at, entry)
+
+
+def _set_logging(draft: Draft, unit: Unit) -> None:
+    """Translate the driver `none`. Refuse those that send the output to another program."""
+    driver = unit.node["logging"]["driver"]
+    if driver.value == "none":
+        unit.annotate(options.NO_LOG, unit.name)
+    elif driver and driver.value not in ("json-file", "local"):
+        hint = "remove it, and see `edgek help monitoring` for a program that ships the logs"
+        draft.refuse(driver, "the output would not be sent there", hint)
 
 
 def _set_resources(draft: Draft, unit: Unit) -> None:

@@ -11,7 +11,7 @@ from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.errors import FieldError
 from edgek.projects.compose.host import Host, Ungranted
 from edgek.projects.compose.names import dns_name as dns_name
-from edgek.projects.compose.project import Tree
+from edgek.projects.compose.project import Password, Passwords, Tree
 from edgek.util.classes import Factory, define, frozen
 
 PROJECT = COMPOSE_PROJECT  # A label of every object.
@@ -86,8 +86,9 @@ class Draft:
     site: Site
     root: Node
     warnings: list[FieldError]
-    passwords: dict[tuple[str, int, int], list[str]]
+    passwords: Passwords
     name: str = ""  # The project's name in Docker.
+    private_files: set[bytes] = Factory(set)  # the contents of its own files and its `secrets`
     errors: list[FieldError] = Factory(list)
     units: dict[str, Unit] = Factory(dict)
     claims: dict[str, Doc] = Factory(dict)
@@ -139,7 +140,7 @@ class Draft:
             holder[key].append(entry)
             self.mark(entry, "", at)
 
-    def passwords_in(self, at: Node) -> list[str]:
+    def passwords_in(self, at: Node) -> list[Password]:
         """Return the passwords that variables have put into a text or a list of texts."""
         return self.passwords.get((getattr(at.place.spot, "file", ""), *at.place.spot), [])
 

@@ -93,6 +93,8 @@ class Host:
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     claims: Collection[str] = ()  # the names of all in the project's namespace
+    # Of all projects, as `volume_names.of` returns them, or None if they are not known.
+    volume_names: Mapping[tuple[str, str], str] | None = None
     runs: bool = False  # That namespace has pods.
     services: frozenset[str] | None = None  # the containers of its workloads, if they are known
     mounted: Sequence[Mounted] = ()

@@ -2,7 +2,8 @@
 
 A service without `restart` that a reboot or edgek interrupts is retried until it has run for ten
 minutes, since its peers may come back later. One that ends by itself is Settled with the exit code
-0, and otherwise Unsettled. It runs again only in a new pod. A restart pulls no image.
+0, and otherwise Unsettled. It runs again only in a new pod. A restart pulls no image. With
+`restart: "no"`, a service that a reboot interrupts stays down.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def restart_of(draft: Draft, service: Node) -> str:
     rule = f"{word}:{limit}" if word == "on-failure" and limit else word
     if re.fullmatch(options.RESTART_RULE, rule, re.ASCII):
         return rule
-    draft.warn(at, "it counts as `always`", "write no, always, unless-stopped or on-failure[:N]")
+    draft.refuse(at, "unknown rule", "write no, always, unless-stopped or on-failure[:N]")
     return "always"
 
 

@@ -22,6 +22,12 @@ from edgek.projects.compose.draft import Draft, Node, Unit, dns_name
 
 _FAMILIES = {"0.0.0.0": "0.0.0.0/0", "::": "::/0"}  # A host port is open in both.
 _LAN = "see `edgek help lan` for an address on the LAN"
+_FALSE = ("false", "f", "0")
+# What each option of a bridge prevents when it is false, and how else to get that.
+_RESTRICTIONS = {
+    "com.docker.network.bridge.enable_icc": ("reach each other", "give each a network of its own"),
+    "com.docker.network.bridge.enable_ip_masquerade": ("reach the outside", "use `internal: true`"),
+}
 
 
 def connect(draft: Draft, unit: Unit) -> None:
@@ -81,9 +87,11 @@ def _join(draft: Draft, unit: Unit, key: str, at: Node) -> Doc:
     shared = _shared_name(draft, key)
     if network["driver"].value not in (None, "bridge", "overlay"):
         draft.refuse(network["driver"], "there are no network drivers", _LAN)
+    _check_driver_options(draft, network["driver_opts"])
     for address in filter(None, (at["ipv4_address"], at["ipv6_address"])):
         exact = rf"(?<![\w.]){re.escape(address.value)}(?![\w.])"
-        if len(re.findall(exact, repr(draft.root["services"].value))) > 1:
+        uses = len(re.findall(exact, repr(draft.root["services"].value))) - 1
+        if uses or any(re.search(exact, text) for text in _file_texts(draft)):
             message = "the project relies on this address, but a pod's address cannot be chosen"
             draft.refuse(address, message, f"use the name {unit.key} in its place")
         else:
@@ -95,6 +103,22 @@ def _join(draft: Draft, unit: Unit, key: str, at: Node) -> Doc:
     spec = draft.policy(dns_name(f"network-{key}"), network, label, "Ingress")
     spec["ingress"] = [{"from": [peer]}]
     return peer
+
+
+def _file_texts(draft: Draft) -> list[str]:
+    """Return the contents of the project's configs and secrets."""
+    files = (at for section in ("configs", "secrets") for _, at in draft.root[section].items())
+    return [at["data"].value.decode(errors="replace") for at in files if at["data"]]
+
+
+def _check_driver_options(draft: Draft, given: Node) -> None:
+    """Refuse the options with which a network of Docker's restricts or protects its traffic."""
+    for option, (effect, hint) in _RESTRICTIONS.items():
+        if (given[option].value or "").lower() in _FALSE:
+            draft.refuse(given[option], f"its services would still {effect}", hint)
+    if given["encrypted"].value is not None:
+        hint = "remove it, and set `network_encryption`: see `edgek help network`"
+        draft.refuse(given["encrypted"], "only the traffic of all pods can be encrypted", hint)
 
 
 def _add_service(draft: Draft, unit: Unit) -> None:
@@ -183,8 +207,7 @@ def _set_resolver(draft: Draft, unit: Unit) -> None:
     if not keys or (alone and not any(_shared_name(draft, key) for key in keys)):
         unit.pod["dnsPolicy"] = "None"
     elif not _is_vpn_client(draft, unit):
-        message = "these servers are asked only if the cluster's, which knows the peers, is silent"
-        draft.warn(service["dns"], message)
+        unit.annotate(options.OWN_DNS, "true")
 
 
 def _is_vpn_client(draft: Draft, unit: Unit) -> bool:

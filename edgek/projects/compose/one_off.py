@@ -108,7 +108,7 @@ def _pod_of(request: Request, workload: Doc) -> Doc:
 
 def _annotations(request: Request, of_service: Doc) -> Doc:
     """Return the service's annotations that apply to a one-off, under its container's name."""
-    dropped = {CONFIG_HASH, options.RESTART, options.HEALTHCHECK}
+    dropped = {CONFIG_HASH, options.RESTART, options.HEALTHCHECK, options.PROBE_VARIABLES}
     if request.no_deps:
         dropped.add(options.DEPENDS_ON)
     kept = {key: value for key, value in of_service.items() if key not in dropped}

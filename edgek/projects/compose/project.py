@@ -23,6 +23,17 @@ class Tree(Protocol):
         """Return whether the file's owner may execute it."""
 
 
+class Password(NamedTuple):
+    """A value that a variable has put into the project, and that may be a password."""
+
+    value: str
+    variable: str
+    is_certain: bool  # It is not merely suggested by a part of the name, as in KEYCLOAK_VERSION.
+
+
+Passwords = dict[tuple[str, int, int], list[Password]]  # by file, line and column
+
+
 class Clash(NamedTuple):
     """Two services with one `container_name`."""
 
@@ -45,7 +56,7 @@ class Project:
     doc: dict[str, Any] = field(repr=False)
     place: Place
     warnings: tuple[FieldError, ...] = ()
-    passwords: dict[tuple[str, int, int], list[str]] = field(factory=dict, repr=False)  # of Report
+    passwords: Passwords = field(factory=dict, repr=False)  # of Report
     built: frozenset[str] = frozenset()  # the services that have `build`
     variables: frozenset[str] = frozenset()  # those of the command's environment that it uses
     inputs: tuple[str, ...] = ()  # the files that were read for it

@@ -10,10 +10,27 @@ from edgek.projects.compose import storage
 from edgek.projects.compose.draft import Draft, Unit
 
 _SYSTEM_BUS = re.compile(r"(/var)?/run/dbus(/system_bus_socket)?")
+# The kernel honours these only outside a user namespace. Some have a ulimit that does their job.
+_ULIMITS = {"SYS_NICE": ("rtprio", "nice"), "IPC_LOCK": ("memlock",)}
+_HOST_CAPABILITIES = {
+    "SYS_NICE": "for a real-time priority, set `ulimits: {rtprio: 99}`",
+    "IPC_LOCK": "to lock memory, set `ulimits: {memlock: -1}`",
+    "SYS_RESOURCE": "set the limits in `ulimits`",
+    "SYS_TIME": "set the clock with a service of the host",
+    "SYS_MODULE": "load the module on the host",
+    **dict.fromkeys(
+        (
+            *("SYS_RAWIO", "SYSLOG", "SYS_PACCT", "LINUX_IMMUTABLE", "BPF", "PERFMON"),
+            *("AUDIT_CONTROL", "AUDIT_READ", "MAC_ADMIN", "WAKE_ALARM", "BLOCK_SUSPEND"),
+        ),
+        "run what needs it on the host",
+    ),
+}
 
 
 def warn(draft: Draft, unit: Unit) -> None:
-    """Warn of a service's use of the host's network and of the host's D-Bus."""
+    """Warn of a service's capabilities, and of its use of the host's network and D-Bus."""
+    _warn_of_capabilities(draft, unit)
     if unit.node["network_mode"].value == "host":
         _warn_of_host_network(draft, unit)
     for at in unit.node["volumes"].each():
@@ -21,6 +38,15 @@ def warn(draft: Draft, unit: Unit) -> None:
             message = "the host's D-Bus rejects most programs in containers, so Bluetooth will fail"
             hint = "mount a proxy of the bus instead: see D-Bus in `edgek help host-access`"
             draft.warn(at, message, hint)
+
+
+def _warn_of_capabilities(draft: Draft, unit: Unit) -> None:
+    for at in unit.node["cap_add"].each():
+        name = capability(at.value)
+        has_ulimit = any(unit.node["ulimits"][limit] for limit in _ULIMITS.get(name, ()))
+        if name in _HOST_CAPABILITIES and not has_ulimit:
+            message = f"{name} has no effect in a rootless container"
+            draft.warn(at, message, _HOST_CAPABILITIES[name])
 
 
 def _warn_of_host_network(draft: Draft, unit: Unit) -> None:

@@ -13,14 +13,16 @@ from edgek.api.document import Doc
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE
 from edgek.api.machinery.data import DATA_BYTES_MAX
 from edgek.api.podspec import options
-from edgek.projects.compose import socket_tools
+from edgek.projects.compose import socket_tools, volume_names
 from edgek.projects.compose.containers import quantity
 from edgek.projects.compose.draft import Draft, Node, Unit, dns_name
 
 CLAIM_SIZE = "1Gi"
 FILES_MAX = 500  # Entries of a folder that becomes a ConfigMap.
 _SOCKET = re.compile(r"(docker|podman|containerd)\.sock$")
-_SECRET_FILE = re.compile(r"(?i)\.(env|key|pem|p12|pfx)$|secret|passw|token|credential|id_(rsa|e)")
+_SECRET_FILE = re.compile(
+    r"(?i)\.(env|key|pem|p12|pfx)$|(^|/)\.env\.|secret|passw|token|credential|id_(rsa|e)"
+)
 _DATABASE = re.compile(r"/(var/lib/(postgresql|mysql)|data/db)(/|$)")
 _NOT_CONTENT = (".git", ".gitkeep", ".gitignore", ".keep")
 
@@ -78,6 +80,8 @@ def mount(draft: Draft, unit: Unit) -> None:
         name = add_mount(draft, unit, at, name, source, at["target"].value, part)
         if "hostPath" in source and _must_exist(at):
             unit.annotate(options.EXISTING_PATHS, name)
+        if "nfs" not in source and "ro" in _mount_options(draft, at):
+            unit.container["volumeMounts"][-1]["readOnly"] = True
         if claimed := source.get("persistentVolumeClaim"):
             unit.claims.append(claimed["claimName"])
             if at["type"].value == "volume" and not part and not at["volume"]["nocopy"]:
@@ -96,8 +100,9 @@ def mount(draft: Draft, unit: Unit) -> None:
     for at in service["devices"].each():
         path = at["source"].value
         target = at["target"].value or at["source"].value
-        if "w" not in at["permissions"].value:
-            draft.warn(at, "the permissions have no effect: the container can write to the device")
+        if not {"r", "w"} <= {*at["permissions"].value}:
+            message = "its permissions cannot be enforced: the container could read and write it"
+            draft.refuse(at, message, "remove the permissions if the service may do both")
         if not path.startswith("/"):
             draft.refuse(at, "expected the path of a device", "ask for an NVIDIA GPU with `gpus`")
         elif all(m["mountPath"] != target for m in unit.container.get("volumeMounts", ())):
@@ -124,6 +129,14 @@ def host_source(draft: Draft, at: Node) -> str:
         return str(at["source"].value)
     given = draft.root["volumes"][at["source"].value or ""]["driver_opts"].value or {}
     return given.get("device", "") if "bind" in given.get("o", "") else ""
+
+
+def _mount_options(draft: Draft, at: Node) -> list[str]:
+    """Return the options in `driver_opts.o` of the named volume that a mount has."""
+    if at["type"].value != "volume":
+        return []
+    flags = draft.root["volumes"][at["source"].value or ""]["driver_opts"]["o"].value or ""
+    return [flag.strip() for flag in flags.split(",")]
 
 
 def _folder(draft: Draft, unit: Unit, at: Node, part: str = "") -> tuple[str, Doc, str] | None:
@@ -193,14 +206,14 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
             draft.refuse(at, "the replicas would share it", "name the volume, or use `tmpfs`")
         return *claim(draft, owner + at["target"].value, at), part
     volume = draft.root["volumes"][key]
-    key = _volume_name(draft, key)
+    origin = _volume_name(draft, key)
     given = volume["driver_opts"].value or {}
-    name = dns_name(key)
+    name = dns_name(origin)
     flags = given.get("o", "")
     device = given.get("device", "")
     if volume["external"]:
         hint = f"create it in the namespace {draft.namespace}, or remove `external`"
-        if name not in draft.site.host.claims:
+        if volume_names.check(draft, key, name) and name not in draft.site.host.claims:
             draft.warn(volume["external"], f"the service waits for a claim named {name}", hint)
         return name, {"persistentVolumeClaim": {"claimName": name}}, part
     if volume["driver"].value not in (None, "local"):
@@ -213,13 +226,19 @@ def _volume(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
         server, _, path = device.rpartition(":")
         if address := re.search(r"\baddr=([^,]+)", flags):
             server = address[1]
-        only = {"readOnly": True} if "ro" in flags.split(",") else {}
+        if protection := re.search(r"\b(sec=krb5|xprtsec=m?tls)\w*", flags):
+            hint = "mount the share on the host, and bind that path"
+            draft.refuse(volume["driver_opts"]["o"], f"{protection[0]} cannot be passed on", hint)
+        only = {"readOnly": True} if "ro" in _mount_options(draft, at) else {}
         return name, {"nfs": {"server": server, "path": path, **only}}, part
     elif given.keys() - {"size"}:
         hint = "mount it on the host and bind that path; for SMB, see `edgek help shares`"
         draft.refuse(volume["driver_opts"], "a rootless agent cannot mount this", hint)
     size = re.sub(r"(?i)([kmgt])i?b?$", lambda m: f"{m[1].upper()}i", given.get("size", ""))
-    return *claim(draft, key, volume, size), part
+    volume_names.check(draft, key, name)
+    _, source = claim(draft, origin, volume, size)
+    volume_names.note(draft, key, draft.claims[name])
+    return name, source, part
 
 
 def _volume_name(draft: Draft, key: str) -> str:
@@ -247,8 +266,7 @@ def _bind(draft: Draft, unit: Unit, at: Node) -> tuple[str, Doc, str]:
     if _SOCKET.search(path):
         hint = socket_tools.advice(unit.key, unit.node["image"].value)
         draft.refuse(at, "there is no Docker socket", hint)
-    if at["bind"]["propagation"].value not in (None, "private", "rprivate"):
-        draft.warn(at, "mounts do not propagate", "see `edgek help monitoring`")
+    _check_mounts_below(draft, at)
     if found := _folder(draft, unit, at):
         return found
     relative = not path.startswith("/")
@@ -276,6 +294,25 @@ def _must_exist(at: Node) -> bool:
 
 def _in_tree(draft: Draft, path: str) -> str:
     return posixpath.normpath(posixpath.join(draft.folder, path))
+
+
+def _check_mounts_below(draft: Draft, at: Node) -> None:
+    """Check what a bind mount asks for the mounts below its source.
+
+    The container gets those that exist when it starts, and `read_only` covers them."""
+    propagation, recursive = at["bind"]["propagation"], at["bind"]["recursive"]
+    is_private = propagation.value in (None, "private", "rprivate")
+    if not is_private and at["read_only"]:
+        draft.warn(at, "mounts do not propagate", "see `edgek help monitoring`")
+    elif not is_private:
+        message = "mounts do not propagate, so files would be written beneath a later mount"
+        hint = f"remove `{propagation.value}`, and mount the disk on the host, in /etc/fstab"
+        draft.refuse(propagation, message, hint)
+    if recursive.value == "readonly" and not at["read_only"]:
+        draft.refuse(recursive, "it is for a read-only mount", "add `read_only: true`")
+    elif recursive.value in ("disabled", "writable"):
+        message = "the mounts below a folder always come with it, and have its `read_only`"
+        draft.refuse(recursive, message, "remove it, and mount each folder by itself")
 
 
 def _files(draft: Draft, top: str) -> Iterator[tuple[str, tuple[bytes, bool]]]:
@@ -309,7 +346,9 @@ def _of_tree(
         key = _key(part) if _key(part) == part else f"{_key(part)}.{n}"
         data[key] = content
         items.append({"key": key, "path": part, **({"mode": 0o755} if executable else {})})
-    kind = "Secret" if any(map(_SECRET_FILE.search, (path, *files))) else "ConfigMap"
+    is_named_secret = any(map(_SECRET_FILE.search, (path, *files)))
+    is_private = not draft.private_files.isdisjoint(data.values())
+    kind = "Secret" if is_named_secret or is_private else "ConfigMap"
     name, source = _holder(draft, unit, at, kind, f"files/{path}", data, items)
     return name, source, posixpath.basename(path) if single else ""
 
@@ -317,7 +356,7 @@ def _of_tree(
 def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
     """Mount one entry of a service's `secrets` or `configs`."""
     entry = draft.root[section][at["source"].value]
-    kind = "Secret" if section == "secrets" else "ConfigMap"
+    kind = "Secret" if section == "secrets" or _has_password(draft, entry) else "ConfigMap"
     name = entry["name"].value or at["source"].value
     item: Doc = {"key": _key(name), "path": _key(name)}
     if at["uid"] or at["gid"]:
@@ -331,6 +370,12 @@ def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
     data = {} if entry["external"] else {item["key"]: entry["data"].value}
     name, source = _holder(draft, unit, entry, kind, name, data, [item])
     add_mount(draft, unit, at, name, source, at["target"].value, item["path"])
+
+
+def _has_password(draft: Draft, config: Node) -> bool:
+    """Return whether a config has a variable's password, or is an env file or a secret too."""
+    texts = (config[key] for key in ("content", "environment") if config[key])
+    return any(map(draft.passwords_in, texts)) or config["data"].value in draft.private_files
 
 
 def _key(name: str) -> str:

@@ -29,6 +29,7 @@ from edgek.projects.compose import (
     image_volumes,
     lifetime,
     networks,
+    passwords,
     placement,
     rootless,
     storage,
@@ -51,6 +52,8 @@ def translate(
     root = Node(project.doc, project.place)
     draft = Draft(dns_name(project.name), project.folder, site, root, warnings, project.passwords)
     draft.name = project.name
+    secrets = (secret["data"].value for _, secret in root["secrets"].items())
+    draft.private_files = {content for content in (*project.texts.values(), *secrets) if content}
     if ungranted is not None:
         draft.ungranted = ungranted
     del draft.add("v1", "Namespace", draft.namespace, root)["metadata"]["namespace"]
@@ -72,6 +75,7 @@ def translate(
         ):
             step(draft, unit)
     differences.warn(draft)
+    passwords.refuse_exposed(draft)
     extension.extend(draft)
     placement.place(draft)
     for unit in draft.units.values():

@@ -21,6 +21,7 @@ import trio
 from attrs import evolve
 
 from edgek import __version__
+from edgek.api import pruning
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Namespace, Node, Service
@@ -439,6 +440,9 @@ class FileDrop:
         self._index[name] = applied
         self._again.discard(name)
         self._report_applied(name, len(manifests), len(changed), len(action.deletes))
+        if self._projects is not None and any(key.kind == pruning.CLAIM for key in changed):
+            self._parsed.clear()  # A project that was built before may name the same volume.
+            self._projects.release()
         self._report_contested(name, [k for k in changed if k in there])
         await self._writer_behind_link(name)  # The file's own pods may write as they are deleted.
         return [applied] if before is None or applied.objects != before.objects else []

@@ -59,6 +59,8 @@ def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Told | 
     how = {"OOMKilled": "ran out of memory", podstate.SIGNALLED: "was killed"}.get(
         ended.reason or "", how
     )
+    if ended.reason == podstate.HOST_STOPPED:
+        how = 'ended with its host, and has `restart: "no"`'
     what, now = f" {how}", STAYS_DOWN
     if not podstate.has_ended(pod, container):
         state = "runs at the moment" if container.state.running else "will be started again"

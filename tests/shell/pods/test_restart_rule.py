@@ -1,5 +1,7 @@
 """Docker's rules for restarts and pulls, over a fake runtime."""
 
+import shutil
+
 import pytest
 import trio
 from attrs import evolve
@@ -45,7 +47,7 @@ class Service:
         assert self.rig.runtime.calls.count("start " + self.main.container_id[9:]) == 1
         return settled(self.rig.pod("web"), self.rig.cache.snapshot, 2e9)
 
-    async def next_agent(self, change=lambda c: c):
+    async def next_agent(self, change=lambda c: c, *, boots=False):
         """`change` says what became of each container, or None if Podman has lost it."""
         self.rig.stop()
         await trio.sleep(1)
@@ -53,6 +55,8 @@ class Service:
             id: change(evolve(c, started_at=1e9)) for id, c in self.rig.runtime.containers.items()
         }
         self.rig.runtime.containers = {id: c for id, c in changed.items() if c}
+        if boots:
+            shutil.rmtree(self.rig.config.run_dir, ignore_errors=True)
         await self.rig.start(self.nursery)
 
 
@@ -89,14 +93,39 @@ async def test_an_end_is_final(tmp_path, nursery, autojump_clock, rule, codes, c
 
 
 @pytest.mark.parametrize("is_seen", [False, True])
-async def test_a_server_that_ends_with_its_host_comes_back(
-    tmp_path, nursery, autojump_clock, is_seen
+@pytest.mark.parametrize("reboot", REBOOTS, ids=["exited", "reset", "lost"])
+async def test_with_the_rule_no_it_stays_down_after_a_boot(
+    tmp_path, nursery, autojump_clock, reboot, is_seen
 ):
     it = await Service.start(tmp_path, nursery, "no")
     if is_seen:
         it.exit(0)
         await it.rig.until(lambda: it.main.state.terminated)
-    await it.next_agent(shut_down)
+    await it.next_agent(reboot, boots=True)
+    await it.stays_ended(0)
+    await it.next_agent()
+    verdict = await it.stays_ended(0)
+    assert (verdict.state, it.main.state.terminated.reason) == ("Unsettled", "HostStopped")
+
+
+async def test_with_the_rule_no_a_good_end_outlasts_a_boot(tmp_path, nursery, autojump_clock):
+    it = await Service.start(tmp_path, nursery, "no")
+    it.exit(0)
+    await it.stays_ended(0)
+    await it.next_agent(REBOOTS[1], boots=True)
+    assert (await it.stays_ended(0)).state == "Settled"
+
+
+@pytest.mark.parametrize("is_seen", [False, True])
+@pytest.mark.parametrize(("rule", "boots"), [("unset", True), ("no", False)])
+async def test_a_server_that_ends_with_its_sandbox_comes_back(
+    tmp_path, nursery, autojump_clock, is_seen, rule, boots
+):
+    it = await Service.start(tmp_path, nursery, rule)
+    if is_seen:
+        it.exit(0)
+        await it.rig.until(lambda: it.main.state.terminated)
+    await it.next_agent(shut_down, boots=boots)
     await it.runs(1)
 
 
@@ -122,7 +151,7 @@ async def test_after_a_reboot_it_awaits_its_dependency_again(tmp_path, nursery, 
     await (rig := Rig(tmp_path)).start(nursery)
     rig.store.commit_now([Create(key("db"), pod_document("db", container={"name": "db"}))])
     db_is({"running": {}})
-    rig.create(marked(pod_document("web"), restart="main=no", depends_on="main:db=started"))
+    rig.create(marked(pod_document("web"), restart="main=unset", depends_on="main:db=started"))
     await (it := Service(rig, nursery)).runs(0)
     db_is({"waiting": {"reason": "ContainerCreating"}})
     await it.next_agent(shut_down)

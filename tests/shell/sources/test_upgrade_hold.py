@@ -40,7 +40,9 @@ DIFFERENT = {
         "prod.yaml": "services: {web: {image: a, volumes: ['data:/data']}}\nvolumes: {data: {}}",
         ".env": "COMPOSE_FILE=prod.yaml",
     },
+    release.LEVEL_7: {"compose.yaml": "services: {web: {image: a, logging: {driver: none}}}"},
 }
+REFUSED = {"compose.yaml": "services: {web: {image: a, devices: ['/dev/sda:r']}}"}
 EACH_RELEASE = pytest.mark.parametrize("commit", DIFFERENT)
 
 
@@ -240,6 +242,31 @@ async def test_a_project_in_git_is_held_until_a_commit_changes_it(tmp_path, tree
         assert (host.ready().reason, host.verdict().warnings) == ("Applied", ())
         (web,) = host.store.list("Deployment", "shop").docs
         assert web["spec"]["template"]["spec"]["containers"][0]["image"] == "b"
+
+
+@pytest.mark.parametrize("source", ["folder", "git"])
+async def test_a_project_that_is_now_refused_keeps_running(tmp_path, trees, source):
+    host = Upgraded(tmp_path, trees, release.LEVEL_7, source, shop=REFUSED)
+    before = host.objects("shop")
+    async with host.agent():
+        if source == "folder":
+            is_well, said = host.health.manifests.ok, host.file("shop").message
+        else:
+            is_well, said = host.verdict().state == "Settled", host.verdict().warnings[0].text
+        assert (is_well, host.objects("shop")) == (True, before)
+        assert "keeps its objects as they are" in said
+        assert "compose.yaml:1:38: services.web.devices[0]: its permissions" in said
+
+
+async def test_a_new_commit_holds_only_the_project_that_it_leaves_as_it_was(tmp_path, trees):
+    old = DIFFERENT[release.LEVEL_7]
+    host = Upgraded(tmp_path, trees, release.LEVEL_7, "git", shop=old, blog=old)
+    before = host.objects("shop")
+    host.commit({"blog/compose.yaml": old["compose.yaml"].replace("image: a", "image: newer")})
+    async with host.agent():
+        assert "the project shop keeps" in host.ready().message
+        assert host.objects("shop") == before
+        assert "newer" in str(host.objects("blog"))
 
 
 async def test_sync_applies_a_held_project(tmp_path, trees):

@@ -178,11 +178,13 @@ class Zygote:
         self._dials = trio.Semaphore(DIALS_MAX)
         self._sessions = trio.Semaphore(SESSIONS_MAX)
 
-    async def run(self, pid: int, argv: Sequence[str], *, timeout_s: float) -> Completed:
+    async def run(
+        self, pid: int, argv: Sequence[str], *, timeout_s: float, overrides: Overrides = NONE
+    ) -> Completed:
         """Run a probe's command in the container. The timeout starts when the command does. A
         command that is missing or not executable gives exit code 127 or 126, as in a shell."""
         async with self._probes:
-            return await self._collect(pid, argv, None, b"", timeout_s, OUTPUT_BYTES_MAX)
+            return await self._collect(pid, argv, None, b"", timeout_s, OUTPUT_BYTES_MAX, overrides)
 
     async def run_hook(
         self, pid: int, argv: Sequence[str], *, timeout_s: float, overrides: Overrides = NONE

@@ -108,6 +108,7 @@ class ContainerInputs:
     allowed: Allowed = field(factory=Allowed)
     fenced: str = ""  # its lease identity, if it is fenced
     ids: Ids | None = None  # of the pod's user namespace; None: not known
+    keeps_log: bool = True
     shm: Path | None = None  # where Podman has mounted the pod's /dev/shm
 
 
@@ -153,6 +154,8 @@ def container_payload(
             "size": inputs.log_bytes_max,
         },
     }
+    if not inputs.keeps_log:
+        payload["log_configuration"] = {"driver": "none"}
     taken = {mount.destination.rstrip("/") for mount in inputs.mounts} & {"/dev", "/dev/shm"}
     if inputs.shm and "read_only_filesystem" in payload and not taken:
         # Podman 5 makes its own mount read-only too, or else /tmp and /run writable.

@@ -209,7 +209,11 @@ def short_volume(spec: str) -> dict[str, Any]:
 
 def short_device(spec: str) -> dict[str, Any]:
     """Expand DEVICE[:TARGET][:PERMISSIONS] into the long form of a device."""
-    match = _match("([^:]+)(?::(/[^:]*))?(?::([rwm]+))?", spec, "DEVICE[:TARGET][:rwm]")
+    try:
+        match = _match("([^:]+)(?::(/[^:]*))?(?::([rwm]+))?", spec, "DEVICE[:TARGET][:rwm]")
+    except ValueError as error:
+        hint = "for a path with a colon, write {source: PATH, target: PATH}"
+        raise ValueError(*error.args, hint) from None
     return {"source": match[1], "target": match[2], "permissions": match[3]}
 
 

@@ -65,11 +65,12 @@ def as_written(value: Any) -> Any:
     return value
 
 
-BUILD = Unused("`apply` builds nothing; run `edgek compose build` first")
+BUILD = Unused("only `edgek compose` builds, so run `edgek compose build` first")
 _MODELS = _refused("run the model's server as a service")
 _LABELS = Unused("only a service's labels are read")
 _SWARM = Unused("it is for Swarm")
 _ADDRESSES = Unused("pods get their addresses from the cluster")
+_SOURCE_ADDRESS = _refused("the host's routes choose the address that traffic leaves from")
 _TEXTS = Short(lambda one: [one], [text])
 _LIMITS = {"cpus": number, "memory": size}
 _ULIMIT = {"soft": Always(integer), "hard": Always(integer)}
@@ -96,7 +97,7 @@ _MOUNT = {
         "propagation": text,
         "create_host_path": boolean,
         "selinux": Unused("host paths are never relabelled"),
-        "recursive": _refused("mount each folder by itself"),
+        "recursive": choice("enabled", "disabled", "writable", "readonly"),
     },
     "volume": {"nocopy": boolean, "subpath": text, "labels": _LABELS},
     "tmpfs": {"size": size, "mode": forms.mode},
@@ -197,12 +198,14 @@ _SERVICE = _keys(
             }
         ),
         "build": BUILD,
-        "logging": Unused("`edgek logs` shows the output, and the agent rotates it"),
+        "logging": {
+            "driver": text,
+            "options": Unused("`edgek logs` shows the output, and the agent rotates it"),
+        },
         "platform": Unused("each host pulls the image for its own processor"),
         "mac_address": _ADDRESSES,
-        "ipc uts cgroup cgroup_parent userns_mode isolation": Unused(
-            "a pod has its own namespaces; for more shared memory, set `shm_size`"
-        ),
+        "ipc": Unused("to share memory, give each service the volume `/dev/shm:/dev/shm`"),
+        "uts cgroup cgroup_parent userns_mode isolation": Unused("a pod has its own namespaces"),
         "cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period cpu_rt_runtime cpuset "
         "mem_swappiness memswap_limit oom_kill_disable oom_score_adj "
         "blkio_config storage_opt": Unused("limit a service with `cpus` and `mem_limit`"),
@@ -239,6 +242,11 @@ _NETWORK = {
                 "com.docker.network.bridge.host_binding_ipv4": _refused(
                     "write the address in each port"
                 ),
+                "com.docker.network.bridge.enable_icc": text,
+                "com.docker.network.bridge.enable_ip_masquerade": text,
+                "encrypted": text,
+                "com.docker.network.host_ipv4": _SOURCE_ADDRESS,
+                "com.docker.network.host_ipv6": _SOURCE_ADDRESS,
                 "*": Unused("there is no bridge to set up"),
             },
         }

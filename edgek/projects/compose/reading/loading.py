@@ -22,7 +22,7 @@ from edgek.projects.compose.reading.merging import SECTIONS, Merger, Scope
 from edgek.projects.compose.reading.parsing import drop_reset, drop_unused
 from edgek.projects.compose.reading.selection import Request, Selection, select
 from edgek.projects.compose.reading.values import Report, Value
-from edgek.projects.compose.reading.variables import read_env, substitute
+from edgek.projects.compose.reading.variables import note_password, read_env, substitute
 from edgek.util.classes import evolve, frozen
 
 DISABLED = "disabled"  # A profile whose services, while it is not chosen, no other waits for.
@@ -66,6 +66,7 @@ def load(
     purpose: Purpose = Purpose.RUN,
     needs_values: bool = True,
     only_mounts: bool = False,
+    secret_variables: Collection[str] = (),
     on_definition: Callable[[str], None] | None = None,
 ) -> Project:
     """Load a project. `variables` win over `env_files`, which replace `.env`. Raises Invalid.
@@ -73,10 +74,12 @@ def load(
     If a `folder` was named, COMPOSE_FILE replaces `files`. `needs_values` and `on_definition` are
     as in `Inputs`, and `only_mounts` in `Report`."""
     given = _Variables(variables)
-    inputs = Inputs(tree, Report(only_mounts=only_mounts), on_definition, needs_values)
+    report = Report(
+        only_mounts=only_mounts, secret_variables=dict.fromkeys(secret_variables, False)
+    )
+    inputs = Inputs(tree, report, on_definition, needs_values)
     chosen = select(Request(files, env_files, folder, project_directory), inputs, given)
     loader, root, name = _merged(chosen, inputs, name, default_name, project_directory, purpose)
-    report = loader.report
     defined = root.entries("services")
     built = frozenset(key for key, at in defined.items() if at.get("build"))
     every_profile = {profile for at in defined.values() for profile in at.get("profiles", ())}
@@ -328,7 +331,10 @@ class _Loader:
         """Merge a service's env files and inherited variables into its `environment`."""
         given = service.entries("environment")
         for name, each in given.items():
-            each.data = variables.get(name) if each.data is None else each.data
+            if each.data is None:
+                each.data = variables.get(name)
+                if each.data:
+                    note_password(name, each.data, each, self.report)
         own = {name: each.data for name, each in given.items() if each.data is not None}
         known = ChainMap(*variables.maps, own, {})
         read: dict[str, Value] = {}
@@ -417,6 +423,8 @@ class _Loader:
         else:
             text = at.data if given == ["content"] else known.get(at.data, "")
             data = text.encode(errors="surrogateescape")
+            if text and given == ["environment"]:
+                note_password(at.data, text, at, self.report)
         resource.data["data"] = at.made(data)
 
 

@@ -9,6 +9,7 @@ from attrs import Factory, define
 from edgek.api.files.documents import invalid
 from edgek.api.machinery.places import ERRORS_MAX, FileSpot, Place
 from edgek.errors import FieldError
+from edgek.projects.compose.project import Password, Passwords
 from edgek.projects.compose.reading.keys import Unused
 
 # Variables, port ranges and env files can each multiply a small file, so a project has one budget.
@@ -94,17 +95,31 @@ def merge(into: dict[str, Value], key: str, later: Value) -> None:
         into[key] = later
 
 
+def _without(password: Password, message: str) -> str:
+    """Name a password's variable in a message that quotes its value, or a part of that."""
+    variable = f"${{{password.variable}}}"
+    expected, got, _ = message.partition(", got ")
+    if got:
+        return f"{expected}, got a value with {variable}"
+    return message.replace(password.value, variable)
+
+
 @define
 class Report:
     errors: list[FieldError] = Factory(list)
     warnings: list[FieldError] = Factory(list)
     spent: int = 0
     only_mounts: bool = False  # Nothing else is read, and an unset variable gives a placeholder.
-    # By file, line and column: the values of the variables there whose names suggest a password.
-    passwords: dict[tuple[str, int, int], list[str]] = Factory(dict)
+    passwords: Passwords = Factory(dict)
+    # The variables that are a Secret's, or that an env file has made from a password, each with
+    # whether it certainly has a password.
+    secret_variables: dict[str, bool] = Factory(dict)
 
     def refuse(self, at: Value, message: str, hint: str = "") -> None:
         """Record an error at a value's place. Raises Invalid once there are ERRORS_MAX errors."""
+        for password in self.passwords_in(at):  # A source's errors are stored in its status.
+            if password.is_certain:
+                message = _without(password, message)
         self.errors.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
         if len(self.errors) >= ERRORS_MAX:
             self.check()
@@ -119,7 +134,7 @@ class Report:
         if len(self.warnings) < ERRORS_MAX:
             self.warnings.append(FieldError(at.path, message, hint, at.spot.file, *at.spot))
 
-    def passwords_in(self, at: Value) -> list[str]:
+    def passwords_in(self, at: Value) -> list[Password]:
         """Return the list of likely passwords substituted into a value. Callers may add to it."""
         return self.passwords.setdefault((at.spot.file, *at.spot), [])
 

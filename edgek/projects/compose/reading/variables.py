@@ -10,6 +10,7 @@ from collections import ChainMap
 from collections.abc import Mapping
 
 from edgek.api.machinery.places import FileSpot
+from edgek.projects.compose.project import Password
 from edgek.projects.compose.reading.values import Report, Value
 from edgek.util.limits import DEPTH_MAX
 
@@ -17,6 +18,12 @@ _USE = re.compile(r"\$(?:(\$)|([A-Za-z_]\w*)|\{(?:([A-Za-z_]\w*)(?:\}|(:?[-+?]))
 SECRET_NAME = re.compile(
     r"(?i)PASS|PWD|(^|_)PW$|SECRET|TOKEN|KEY|CREDENTIAL|PRIVATE|SALT|AUTH|HASH"
 )
+SECRET_VALUE = re.compile(r"(?i)://[^/@:]{0,200}:[^/@]{1,200}@|(password|pwd|token|secret)=")
+_PASSWORD_NAME = re.compile(
+    r"(?i)(PASSW(OR)?D|PASSPHRASE|SECRET|TOKEN|(^|_)(PASS|PW)|_PWD"
+    r"|(API|ACCESS|APP|AUTH|ENCRYPTION|MASTER|PRIVATE|SECRET)_?KEY)$"
+)
+_PATH_OR_FLAG = re.compile(r"(?i)~?\.{0,2}/.*|true|false|yes|no|on|off|0|1")
 PLACEHOLDER = "/<{0} {1}>" * 8  # why a value is unknown, and its variable; deep, to outlast a `..`
 _BRACE = re.compile("[{}]")
 _ENTRY = re.compile(  # The possessive repeats keep no state for each character in quotes.
@@ -57,11 +64,29 @@ def substitute(
             report.warn(at, message, "set it in .env")
             value = PLACEHOLDER.format("unset", name) if report.only_mounts else ""
         report.spend(at, len(value or ""))
-        if name and value and name != "PWD" and SECRET_NAME.search(name):
-            report.passwords_in(at).append(value)
+        if name and value:
+            note_password(name, value, at, report, is_default=bool(operator and uses_argument))
         out += [text[done : use.start()], value or ""]
         done = end
     return "".join(out) + text[done:]
+
+
+def note_password(
+    name: str, value: str, at: Value, report: Report, *, is_default: bool = False
+) -> None:
+    """Record a variable's value at the place that uses it, if it may be a password.
+
+    A default is written in the file, and a default's own variables are recorded by themselves."""
+    has_secret_name = name != "PWD" and bool(SECRET_NAME.search(name))
+    if is_default:
+        if has_secret_name:
+            report.passwords_in(at).append(Password(value, name, is_certain=False))
+        return
+    has_secret_value = bool(SECRET_VALUE.search(value))
+    if has_secret_name or has_secret_value or name in report.secret_variables:
+        is_named = bool(_PASSWORD_NAME.search(name)) and not _PATH_OR_FLAG.fullmatch(value)
+        is_certain = is_named or has_secret_value or report.secret_variables.get(name, False)
+        report.passwords_in(at).append(Password(value, name, is_certain))
 
 
 def _closing(text: str, start: int) -> int:
@@ -113,5 +138,7 @@ def read_env(
                 at.data = substitute(entry["bare"].partition(" #")[0].rstrip(), known, at, report)
         if at.data is not None:
             entries[entry["name"]] = at
+            if used := report.passwords_in(at):
+                report.secret_variables[entry["name"]] = any(it.is_certain for it in used)
             known.maps[-1][entry["name"]] = at.data
     return entries

@@ -18,6 +18,7 @@ from edgek.api.container import (
     Probe,
     TCPSocketAction,
 )
+from edgek.api.meta import ObjectMeta
 from edgek.api.pod import ContainerState, ContainerStateRunning, ContainerStatus, Pod, PodStatus
 from edgek.errors import NotFound, Unavailable
 from edgek.host.runtime.exec.nsexec import Completed
@@ -226,7 +227,8 @@ class FakeZygote:
         self.gates = Gates()
         self.calls = []
 
-    async def run(self, target, argv, *, timeout_s):
+    async def run(self, target, argv, *, timeout_s, overrides):
+        self.expands = overrides.expands
         self.calls.append((target, tuple(argv), timeout_s))
         await trio.lowlevel.checkpoint()
         outcome = self.outcomes[0] if len(self.outcomes) == 1 else self.outcomes.pop(0)
@@ -262,6 +264,16 @@ async def test_the_command_of_an_exec_probe_is_expanded():
     container = Container(name="web", env=(EnvVar(name="PORT", value="80"),))
     await Prober(zygote).probe(probe, container, 5, HOST, 1.0)
     assert zygote.calls[0][1] == ("test", "80", "$(NONE)")
+
+
+@pytest.mark.parametrize(("named", "word"), [("web", "$(WORD)"), ("other", "")])
+async def test_a_probe_gets_a_secret_variable_only_if_the_pod_asks(autojump_clock, named, word):
+    zygote = FakeZygote(Completed(0, b""))
+    probe = Probe(exec=ExecAction(command=("$(WORD)",)), period_seconds=1, success_threshold=1)
+    container = Container(name="web", env=(EnvVar(name="WORD"),), readiness_probe=probe)
+    pod = Pod(metadata=ObjectMeta(annotations={"edgek.dev/probe-variables": named}))
+    await drive(container, zygote, pod, until=lambda facts: facts.ready)
+    assert (zygote.calls[0][1], zygote.expands) == ((word,), bool(word))
 
 
 async def test_a_probe_that_a_freeze_interrupts_is_repeated_afterwards(autojump_clock):
@@ -370,7 +382,7 @@ async def test_an_adopted_container_does_not_lose_its_readiness(autojump_clock):
 
 
 async def test_a_probe_that_breaks_costs_its_container_only(autojump_clock, monkeypatch):
-    async def breaks(*_: object) -> None:
+    async def breaks(*_: object, expands: bool) -> None:
         raise LookupError("nobody thought of this")
 
     monkeypatch.setattr(Prober, "probe", breaks)

@@ -230,3 +230,14 @@ async def test_files_stay_untrusted_when_their_writer_is_deleted(world, tmp_path
         os.unlink(re.search(r"remove (\S+) to forget", str(world.drop.status()))[1])
         write(tmp_path, {"site/a.yaml": manifest("a")})
         await world.value_is("a", "1")
+
+
+SHARING = "services: {app: {image: a, volumes: ['v:/v']}}\nvolumes: {v: {name: both}}"
+
+
+async def test_of_two_new_projects_that_name_one_volume_the_second_is_refused(world):
+    write(world.directory, {"a.yaml": SHARING, "b.yaml": SHARING})
+    async with world.agent(DEADLINE_S):
+        await says(world, "b.yaml", "the project a has the volume both")
+        (claim,) = world.store.list("PersistentVolumeClaim").docs
+        assert (claim["metadata"]["namespace"], world.state("a.yaml").state) == ("a", "Applied")

@@ -22,6 +22,8 @@ def test_the_example_of_each_option_is_valid_and_needs_its_level(key):
     admit(marked(doc, key, FORMS[key][1]), create=True)
     is_new = key.endswith(("/restart", "/healthcheck", "/docker-defaults", "/hostname"))
     level = 5 if key == options.VOLUME_FEATURES else 4 if is_new else 3
+    if key in (options.EXISTING_PATHS, options.NO_LOG, options.OWN_DNS, options.PROBE_VARIABLES):
+        level = 8
     assert levels.needed("Pod", doc) == level
 
 

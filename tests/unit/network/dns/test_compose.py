@@ -78,3 +78,13 @@ def test_the_host_asks_nobody_for_a_vpn_client_with_name_servers(capability, ser
     reply = respond("example.org")
     assert isinstance(reply, Ask) is forwarded
     assert forwarded or dns.message.from_wire(reply).rcode() == dns.rcode.SERVFAIL
+
+
+@pytest.mark.parametrize("marks", [{}, {"edgek.dev/own-dns": "true"}])
+def test_the_host_asks_nobody_for_a_service_with_its_own_name_servers(marks):
+    made = pod("app", "10.42.0.30", dns_config=evolve(NDOTS, nameservers=("192.0.2.53",)))
+    index = project()
+    index.put(evolve(made, metadata=evolve(made.metadata, annotations=marks)))
+    wire = dns.message.make_query("printer.private", "A").to_wire()
+    reply = server(index).respond(wire, udp=True, client="10.42.0.30")
+    assert isinstance(reply, Ask) == (not marks)

@@ -23,12 +23,6 @@ def test_restart(keys, rule):
     assert (result.notes()["edgek.dev/restart"], result.warnings) == (f"web={rule}", [])
 
 
-def test_an_unknown_rule_keeps_the_service_running():
-    result = web("restart: allways")
-    assert result.notes()["edgek.dev/restart"] == "web=always"
-    assert "counts as `always`" in result.warnings[0].message
-
-
 def test_an_awaited_service_is_retried_as_often_as_it_says():
     waits = "  app: {image: a, depends_on: {web: {condition: service_completed_successfully}}}"
     result = web("restart: 'on-failure:2'", waits)

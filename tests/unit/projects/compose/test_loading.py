@@ -123,7 +123,7 @@ def test_a_build_without_an_image_gets_dockers_name_and_is_never_pulled():
     built = project("name: shop\nservices: {web: {build: .}}")
     assert built.doc["services"]["web"].items() >= {("image", "shop-web"), ("pull_policy", "never")}
     assert "edgek compose build`" in built.warnings[0].hint
-    loaded = project(web("build: .") + "    logging: {driver: local}\nx-mine: 1\n")
+    loaded = project(web("build: .") + "    platform: linux/arm64\nx-mine: 1\n")
     assert [(w.line, w.message) for w in loaded.warnings] == [(n, "has no effect") for n in (4, 5)]
     assert loaded.doc["services"]["web"].keys() == {"image", "networks"}
 
@@ -160,8 +160,8 @@ def test_variables_are_substituted_once(text):
 
 
 def test_each_place_is_warned_of_once():
-    text = "services: {a: &a {image: a, logging: {driver: x}, platform: y}, b: *a}"
-    assert [w.path.split(".")[-1] for w in project(text).warnings] == ["logging", "platform"]
+    text = "services: {a: &a {image: a, ipc: x, platform: y}, b: *a}"
+    assert [w.path.split(".")[-1] for w in project(text).warnings] == ["ipc", "platform"]
 
 
 @pytest.mark.parametrize("line", ["environment: [A]", "command: a $A"])

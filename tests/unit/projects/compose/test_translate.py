@@ -141,12 +141,6 @@ def test_a_database_on_a_bind_mount_is_warned_of_its_owner(keys, warned):
     assert ["its own user" in w.message for w in result.warnings] == [True] * warned
 
 
-def test_a_password_that_cannot_be_hidden_is_a_warning():
-    result = web("healthcheck: {test: [CMD, ping, $PW]}", files={".env": b"PW=hunter2"})
-    (warning,) = result.warnings
-    assert "may be a password" in warning.message
-
-
 def test_a_port_on_loopback_is_opened_to_no_other_pod_or_host():
     result = web("ports: ['127.0.0.1:81:80', '[::1]:81:80']")
     assert [port["hostIP"] for port in result.container()["ports"]] == ["127.0.0.1", "::1"]
@@ -208,11 +202,11 @@ def test_services_that_share_a_network_stack_share_a_pod():
     assert result.notes("vpn")["edgek.dev/depends-on"] == "web:vpn=started"
 
 
-@pytest.mark.parametrize(("capability", "warnings"), [("net_raw", 1), ("net_admin", 0)])
-def test_the_name_servers_of_a_vpn_client_are_not_called_a_fallback(capability, warnings):
+@pytest.mark.parametrize(("capability", "is_marked"), [("net_raw", True), ("net_admin", False)])
+def test_the_name_servers_of_a_vpn_client_need_no_annotation(capability, is_marked):
     others = f"  vpn: {{image: a, cap_add: [{capability}], dns: 10.8.0.1}}\n  db: {{image: a}}"
     result = web("network_mode: 'service:vpn'", others)
-    assert sum("are asked only if" in str(it) for it in result.warnings) == warnings
+    assert ("edgek.dev/own-dns" in result.notes("vpn")) == is_marked
 
 
 def test_a_host_path_pins_its_service_and_those_that_share_claims_with_it():
@@ -311,7 +305,6 @@ def test_a_refusal_has_its_line_and_what_to_do(keys, rest, line, words):
         ("networks: {default: {ipv4_address: 10.0.0.2}}", "no effect"),
         ("volumes: [/srv/x:/x]", "any host"),
         ("volumes: [./conf:/x]", "mounted read-only"),
-        ("dns: 192.0.2.1", "only if the cluster's"),
         ("depends_on: {db: {condition: service_healthy}}", "once it runs"),
     ],
 )
