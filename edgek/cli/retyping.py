@@ -8,6 +8,8 @@ from collections.abc import Collection, Iterator, Sequence
 
 import click
 
+from edgek.client import destination
+
 # The values of these are NAME=VALUE, and may be passwords. What is printed may reach a log.
 _HIDDEN = frozenset({"--env", "--set", "--build-arg"})
 
@@ -20,7 +22,17 @@ def line(
     An option in `without` is left out with its value, by whichever name it was typed."""
     verb_end = _end_of_verb(ctx, typed)
     arguments = _arguments(ctx.command, list(typed[verb_end:]), without)
-    words = ["edgek", *typed[:verb_end], *added, *arguments]
+    return _joined(["edgek", *typed[:verb_end], *added, *arguments])
+
+
+def other(ctx: click.Context, words: Sequence[str]) -> str:
+    """Return the line of another verb, with the options that have chosen this one's cluster."""
+    given = sorted(ctx.find_root().find_object(set) or ())
+    chosen = (f"{flag}={os.environ[destination.FLAGS[flag]]}" for flag in given)
+    return _joined(["edgek", *chosen, *words])
+
+
+def _joined(words: Sequence[str]) -> str:
     return shlex.join(["sudo", *words] if "SUDO_USER" in os.environ else words)
 
 

@@ -164,6 +164,11 @@ class _CommandLine(caller.Caller):
         context = click.get_current_context()
         return retyping.line(context, context.meta[_TYPED], added, without)
 
+    def other(self, *words: str) -> str:
+        from edgek.cli import retyping
+
+        return retyping.other(click.get_current_context(), words)
+
     def warn(self, text: str) -> None:
         from edgek.cli.output import formats
 

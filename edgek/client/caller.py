@@ -15,6 +15,10 @@ class Caller:
         """Return the running command's line with these words, and without those options."""
         return shlex.join([*self.name().split(), *added])
 
+    def other(self, *words: str) -> str:
+        """Return the line of another edgek command, for the same user and the same cluster."""
+        return shlex.join(["edgek", *words])
+
     def warn(self, text: str) -> None:
         """Pass on a warning that came with an answer."""
 
