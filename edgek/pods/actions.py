@@ -560,7 +560,7 @@ class ActionRunner:
         if self._has_history():
             from edgek.pods.versions import gate
 
-            await gate.admit(state.pod, spec.name, action.image, image, deps, self._context.event)
+            await gate.admit(state.pod, spec.name, action.image, image, deps)
         await self._note_values(spec)
         mounts = await self._bind_mounts(spec, prepared, env, user)
         mounts += await self._features_mount(spec, prepared, first=not action.attempt)

@@ -52,6 +52,7 @@ class Report(NamedTuple):
     returns_to: str = ""  # the versions that a rollback to that point would bring back
     way_back: str = ""  # the command that undoes its new version
     caveat: str = ""  # what to know before running that command
+    unsaved: str = ""  # the data on which that command would run the old version as it is then
     undone: str = ""  # why it runs an earlier version
     undone_remedy: str = ""
     differs_from_file: bool = False  # What was undone is in its file, and is not just a digest.

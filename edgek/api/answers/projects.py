@@ -227,7 +227,8 @@ class Lack(TypedDict):
     name: str
     text: str
     toCover: str
-    isMedia: bool
+    isMedia: bool  # No update waits for it.
+    isNew: NotRequired[bool]  # Only the change that is asked about mounts it.
     isDatabase: bool
 
 
@@ -240,7 +241,17 @@ class NextPoint(TypedDict):
     occasion: str
     claims: list[PlacedClaim]
     lacks: list[Lack]
-    hasPolicy: NotRequired[bool]  # only in the dry run of an apply
+    hasPolicy: NotRequired[bool]  # It tells the command of 2026.12.6 that the update would wait.
+
+
+class Withdrawal(TypedDict):
+    """A service that is to get its old version back while the new one is on probation."""
+
+    project: str
+    service: str
+    attempt: int  # the number of the update
+    point: str  # the restore point from before the update
+    caveat: str  # what a restore of that point empties, or does not bring back
 
 
 class LargeFolder(TypedDict):

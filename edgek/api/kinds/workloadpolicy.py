@@ -105,7 +105,7 @@ class PolicyRestorePoints:
     # Places as `edgek data` names them, or sub-folders of claims as CLAIM/PATH. A host path
     # does not include other places below it.
     leave_out: tuple[str, ...] = ()
-    leave_out_once: tuple[str, ...] = ()  # The claims that one restore point may lack.
+    leave_out_once: tuple[str, ...] = ()  # The whole places that one restore point may lack.
     occasion: str | None = None  # Identifies that one point. `edgek data --once` sets it.
 
 
@@ -219,8 +219,9 @@ def _validate_restore_points(
             expected = "expected CLAIM, CLAIM/PATH, an absolute path or SERVER:PATH"
             found.bad(f"{at}.leaveOut[{n}]", f"{expected}, got {show(name)}")
     for n, name in enumerate(points.leave_out_once):
-        if subdomain_problem(name):
-            found.bad(f"{at}.leaveOutOnce[{n}]", f"expected a claim's name, got {show(name)}")
+        if subdomain_problem(name) and not _is_path(name):
+            expected = "expected a claim's name, an absolute path or SERVER:PATH"
+            found.bad(f"{at}.leaveOutOnce[{n}]", f"{expected}, got {show(name)}")
     if points.leave_out_once and not points.occasion:
         found.missing(f"{at}.occasion", "required with leaveOutOnce; use `edgek data --once`")
 
@@ -230,9 +231,13 @@ def _is_place_or_sub_folder(name: str) -> bool:
     first, *folders = name.split("/")
     if "\0" in name:
         return False
-    if folders and (not first or first.endswith(":")):
-        return True
-    return not subdomain_problem(first) and {"", ".", ".."}.isdisjoint(folders)
+    return _is_path(name) or (not subdomain_problem(first) and {"", ".", ".."}.isdisjoint(folders))
+
+
+def _is_path(name: str) -> bool:
+    """Return whether the name is an absolute path or SERVER:PATH."""
+    first, slash, _ = name.partition("/")
+    return bool(slash) and (not first or first.endswith(":")) and "\0" not in name
 
 
 def _validate_images(found: Findings, images: PolicyImages) -> None:

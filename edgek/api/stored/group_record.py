@@ -61,13 +61,13 @@ class Group:
     target: str = ""  # the point that a restore goes back to
     discards: bool = False  # The restore does not save the present.
     gaps: tuple[str, ...] = ()  # "SINCE UNTIL" of the spans that restores have cut out of the data
-    # What its point leaves out, as CLAIM or CLAIM/PATH: in an update after a failed snapshot, and
-    # in a restore because the folder was removed.
-    without: tuple[str, ...] = ()
-    why_without: str = ""  # that failure
-    lacks: tuple[str, ...] = ()  # the places of which an update has no copy, with no kept answer
+    without: tuple[str, ...] = ()  # the removed folders, of which a restore has saved nothing
+    lacks: tuple[str, ...] = ()  # the places that the owner has left out of this update alone
     ran: tuple[str, ...] = ()  # the names of members whose new version ran before a further edit
     was_down: bool = False  # A member was deleted and created again after the switch.
+    # This is for any group with claims: the uids of the members on probation that ask for their
+    # good template again, and wait until a person has chosen their data.
+    withdrawn: tuple[str, ...] = ()
 
     def stored(self) -> dict[str, object]:
         """Return the record as JSON values. One that a release could have written has no other

@@ -29,9 +29,7 @@ from edgek.projects.updates.records import imports
 from edgek.projects.updates.triggers import image_gate
 
 
-async def admit(
-    pod: Pod, container: str, reference: str, image: Image, deps: Dependencies, event: EmitEvent
-) -> None:
+async def admit(pod: Pod, container: str, reference: str, image: Image, deps: Dependencies) -> None:
     """Return once the image is recorded as started on the data, or raise ImageHeld."""
     async with deps.recording:
         project = image_gate.history_to_check(pod, container, deps.snapshot)
@@ -42,8 +40,6 @@ async def admit(
         await _commit(decision.writes, deps)
     if decision.reason:
         raise ImageHeld(decision.reason, decision.message).with_facts(remedy=decision.remedy)
-    if decision.message:
-        event("Warning", "NoRestorePoint", decision.message)
 
 
 async def in_place_of(

@@ -56,17 +56,13 @@ class Versions:
             if new is not old
         }
 
-    def warnings(self, writes: Sequence[Write], now: float) -> list[str]:
+    def warnings(self, writes: Sequence[Write]) -> list[str]:
         """Return the warnings about undone and earlier versions."""
         others = [write for write in writes if write.key not in self._retried]
-        return [*self._warnings, *on_apply.warnings(others, self._snapshot, now, self.records())]
+        return [*self._warnings, *on_apply.warnings(others, self._snapshot, self.records())]
 
-    def questions(self, now: float) -> dict[str, Any]:
+    def questions(self) -> dict[str, Any]:
         """Return what `compose up` asks about, for the answer to its preview."""
         snapshot = self._snapshot
         undone = (on_retry.describe(service, snapshot, self._node) for service in self._services)
-        rewinds = (on_apply.rewind_warning(service, snapshot, now) for service in self._services)
-        return {
-            "undoneImages": [image for images in undone for image in images],
-            "rewinds": list(filter(None, rewinds)),
-        }
+        return {"undoneImages": [image for images in undone for image in images]}

@@ -116,7 +116,7 @@ async def _apply(context: Context, request: Request) -> Reply:
         Apply(items[n].key, items[n].doc, records=taken.get(items[n].key, {})) for n in ordered
     ]
     if versions:
-        warnings += versions.warnings(writes, time.time())
+        warnings += versions.warnings(writes)
     if dry:
         previews = [_previewed(context, item) for item in items]
         for item, preview in zip(items, previews, strict=True):
@@ -124,7 +124,7 @@ async def _apply(context: Context, request: Request) -> Reply:
                 _add_next_images(preview, taken[item.key])
         extra = {} if planned is None else await plan(context, previews)
         if versions and "takeImages" in body:
-            extra |= versions.questions(time.time())
+            extra |= versions.questions()
         return Reply.json({"items": previews, **extra}, 200, warning_headers(tuple(warnings)))
     if "projectFiles" in body:
         from edgek.projects.updates.triggers import on_apply

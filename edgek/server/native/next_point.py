@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from edgek.api.answers.projects import NextPoint
 from edgek.api.document import Document
 from edgek.api.meta import Object, ObjectKey
 from edgek.controllers.access import powers
@@ -44,10 +43,15 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     return Reply.json(next_point.describe(project, context.cache.snapshot, changed))
 
 
-def of_apply(context: Context, objects: Sequence[Object]) -> list[NextPoint]:
-    """Describe the points that an apply would lead to, as far as the client may see them."""
-    points = next_point.of_apply(objects, context.cache.snapshot)
-    return [point for point in points if may_see_data(context, point["project"])]
+def of_apply(context: Context, objects: Sequence[Object]) -> dict[str, object]:
+    """Describe the old versions that an apply puts back during a probation, and the points that it
+    would lead to, as far as the client may see those."""
+    snapshot = context.cache.snapshot
+    points = next_point.of_apply(objects, snapshot, context.now())
+    return {
+        "withdrawals": list(next_point.withdrawals(objects, snapshot, context.now())),
+        "nextPoints": [point for point in points if may_see_data(context, point["project"])],
+    }
 
 
 async def _measure(context: Context, request: Request, project: str, what: str) -> Answer:

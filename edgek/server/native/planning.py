@@ -34,7 +34,7 @@ async def plan(context: Context, previews: Sequence[dict[str, Any]]) -> dict[str
     if any(COMPOSE_PROJECT in obj.metadata.labels for obj in objects):
         from edgek.server.native import next_point
 
-        answer["nextPoints"] = next_point.of_apply(context, objects)
+        answer |= next_point.of_apply(context, objects)
     return answer
 
 

@@ -8,15 +8,14 @@ from attrs import evolve
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Step, edgek
 from edgek.api.stored.group_record import PROBATION, REVERTING, WAITING
 from edgek.api.stored.update_record import ROLLED_BACK, Update, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled, Told
+from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, Told
 from edgek.controllers.storage import losses
 from edgek.projects import wording
-from edgek.projects.updates.attempts import group_state, groups, partial_points
+from edgek.projects.updates.attempts import group_state, groups
 from edgek.status.explain import rewinds
 
 
@@ -24,7 +23,6 @@ def verdict(
     workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
 ) -> Settled:
     """`own` is the verdict that the member would have alone."""
-    own = evolve(own, warnings=(*own.warnings, *_lack_warnings(workload, update, snapshot)))
     left_s = group_state.stuck_in_s(workload, snapshot, now)
     if left_s == 0:
         stuck = group_state.STUCK
@@ -73,26 +71,6 @@ def _waiting(workload: Workload, state: group_state.GroupState) -> Told:
     work = "rollback" if state.phase == REVERTING else "upgrade"
     told = state.wait.told or Told(state.wait.awaited)
     return evolve(told, happened=f"The {work} of {workload.key.namespace} waits: {told.happened}.")
-
-
-def _lack_warnings(workload: Workload, update: Update, snapshot: Snapshot) -> Iterator[Caution]:
-    """Yield, for one member of the group, the warning that its update had no whole point."""
-    group = update.group
-    namespace = workload.key.namespace
-    if not group or group.fault or workload.metadata.uid not in (group.judged or group.members)[:1]:
-        return
-    if names := partial_points.unaccepted_omissions(namespace, group, snapshot):
-        places = ", ".join(wording.place_name(namespace, name, snapshot) for name in names)
-        text = f"the last update of {namespace} went ahead with no copy of {places}"
-        if group.why_without:
-            text += f" ({group.why_without})"
-        remedy, steps = "see `edgek help updates`", [Step("see", edgek("help", "updates"))]
-        claims = {claim.key.name for claim in snapshot.list(PersistentVolumeClaim, namespace)}
-        if claims.isdisjoint(names):
-            leave_out = partial_points.leave_out_command(namespace, names)
-            remedy += f"; if no database is there, accept that with `{leave_out}`"
-            steps.append(Step("accept that with", leave_out, condition="if no database is there"))
-        yield Caution(text, remedy, steps=steps)
 
 
 def rolled_back(namespace: str, update: Update, snapshot: Snapshot) -> list[Workload]:

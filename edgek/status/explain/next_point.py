@@ -1,25 +1,30 @@
-"""Describes a project's next restore point for the question in a terminal. It is pure."""
+"""Describes what a command asks before it changes a project's version. It is pure."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import cast
 
 from edgek.api import levels
-from edgek.api.answers.projects import Lack, NextPoint
+from edgek.api.answers.projects import Lack, NextPoint, Withdrawal
 from edgek.api.cluster import Member
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import LEVEL, ImageVersion, RestorePoint
+from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import digests
+from edgek.api.stored.group_record import PROBATION
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for
 from edgek.controllers.storage import places
 from edgek.projects.project import compose_name, updatable
 from edgek.projects.updates import history
-from edgek.projects.updates.attempts import coverage, data_kinds
-from edgek.projects.updates.records import versions
+from edgek.projects.updates.attempts import coverage, data_kinds, project_attempts
+from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.points import tried_versions
+from edgek.projects.updates.records import empty_points, versions
 from edgek.status.explain.dry_run import AppliedSnapshot
 from edgek.status.explain.unprotected import in_compose
 
@@ -35,31 +40,80 @@ def describe(project: str, snapshot: Snapshot, changed: Sequence[Object] = ()) -
     """Return the point's claims and unanswered lacks, as if the changed objects were stored."""
     after = cast("Snapshot", _Changed(snapshot, changed))
     covered = coverage.of(project, after)
+    lacked_now = coverage.of(project, snapshot).omitted_names()
+    lacks = [_lack(lack, after) for lack in covered.lacks if not lack.is_accepted]
+    for lack in lacks:
+        lack["isNew"] = lack["name"] not in lacked_now
     return {
         "project": project,
         "hasHistory": history.of(project, snapshot) is not None,
         "isFirst": not snapshot.has(RestorePoint, project),
         "occasion": coverage.next_point_id(project, after),
         "claims": [{"name": it.name, "node": it.volume.node()} for it in covered.claims],
-        "lacks": [_lack(lack, after) for lack in covered.unanswered()],
+        "lacks": lacks,
     }
 
 
-def of_apply(objects: Sequence[Object], snapshot: Snapshot) -> Iterator[NextPoint]:
+def of_apply(objects: Sequence[Object], snapshot: Snapshot, now: float) -> Iterator[NextPoint]:
     """Describe the point of each Compose project to which the objects bring a new version."""
     if levels.lacking(LEVEL, snapshot.list(Member)):
         return
-    after = cast("Snapshot", _Changed(snapshot, objects))
-    services = [obj for obj in objects if isinstance(obj, Workload) and compose_name(obj)]
-    for project in sorted({service.key.namespace for service in services}):
+    for project, own in _services(objects).items():
         known = _known_images(project, snapshot)
-        own = [service for service in services if service.key.namespace == project]
-        pulled = [service for service in own if _takes_digests(service, snapshot)]
-        new = [service for service in own if set(digests.names_in(service.template())) - known]
-        if known and (new or pulled):
-            has_policy = any(policy_for(service, "rollback", after) for service in new)
-            is_taken = any(map(digests.is_taken, pulled))
-            yield {**describe(project, snapshot, objects), "hasPolicy": has_policy or is_taken}
+        updated = [
+            service
+            for service in own
+            if set(digests.names_in(service.template())) - known
+            or _takes_digests(service, snapshot)
+        ]
+        for attempt, part in _withdrawn(own, snapshot):
+            is_asked = tried_versions.needs_choice(part, attempt, snapshot, now)
+            if not is_asked and tried_versions.may_have_run(part, attempt, snapshot):
+                updated.append(part.workload)
+        if known and not all(_keeps_data(service, snapshot) for service in updated):
+            yield {**describe(project, snapshot, objects), "hasPolicy": True}
+
+
+def withdrawals(objects: Sequence[Object], snapshot: Snapshot, now: float) -> Iterator[Withdrawal]:
+    """Describe, for each Compose project, an old version whose data a person must choose."""
+    for project, own in _services(objects).items():
+        for attempt, part in _withdrawn(own, snapshot):
+            if attempt.group.purpose and tried_versions.needs_choice(part, attempt, snapshot, now):
+                point = attempt.group.snapshot
+                yield {
+                    "project": project,
+                    "service": part.workload.key.name,
+                    "attempt": attempt.number,
+                    "point": point,
+                    "caveat": empty_points.restore_warning(project, point, snapshot),
+                }
+                break
+
+
+def _services(objects: Sequence[Object]) -> dict[str, list[Workload]]:
+    """Return the Compose services among the objects, by their projects."""
+    services = defaultdict[str, list[Workload]](list)
+    for obj in objects:
+        if isinstance(obj, Workload) and compose_name(obj):
+            services[obj.key.namespace].append(obj)
+    return dict(sorted(services.items()))
+
+
+def _withdrawn(services: Sequence[Workload], snapshot: Snapshot) -> Iterator[tuple[Attempt, Part]]:
+    """Yield the members on probation to which these services of one project give their old
+    versions again."""
+    keys = {service.key for service in services}
+    for attempt in project_attempts.open_updates(services[0].key.namespace, snapshot):
+        if attempt.group.phase == PROBATION:
+            parts = tried_versions.withdrawn(attempt, snapshot, services)
+            yield from ((attempt, part) for part in parts if part.workload.key in keys)
+
+
+def _keeps_data(service: Workload, snapshot: Snapshot) -> bool:
+    """Return whether a policy says that the service's rollback needs no copy of the data."""
+    policy = policy_for(service, "rollback", snapshot)
+    rule = policy.spec.rollback if policy else None
+    return rule is not None and rule.data == KEEP
 
 
 def _takes_digests(service: Workload, snapshot: Snapshot) -> bool:
@@ -96,6 +150,6 @@ def _lack(lack: coverage.Lack, snapshot: Snapshot) -> Lack:
         "name": lack.name,
         "text": lack.sentence(),
         "toCover": to_cover,
-        "isMedia": bool(specs) and all(data_kinds.is_media(place, spec) for spec in specs),
+        "isMedia": lack.is_library,
         "isDatabase": data_kinds.is_database(place, snapshot),
     }

@@ -169,8 +169,7 @@ def _way_back(workload: Workload, update: Update, snapshot: Snapshot) -> Step:
     project, group = workload.key.namespace, update.group
     members = groups.workloads(project, snapshot) if group else []
     changed = [it for it in members if (own := update_of(it)) and own.new] or [workload]
-    lacks = group.lacks if group else ()
-    names = ", ".join(wording.place_name(project, it, snapshot) for it in lacks)
+    names = rollback_words.unsaved(project, group, snapshot) if group else ""
     risk = names and f", which runs the old version on the newer {names}"
     if group and group.purpose and group.claims:
         caveat = empty_points.restore_warning(project, group.snapshot, snapshot)

@@ -10,6 +10,7 @@ from edgek.api.advice import UP
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.steps import Step, Steps, edgek
 from edgek.api.stored import digests
+from edgek.api.stored.group_record import Group
 from edgek.api.stored.update_record import Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
@@ -18,6 +19,7 @@ from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
 from edgek.projects.updates import probation
+from edgek.projects.updates.attempts import partial_points
 from edgek.projects.updates.records import undone
 from edgek.util.classes import evolve
 from edgek.util.humanize import counted
@@ -112,6 +114,12 @@ def put_back(images: Iterable[str], workload: Workload, risk: str = "") -> Step:
     if wording.has_up(workload):
         return Step(f"{change}, and run", UP, risk)
     return Step(f"{change}, and push that to git{risk}")
+
+
+def unsaved(project: str, group: Group, snapshot: Snapshot) -> str:
+    """Name the data that an undo of the group's update would leave as the new version wrote it."""
+    names = partial_points.unsaved(project, group, snapshot)
+    return _joined(wording.place_name(project, name, snapshot) for name in names)
 
 
 def taken_back(gaps: list[Loss]) -> str:

@@ -116,6 +116,8 @@ def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
     if group and not update.new:
         return report
     project = workload.key.namespace
+    if group:
+        report = report._replace(unsaved=rollback_words.unsaved(project, group, snapshot))
     point = snapshot.get(RestorePoint, project, group.snapshot) if group else None
     if point:
         restore = timeline.undo_command(project, point.key.name, snapshot)

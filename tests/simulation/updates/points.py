@@ -11,7 +11,9 @@ from __future__ import annotations
 
 import copy
 import itertools
+import json
 import os
+import shlex
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -463,21 +465,69 @@ def moved_claim(world: PointWorld) -> None:
 
 
 def skipped_host(world: PointWorld, returns_after_s: float) -> None:
-    """An edit goes ahead without the database's host, which would lead it, and which returns."""
+    """An edit waits for the database's host, which would lead it, until a person leaves its data
+    out. That host then returns."""
     lone = world.machines[world.hosts[DB]]
     home = world.machines[world.hosts[APP]].agent
     world.people.part([lone])
     world.net.run(30.0)
     world.apply(home, SECOND)
+    world.net.run(3 * STARTING_S)
+    expect(2 not in world.data.began, "the new version has started without its database's copy")
+    _take_step(home, "--once")
     world.net.run(returns_after_s)
     has_gone_ahead = bool(world.points(BEFORE_UPDATE))
-    expect(has_gone_ahead or returns_after_s < 2 * STARTING_S, "the edit waits for the host")
+    expect(has_gone_ahead or returns_after_s < STARTING_S, "the edit waits for the host")
     world.heal_links()
     trials._await_outcome(world, SECOND)
     points = home.snapshot.list(RestorePoint)
     expect(len(points) == 1, f"the update has {len(points)} points")
     has_database = any(claim.node == lone.name for claim in points[0].spec.claims)
     expect(has_database != bool(points[0].spec.lacks), "the point is wrong about what it lacks")
+    world.calm()
+
+
+def _take_step(agent: Agent, word: str, *more: str) -> None:
+    """A person runs the step with this word that `status` names."""
+    causes = json.loads(terminal.run(agent, "edgek status -o json").output)["causes"]
+    advice = (cause.get("message") or cause["advice"] for cause in causes)
+    commands = [step["command"] for each in advice for step in each["steps"]]
+    chosen = [command for command in commands if command and word in command]
+    expect(bool(chosen), f"status has no step with {word}, but {commands}")
+    result = terminal.run(agent, shlex.join([*chosen[0], *more]))
+    expect(not result.failure, f"{chosen[0]} fails: {result}")
+
+
+def no_room(world: PointWorld) -> None:
+    """An edit waits while the database's disk has no room for its point, and then goes on."""
+    disk = world.machines[world.hosts[DB]].drive
+    free, disk.free = disk.free, 1
+    world.apply(world.rng.choice(world.agents), SECOND)
+    world.net.run(3 * STARTING_S)
+    expect(2 not in world.data.began, "the new version has started without its database's copy")
+    world.await_running(FIRST)
+    disk.free = free
+    trials._await_outcome(world, SECOND)
+    lacks = [point.spec.lacks for point in world.agents[0].snapshot.list(RestorePoint)]
+    expect(lacks == [()], f"the points lack {lacks}")
+
+
+def old_tag(world: PointWorld, accident: Callable | None = None) -> None:
+    """The old version is put back during the probation, and some host has an accident. Neither the
+    data nor the version changes until a person restores the point."""
+    world.update()
+    world.net.run(world.rng.uniform(2.0, 10.0))
+    expect(SECOND not in world.ledger.passed, "the probation has ended too early for this trial")
+    written = world.data.present()
+    world.apply(world.rng.choice(world.agents), FIRST)
+    world.net.run(5.0)
+    if accident:
+        accident(world, world.rng.choice(world.staying))
+    world.net.run(trials.AWAY_S[-1] + 3 * STARTING_S)
+    expect(written <= world.data.present(), "writes were rewound that nobody chose to rewind")
+    world.await_running(SECOND)
+    _take_step(world.rng.choice(world.agents), "restore", "--yes")
+    world.await_running(FIRST)
     world.calm()
 
 

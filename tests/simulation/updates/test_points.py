@@ -45,6 +45,9 @@ def test_a_project_survives_an_accident_at_any_step(shape, trial, accident):
         (ONE_HOST, points.database_runs_on),
         (COMPOSE, points.second_upgrade),
         (COMPOSE, points.damaged_point),
+        (COMPOSE, points.no_room),
+        (COMPOSE, points.old_tag),
+        long(FILES, points.old_tag),
         long(TAGS, points.second_upgrade),
         long(ONE_HOST, points.restore_on_probation),
         long(FILES, points.present_does_not_fit),
@@ -66,8 +69,15 @@ def test_a_restore_waits_for_the_pods_on_data_that_it_does_not_save(shape, unsav
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("returns_after_s", [10.0, 60.0, 120.0])
-def test_an_edit_skips_the_host_that_would_lead_it(returns_after_s):
+@pytest.mark.parametrize("accident", trials.ACCIDENTS, ids=name_of)
+def test_the_old_tag_waits_for_a_choice_through_an_accident(accident):
+    for seed in seeds(2):
+        assert points.run(seed, COMPOSE, points.old_tag, accident) == "", seed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("returns_after_s", [0.0, 2.0, 60.0])
+def test_an_edit_skips_the_host_that_would_lead_it_only_by_choice(returns_after_s):
     for seed in seeds(1):
         assert points.run(seed, points.DB_LEADS, points.skipped_host, returns_after_s) == "", seed
 

@@ -4,8 +4,10 @@ from attrs import evolve
 
 from edgek.api.apps import Deployment
 from edgek.api.podspec.options import DEPENDS_ON
+from edgek.api.stored.decisions import ACCEPTED
+from edgek.api.stored.update_record import update_of
 from edgek.controllers.findings import top_workload
-from edgek.controllers.runtime.writes import edit
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.pods.options import gate
 from edgek.projects.updates.attempts import group_state, groups
 from edgek.projects.updates.leaders import group_pods
@@ -92,6 +94,11 @@ class Project(HistoryBench):
 
     def pod_of(self, name):
         return next(pod for pod in reversed(self.live()) if pod.metadata.labels["app"] == name)
+
+    def accept(self, name="web"):
+        old = self.snapshot.get(Deployment, "default", name)
+        self.commit(*edit(old, with_annotations(old, {ACCEPTED: str(update_of(old).number)})))
+        self.work()
 
     def crash(self, name):
         """Its container exits twice."""

@@ -23,6 +23,7 @@ from edgek.controllers.storage import places
 from edgek.controllers.storage.places import Place
 from edgek.controllers.workloads import snapshots
 from edgek.projects.project import updatable
+from edgek.projects.updates.attempts import data_kinds
 from edgek.util.classes import frozen
 
 _WHY_NO_CLAIM = {
@@ -53,6 +54,7 @@ class Lack:
     why: str
     is_accepted: bool = False  # The owner has left it out or waived it.
     is_once: bool = False  # That answer holds for this point alone.
+    is_library: bool = False  # It seems to hold media, which no version migrates.
 
     @property
     def name(self) -> str:
@@ -85,8 +87,8 @@ class Coverage:
         return tuple(sorted(names))
 
     def unanswered(self) -> list[Lack]:
-        """Return the omissions that the owner has not accepted."""
-        return [lack for lack in self.lacks if not lack.is_accepted]
+        """Return the omissions that keep a new version from starting until they are accepted."""
+        return [lack for lack in self.lacks if not (lack.is_accepted or lack.is_library)]
 
 
 def of(namespace: str, snapshot: Snapshot) -> Coverage:
@@ -105,10 +107,11 @@ def of(namespace: str, snapshot: Snapshot) -> Coverage:
             lacks.append(Lack(place, "it is waived", is_accepted=True))
         elif place.name in kept:
             lacks.append(Lack(place, "it is left out", is_accepted=True))
-        elif volume is None:
-            lacks.append(Lack(place, _WHY_NO_CLAIM[place.kind]))
         elif place.name in once:
             lacks.append(Lack(place, "it is left out this once", is_accepted=True, is_once=True))
+        elif volume is None:
+            is_library = data_kinds.is_library(place, snapshot)
+            lacks.append(Lack(place, _WHY_NO_CLAIM[place.kind], is_library=is_library))
         elif why := snapshots.why_fixed(volume, snapshot):
             lacks.append(Lack(place, why))
         else:
@@ -152,7 +155,7 @@ def _restore_point_settings(namespace: str, snapshot: Snapshot) -> list[PolicyRe
 
 
 def _left_out_once(namespace: str, snapshot: Snapshot) -> set[str]:
-    """Return the claims that the owner has left out of the next point alone."""
+    """Return the places that the owner has left out of the next point alone."""
     names = set[str]()
     for answers in _restore_point_settings(namespace, snapshot):
         if answers.leave_out_once and answers.occasion == next_point_id(namespace, snapshot):

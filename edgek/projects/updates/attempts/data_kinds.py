@@ -41,6 +41,12 @@ def is_media(place: Place, spec: PodSpec) -> bool:
     return place.claim is None and place.kind != IMAGE and any(map(_MEDIA.fullmatch, names))
 
 
+def is_library(place: Place, snapshot: Snapshot) -> bool:
+    """Return whether the place is a media library to all its users, and no database mounts it."""
+    specs = pod_specs_using(place, snapshot) or [PodSpec()]
+    return all(is_media(place, spec) for spec in specs) and not is_database(place, snapshot)
+
+
 def is_database(place: Place, snapshot: Snapshot, sub_folder: str = ".") -> bool:
     """Return whether the place's sub-folder is named like a database's, or a database mounts it."""
     path = PurePosixPath(sub_folder)

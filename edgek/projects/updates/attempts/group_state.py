@@ -20,7 +20,7 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import groups, project_attempts
-from edgek.projects.updates.attempts.group_waits import NOTHING, Wait, waits
+from edgek.projects.updates.attempts.group_waits import NOTHING, Wait, waits, withdrawal
 from edgek.util.classes import evolve, frozen
 
 SPLIT_S = 60.0  # The records of one commit have reached every node after this long.
@@ -72,7 +72,7 @@ def state_of(workload: Workload, snapshot: Snapshot) -> GroupState | None:
     if attempt is None:
         return None
     group = attempt.group
-    wait = next(waits(attempt, snapshot), NOTHING)
+    wait = withdrawal(attempt, snapshot) or next(waits(attempt, snapshot), NOTHING)
     restore = project_attempts.under_way(namespace, snapshot)
     if restore and restore.group.purpose == RESTORE and group.is_led:
         wait = project_attempts.most_urgent_wait(restore, snapshot) or NOTHING

@@ -29,10 +29,12 @@ from edgek.projects import wording
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import coverage, data_kinds, groups, partial_points, sole_host
 from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.records import empty_points
 from edgek.util.classes import evolve, field, frozen
 
 _MOVE_FIRST = Step("apply this change with the images that run now first")
 _HELP = edgek("help", "data")
+_COVER = Step("see", _HELP, condition="to have it in restore points")
 
 
 @frozen
@@ -64,7 +66,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     for name in (group.leader, *hosts):
         is_away = name in snapshot.presence.away and snapshot.get(Node, "", name)
         if is_away and not attempt.can_skip_node(name, snapshot):
-            yield unreachable(name, attempt.namespace, snapshot)
+            yield _host_wait(name, attempt, snapshot)
     yield from majority_waits(attempt.namespace, snapshot)
     for part in attempt.changed():
         if isinstance(part.workload, Deployment) and part.workload.spec.paused:
@@ -99,6 +101,47 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
         for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
             if podstate.is_deleting(pod) or groups.has_run(pod):
                 yield Wait(f"{wording.title(pod, snapshot)} is stopping")
+
+
+def _host_wait(node: str, attempt: Attempt, snapshot: Snapshot) -> Wait:
+    """Return the Wait for an unreachable node. An edit may go on without the data there."""
+    wait = unreachable(node, attempt.namespace, snapshot)
+    group = attempt.group
+    if not group.purpose or group.phase not in (WAITING, FETCHING) or node == group.leader:
+        return wait
+    there = [name for name, volume in attempt.volumes(snapshot).items() if volume.node() == node]
+    others = tuple(name for name in group.claims if name not in there)
+    without = evolve(attempt, group=evolve(group, claims=others))
+    if node not in groups.skipped_hosts(without, snapshot):
+        return wait
+    return evolve(wait, steps=(*wait.steps, partial_points.once_step(attempt.namespace, there)))
+
+
+def withdrawal(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
+    """Return the Wait of an old version that was put back during the probation, if there is one.
+
+    It is not among the `waits`, because a failure is still rolled back meanwhile."""
+    group = attempt.group
+    part = next((part for part in attempt.parts if part.uid in group.withdrawn), None)
+    if part is None or group.phase != PROBATION:
+        return None
+    key = part.workload.key
+    keep = command("rollout accept", key)
+    if wording.service_of(part.workload, snapshot):
+        keep = wording.update(part.workload).plus("--accept")
+    rewind = command("rollout undo", key, "--with-data")
+    if group.purpose:
+        rewind = empty_points.restore_command(attempt.namespace, group.snapshot)
+    caveat = empty_points.restore_warning(attempt.namespace, group.snapshot, snapshot)
+    steps = (
+        Step("run", keep, condition="to run the old version on the data as it is"),
+        Step("run", rewind, caveat, condition="to rewind the data to before the update"),
+    )
+    awaited = (
+        f"{part.title(snapshot)} is to get its old version back, but the new one may have changed "
+        "the data"
+    )
+    return Wait(awaited, steps, Told(awaited, "The new version keeps running."))
 
 
 def _is_rewind_forbidden(attempt: Attempt, snapshot: Snapshot) -> bool:
@@ -173,13 +216,17 @@ def _obstacles(
 ) -> Iterator[Wait]:
     """Yield what keeps the attempt from stopping or replacing its first pod."""
     changed = attempt.changed()
-    if not groups.is_best_effort(attempt, snapshot):
-        yield from _unrestorable_data(attempt, snapshot)
+    yield from _unrestorable_data(attempt, snapshot)
+    if not groups.is_edit(attempt, snapshot):
         yield from _unfit_members(attempt, snapshot)
     for name, volume in volumes.items():
         claim = wording.claim_title(attempt.namespace, name, snapshot)
         if why := snapshots.why_fixed(volume, snapshot):
             yield Wait(f"edgek could not restore {claim}, because {why}", _waiver(attempt, name))
+        elif attempt.group.purpose and not snapshot.get(Node, "", volume.node()):
+            once = partial_points.once_step(attempt.namespace, [name])
+            steps = claim_step(attempt.namespace, name), once
+            yield Wait(f"the host of {claim} has been removed", steps)
         elif volume.metadata.annotations.keys() & {pv.HOLD, pv.MOVE, pv.INTO_FOLDER, pv.FROM_COPY}:
             yield Wait(f"{claim} is being moved or restored")
         elif partial_points.awaits_space(attempt, volume, snapshot):
@@ -254,19 +301,24 @@ def _unrestorable_data(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
     specs = {part.workload.key: part.new.spec for part in restored}
     if restored:
         specs |= {job.key: job.template().spec for job in attempt.jobs(snapshot)}
-    lacks = []
-    how = Step("see", _HELP)
-    for lack in coverage.of(attempt.namespace, snapshot).unanswered():
-        users = [specs[key] for key in lack.place.users if key in specs]
-        if not all(data_kinds.is_media(lack.place, spec) for spec in users):
-            lacks.append(lack)
-            if all(places.is_left(lack.place, spec) for spec in users):
-                how = _MOVE_FIRST
-    if lacks:
-        leave_out = partial_points.leave_out_command(attempt.namespace, [it.name for it in lacks])
-        named = (f"{wording.place_title(it.place, snapshot)}, because {it.why}" for it in lacks)
-        steps = how, Step("run", leave_out, condition="to go on without that")
-        yield Wait(f"its restore point would lack {'; and '.join(named)}", steps)
+    unanswered = coverage.of(attempt.namespace, snapshot).unanswered()
+    lacks = [lack for lack in unanswered if specs.keys() & lack.place.users]
+    if not lacks:
+        return
+    steps = (*partial_points.lack_steps(attempt.namespace, lacks), _COVER)
+    for place in (lack.place for lack in lacks):
+        if all(places.is_left(place, specs[key]) for key in specs.keys() & place.users):
+            steps = (_MOVE_FIRST, *partial_points.lack_steps(attempt.namespace, lacks))
+    named = (f"{wording.place_title(it.place, snapshot)}, because {it.why}" for it in lacks)
+    yield Wait(f"its restore point would lack {'; and '.join(named)}", steps)
+
+
+def lacking(namespace: str, snapshot: Snapshot) -> Wait:
+    """Return the Wait for a point that would lack places which the owner has not left out."""
+    lacks = coverage.of(namespace, snapshot).unanswered()
+    named = "; and ".join(lack.sentence() for lack in lacks)
+    steps = partial_points.lack_steps(namespace, lacks)
+    return Wait(f"the restore point would lack {named}", steps)
 
 
 def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:

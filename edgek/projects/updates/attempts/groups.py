@@ -25,7 +25,7 @@ from edgek.api.kinds.workloadpolicy import KEEP, KEEP_SNAPSHOTS, WorkloadPolicy
 from edgek.api.pod import Pod, PodSpec, PodTemplateSpec
 from edgek.api.podspec.options import DEPENDS_ON, entries
 from edgek.api.stored import digests
-from edgek.api.stored.group_record import FETCHING, REVERTING, STOPPING, UPDATE, Group
+from edgek.api.stored.group_record import REVERTING, UPDATE, Group
 from edgek.api.stored.update_record import (
     OFF,
     RETRY,
@@ -269,8 +269,6 @@ def planned(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
     group = evolve(group, claims=tuple(every.volumes(snapshot)))
     if group.claims and snapshot.get(ProjectHistory, namespace, HISTORY):
         group = _with_point(group, namespace, snapshot)
-        if is_best_effort(attempt, snapshot):
-            group = _with_available_claims(evolve(attempt, group=group), snapshot)
     return evolve(attempt, group=group)
 
 
@@ -281,42 +279,25 @@ def _with_point(group: Group, namespace: str, snapshot: Snapshot) -> Group:
     return evolve(group, purpose=UPDATE, claims=covered, rewound=rewound)
 
 
-def is_best_effort(attempt: Attempt, snapshot: Snapshot) -> bool:
-    """Return whether the update is an edited file without a rollback policy. Such an update waits
-    neither for a complete restore point nor for the other services."""
+def is_edit(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether the update is an edited file without a rollback policy. Such an update does
+    not wait for the other services."""
     changed = attempt.changed()
     return bool(changed) and all(is_edited_file(part.workload, snapshot) for part in changed)
 
 
 def skipped_hosts(attempt: Attempt, snapshot: Snapshot) -> set[str]:
-    """Return the unreachable and removed nodes that a best-effort update does not wait for.
+    """Return the unreachable nodes that an edited file's update does not wait for.
 
-    It skips none if a changed member has its data there, since that member could not start, or if
-    one of them may be leading the project itself."""
-    data = filter(None, (volume.node() for volume in attempt.volumes(snapshot).values()))
-    away = {*snapshot.presence.away, *(node for node in data if not snapshot.get(Node, "", node))}
-    if not (away and is_best_effort(attempt, snapshot)):
+    It skips none if its point or a changed member needs data there, or if one of them may be
+    leading the project itself."""
+    away = set(snapshot.presence.away)
+    if not (away and is_edit(attempt, snapshot)):
         return set()
     needed = {at.node for part in attempt.changed() for at in places.of(snapshot, part.workload)}
+    needed.update(volume.node() for volume in attempt.volumes(snapshot).values())
     needed.update(sole_host.candidates(attempt.namespace, snapshot))
     return set() if away & needed else away
-
-
-def _with_available_claims(attempt: Attempt, snapshot: Snapshot) -> Group:
-    """Return the group without the claims that are unreachable, or whose snapshot has failed."""
-    group = attempt.group
-    last = recorded(attempt.namespace, group.policy, snapshot)
-    if last and last.group.phase in (FETCHING, STOPPING):
-        group = evolve(group, without=last.group.without, why_without=last.group.why_without)
-    skipped = skipped_hosts(attempt, snapshot)
-    away = (name for name, volume in attempt.volumes(snapshot).items() if volume.node() in skipped)
-    return without_claims(group, {*away, *group.without})
-
-
-def without_claims(group: Group, names: set[str]) -> Group:
-    """Return the group of an attempt that neither saves nor rewinds these claims."""
-    claims = tuple(name for name in group.claims if name not in names)
-    return evolve(group, claims=claims, rewound=tuple(n for n in group.rewound if n in claims))
 
 
 def _awaits_history(member: Workload, snapshot: Snapshot) -> bool:

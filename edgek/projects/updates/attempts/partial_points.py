@@ -1,13 +1,8 @@
 """Handles an update for which no complete restore point can be taken. It is pure.
 
-The update waits for its owner's answer, unless `groups.is_best_effort` says that it is a mere edit.
-That one leaves out as little as it can, and no failure rewinds it (`rewind_limits.py`).
-
-Without room, an edit leaves out the largest sub-folders that hold no database, or else the largest
-claims, while any other update checks again every two minutes. If a snapshot fails, an edit leaves
-out that host's claims, and any other update ends until it is retried. An edit waits a minute for an
-unreachable host with claims, and without limit if that host leads the update, may be leading the
-project (`sole_host.py`) or has a changed service's data.
+The update waits until the cause is gone, or its owner has left that data out. Without room, it
+checks again every two minutes. If a snapshot fails for another reason, it ends until it is retried.
+No failure rewinds an update from which data was left out once (`rewind_limits.py`).
 """
 
 from __future__ import annotations
@@ -16,48 +11,62 @@ from collections.abc import Iterable
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
-from edgek.api.steps import Command, Step, edgek
+from edgek.api.steps import Command, Step, Steps, edgek
 from edgek.api.stored.group_record import Group
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.storage import places
 from edgek.projects.updates import history
-from edgek.projects.updates.attempts import coverage, groups
+from edgek.projects.updates.attempts import coverage, data_kinds, groups
 from edgek.projects.updates.attempts.groups import Attempt
-from edgek.util.classes import evolve
 
 
 def omissions(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
-    """Return what the update's point will omit although no permanent setting leaves it out.
-
-    An image's volume does not count, because each version has its own."""
-    group = attempt.group
+    """Return the places that the owner has left out of this update alone."""
     if not history.of(attempt.namespace, snapshot) or attempt.keeps_images():
         return ()
-    covered = coverage.of(attempt.namespace, snapshot)
-    names = {lack.name for lack in covered.lacks if lack.is_once}
-    if groups.is_best_effort(attempt, snapshot):
-        names.update(lack.name for lack in covered.unanswered() if lack.place.kind != places.IMAGE)
-    if group.purpose:
-        names.update(claim.name for claim in covered.claims if claim.name not in group.claims)
-    return tuple(sorted({*names, *group.without}))
+    lacks = coverage.of(attempt.namespace, snapshot).lacks
+    return tuple(sorted({lack.name for lack in lacks if lack.is_once}))
 
 
-def after_failure(plan: Attempt, failed: Attempt, snapshot: Snapshot) -> Attempt | None:
-    """Return the attempt to begin after a node's snapshot has failed, or None if the update must
-    end. An attempt that lacks disk space then waits in Fetching, where all pods run."""
-    group = failed.group
-    volumes = {n: v for n, v in failed.volumes(snapshot).items() if groups.problem_of(v, group)}
-    marks = {name: groups.marks_of(volume, group) for name, volume in volumes.items()}
-    if not groups.is_best_effort(plan, snapshot):
-        return plan if all(own.lacks_room for own in marks.values()) else None
-    without = set(group.without)
-    for name, own in marks.items():
-        untried = set(own.fits_without or ()).difference(group.without)
-        without.update(untried or (name,))
-    why = groups.problem_of(next(iter(volumes.values())), group)
-    smaller = evolve(plan.group, without=tuple(sorted(without)), why_without=why)
-    return evolve(plan, group=groups.without_claims(smaller, without))
+def unsaved(namespace: str, group: Group, snapshot: Snapshot) -> list[str]:
+    """Return the data that an update may migrate, and that its undo would not bring back.
+
+    An image's volume does not count, because each version has its own. Neither does a media
+    library, nor a sub-folder without a database."""
+    covered = coverage.of(namespace, snapshot)
+    point = snapshot.get(RestorePoint, namespace, group.snapshot)
+    names = list(point.spec.lacks if point else covered.omitted_names())
+    for place in (lack.place for lack in covered.lacks if lack.name in names):
+        if place.kind == places.IMAGE or data_kinds.is_library(place, snapshot):
+            names = [name for name in names if name != place.name]
+    for claim in covered.claims:
+        folders = (it for it in claim.left_out if data_kinds.is_database(claim.place, snapshot, it))
+        names += (f"{claim.name}/{folder}" for folder in folders)
+    return names
+
+
+def failure(attempt: Attempt, snapshot: Snapshot) -> str:
+    """Return why a node could not take the attempt's snapshots, or ""."""
+    failed = _failed_volumes(attempt, snapshot)
+    if not failed:
+        return ""
+    problem = groups.problem_of(next(iter(failed.values())), attempt.group)
+    if not attempt.group.purpose:
+        return problem
+    once = leave_out_command(attempt.namespace, failed).plus("--once")
+    return f"{problem}; to go on once with no way back for that data, run `{once}` and retry"
+
+
+def lacks_only_room(attempt: Attempt, snapshot: Snapshot) -> bool:
+    """Return whether each snapshot that has failed did so for lack of disk space."""
+    failed = _failed_volumes(attempt, snapshot).values()
+    return all(groups.marks_of(volume, attempt.group).lacks_room for volume in failed)
+
+
+def _failed_volumes(attempt: Attempt, snapshot: Snapshot) -> dict[str, PersistentVolume]:
+    volumes = attempt.volumes(snapshot).items()
+    return {name: volume for name, volume in volumes if groups.problem_of(volume, attempt.group)}
 
 
 def left_out(attempt: Attempt, snapshot: Snapshot) -> set[str]:
@@ -82,7 +91,7 @@ def coverage_id(namespace: str, snapshot: Snapshot) -> str:
 def awaits_space(attempt: Attempt, volume: PersistentVolume, snapshot: Snapshot) -> bool:
     """Return whether the update waits because the volume's node lacks disk space for its point."""
     marks = groups.marks_of(volume, attempt.group)
-    if not (marks.lacks_room and attempt.parts) or groups.is_best_effort(attempt, snapshot):
+    if not (marks.lacks_room and attempt.parts):
         return False
     return marks.scope == coverage_id(attempt.namespace, snapshot)
 
@@ -90,20 +99,23 @@ def awaits_space(attempt: Attempt, volume: PersistentVolume, snapshot: Snapshot)
 def no_space_step(attempt: Attempt, volume: PersistentVolume) -> Step:
     """Return the advice for an update that lacks space. Only a sub-folder is left out for good."""
     names = groups.marks_of(volume, attempt.group).fits_without or attempt.group.claims
-    command = leave_out_command(attempt.namespace, names)
     if all("/" in name for name in names):
+        command = leave_out_command(attempt.namespace, names)
         return Step("run", command, condition="to leave the largest folder out of restore points")
-    once = command.plus("--once")
+    return once_step(attempt.namespace, names)
+
+
+def once_step(namespace: str, names: Iterable[str]) -> Step:
+    """Return the step that lets the waiting change go on without a copy of these places."""
+    once = leave_out_command(namespace, names).plus("--once")
     return Step("run", once, condition="to go on once with no way back for that data")
 
 
-def unaccepted_omissions(namespace: str, group: Group, snapshot: Snapshot) -> list[str]:
-    """Return what the update's point omitted, except what its owner has left out since."""
-    if not group.lacks:
-        return []
-    accepted = {lack.name for lack in coverage.of(namespace, snapshot).lacks if lack.is_accepted}
-    accepted |= coverage.left_out(namespace, snapshot)
-    return [name for name in group.lacks if name not in accepted]
+def lack_steps(namespace: str, lacks: Iterable[coverage.Lack]) -> Steps:
+    """Return the steps that leave these places out of the next point, and out of all."""
+    names = list(dict.fromkeys(lack.name for lack in lacks))
+    always = leave_out_command(namespace, names)
+    return once_step(namespace, names), Step("run", always, condition="to always leave it out")
 
 
 def leave_out_command(namespace: str, names: Iterable[str]) -> Command:

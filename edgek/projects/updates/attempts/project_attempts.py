@@ -183,7 +183,7 @@ def _steps(name: str, volume: PersistentVolume, attempt: Attempt) -> Steps:
     goes_on = group.phase == REVERTING or not group.request
     mend = Step("remove that cause, and " + ("edgek goes on" if goes_on else "try again"))
     if group.purpose != RESTORE:
-        return (mend,)
+        return mend, partial_points.once_step(attempt.namespace, [name])
     if groups.marks_of(volume, group).is_unsaved:
         return mend, *_discards(attempt)
     return mend, Step("restore another point"), _leave_out(name, attempt)

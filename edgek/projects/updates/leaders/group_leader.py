@@ -80,7 +80,7 @@ from edgek.projects.updates.points import (
     retention,
     tried_versions,
 )
-from edgek.projects.updates.records import restored_by_hand, versions
+from edgek.projects.updates.records import versions
 
 QUIET_S = 2.0  # An apply changes the members one by one, and that makes one attempt.
 STARTING_S = 60.0  # An unchanged member that is not ready after this long is not judged.
@@ -167,10 +167,9 @@ class Leader:
         if plan is None or group.phase == WAITING or is_stuck or _key(plan) != _key(attempt):
             return self._begin(plan)
         if group.phase == STOPPING:
-            problems = (groups.problem_of(v, group) for v in attempt.volumes(snapshot).values())
-            if problem := next(filter(None, problems), ""):
-                if again := partial_points.after_failure(plan, attempt, snapshot):
-                    return self._begin(again)
+            if problem := partial_points.failure(attempt, snapshot):
+                if partial_points.lacks_only_room(attempt, snapshot):
+                    return self._begin(plan)  # It waits in Fetching, where all pods run.
                 self.group = evolve(
                     group, cause=attempt.changed()[0].uid, fault=problem, reason=FAILED
                 )
@@ -209,14 +208,10 @@ class Leader:
         return part.is_up(self.snapshot) and nodes.isdisjoint(skipped)
 
     def _min_fetching_s(self, *, all_up: bool) -> float:
-        """Return the minimum time that the attempt stays in Fetching.
-
-        An edited file waits for no member, and only for a node with data that may be rebooting."""
-        if not groups.is_best_effort(self.attempt, self.snapshot):
-            return STARTING_S if self.group.claims and not all_up else QUIET_S
-        claims = coverage.of(self.attempt.namespace, self.snapshot).claims
-        is_away = any(claim.volume.node() in self.snapshot.presence.away for claim in claims)
-        return STARTING_S if is_away else QUIET_S
+        """Return the minimum time that the attempt stays in Fetching."""
+        if all_up or not self.group.claims or groups.is_edit(self.attempt, self.snapshot):
+            return QUIET_S
+        return STARTING_S
 
     def _take_point(self) -> Result:
         """Enter Stopping to take a restore point, or reuse one that a node has just requested."""
@@ -227,7 +222,7 @@ class Leader:
         is_on_one_host = len(attempt.hosts(self.snapshot)) <= 1
         # While a member is down, another one that needs it would not start again.
         all_up = all(part.changes or self._is_up(part) for part in attempt.parts)
-        must_run_on = groups.is_best_effort(attempt, self.snapshot) and not all_up
+        must_run_on = groups.is_edit(attempt, self.snapshot) and not all_up
         self.group = evolve(self.group, snapshot=name, freezes=is_on_one_host or must_run_on)
         point = new_points.reusable_point(attempt, self.snapshot, self.now)
         if point is None:
@@ -264,26 +259,40 @@ class Leader:
         if noted := rewind_limits.forbid_if_due(attempt, snapshot, self.now, self.me):
             return Result(noted, requeue_after_s=home.RETRY_S)
         may_rewind = not rewind_limits.why_forbidden(attempt, snapshot, self.now)
+        is_accepted = probation.is_accepted(attempt.parts[0].workload, snapshot)
+        withdrawn = tried_versions.withdrawn(attempt, snapshot)
+        for part in withdrawn:
+            if not tried_versions.may_have_run(part, attempt, snapshot):
+                return self._drop_change(part)
+        undecided = tuple(
+            part.uid
+            for part in withdrawn
+            if tried_versions.needs_choice(part, attempt, snapshot, self.now)
+        )
+        if withdrawn and not undecided:
+            return self._go_back(withdrawn, is_judged=may_rewind and not is_accepted)
+        if undecided != group.withdrawn and not is_accepted:
+            self.group = evolve(group, withdrawn=undecided)
+            self.attempt = evolve(attempt, number=attempt.number + 1)
+            return self._enter(PROBATION)
+        if undecided:  # It must not pass, or the old version would get the new data.
+            return self._revert_if_failed(may_rewind, probation.RECHECK_S)
+        return self._judge_wanted(may_rewind=may_rewind, is_accepted=is_accepted)
+
+    def _judge_wanted(self, *, may_rewind: bool, is_accepted: bool) -> Result:
+        """Advance a probation from which no member has withdrawn."""
+        attempt = self.attempt
+        group = self.group
+        snapshot = self.snapshot
         parts, _ = groups.requested_parts([part.workload for part in attempt.parts], snapshot)
         asked = evolve(attempt, parts=parts)
-        pairs = zip(attempt.parts, parts, strict=True)
-        withdrawn = [old for old, new in pairs if self._is_withdrawn(old, new)]
-        unstarted = [p for p in withdrawn if not tried_versions.may_have_run(p, attempt, snapshot)]
-        if unstarted:
-            return self._drop_change(unstarted[0])
-        if any(tried_versions.keeps_data(p, attempt, snapshot, self.now) for p in withdrawn):
-            return Result(self._end(PASSED).writes)  # The old version is the next update.
-        by_hand = (restored_by_hand.wants_restored(part.workload, snapshot) for part in withdrawn)
-        may_revert = not self.waits or any(by_hand)
-        if withdrawn and group.claims and may_revert:  # It must not get the new data.
-            return self._revert(withdrawn[0], "its new template was withdrawn during the probation")
         next_in_s = next_update.begins_in_s(attempt, asked, snapshot, self.now)
-        if next_in_s < math.inf and not (withdrawn and group.claims):
+        if next_in_s < math.inf:
             if next_in_s:
                 return Result(requeue_after_s=next_in_s)
             passed = self._end(PASSED)
             return passed if may_rewind else Result(passed.writes)  # It may not have worked.
-        if _key(asked) != _key(attempt) and not (withdrawn and group.claims):
+        if _key(asked) != _key(attempt):
             more = (part.uid for part in asked.changed() if part.workload.desired())
             self.group = evolve(group, judged=tuple(dict.fromkeys((*group.judged, *more))))
             if group.purpose:
@@ -293,29 +302,34 @@ class Leader:
             self.attempt = evolve(asked, number=attempt.number + 1)
             return self._switch()
         left_s = attempt.passes_in_s(snapshot, self.now)
-        if left_s == 0 or probation.is_accepted(attempt.parts[0].workload, snapshot):
+        if left_s == 0 or is_accepted:
             return self._end(PASSED)
-        fault = next(self._faults(), None) if may_rewind and not self.waits else None
-        if fault:
-            if group.purpose and not tried_versions.members_that_ran(attempt, snapshot):
-                self.group = evolve(group, claims=(), rewound=())  # Only the templates go back.
-            return self._revert(fault.member, fault.message, fault.writes)
-        return Result(requeue_after_s=min(left_s, probation.RECHECK_S))
+        return self._revert_if_failed(may_rewind, min(left_s, probation.RECHECK_S))
 
-    def _drop_change(self, unstarted: Part) -> Result:
+    def _revert_if_failed(self, may_rewind: bool, recheck_s: float) -> Result:
+        """Begin the rollback if there is a fault, and a rollback is possible."""
+        fault = next(self._faults(), None) if may_rewind and not self.waits else None
+        if fault is None:
+            return Result(requeue_after_s=recheck_s)
+        if self.group.purpose and not tried_versions.members_that_ran(self.attempt, self.snapshot):
+            self.group = evolve(self.group, claims=(), rewound=())  # Only the templates go back.
+        return self._revert(fault.member, fault.message, fault.writes)
+
+    def _go_back(self, withdrawn: list[Part], *, is_judged: bool) -> Result:
+        """Let the withdrawn members' old versions return on the present data, as the next update.
+
+        A service without data does not end the probation of the others."""
+        has_others = len(withdrawn) < len(self.attempt.changed())
+        if has_others and is_judged and tried_versions.is_stateless(withdrawn[0], self.snapshot):
+            return self._drop_change(withdrawn[0])
+        return Result(self._end(PASSED).writes)
+
+    def _drop_change(self, member: Part) -> Result:
         """Give a member its good template again, and end the attempt if no other one changes."""
-        back = evolve(unstarted, new=unstarted.good, revision=template_hash(unstarted.good))
-        parts = [back if part is unstarted else part for part in self.attempt.parts]
+        back = evolve(member, new=member.good, revision=template_hash(member.good))
+        parts = [back if part is member else part for part in self.attempt.parts]
         self.attempt = evolve(self.attempt, parts=parts, number=self.attempt.number + 1)
         return self._enter(PROBATION) if self.attempt.changed() else self._end(PASSED)
-
-    def _is_withdrawn(self, tried: Part, asked: Part) -> bool:
-        """Return whether a member asks for its good version again.
-
-        With a restore point only the tags are compared, whatever else was edited or restarted."""
-        if self.group.purpose and self.group.claims and tried.is_tag_reverted(asked.new):
-            return True
-        return tried.changes and not asked.changes
 
     def undo(self, asker: Part) -> Result:
         """Begin the rollback that a person has asked for, or refuse it."""

@@ -97,7 +97,10 @@ class ProjectLeader:
             plan = restore_plan.named(self.namespace, request.target, self.snapshot)
         if plan.refusal:
             return Result(self.refuse(request, Wait(plan.refusal, plan.remedy)))
-        saved = () if request.discards else coverage.of(self.namespace, self.snapshot).claims
+        covered = coverage.of(self.namespace, self.snapshot)
+        if request.purpose == SNAPSHOT and covered.unanswered():
+            return Result(self.refuse(request, group_waits.lacking(self.namespace, self.snapshot)))
+        saved = () if request.discards else covered.claims
         if target := self.snapshot.get(RestorePoint, self.namespace, request.target):
             # What the target lacks is not rewound, and may not fit on its disk twice.
             saved = tuple(claim for claim in saved if claim.name not in target.spec.lacks)

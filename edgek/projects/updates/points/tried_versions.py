@@ -1,19 +1,24 @@
 """Says whether a version on probation has run, and what withdrawing it does to the data. Pure.
 
-Putting the old tag back leaves the data as it is after a `stop` or `down`, once no failure rewinds,
-or if the new image has never started.
+Putting the old tag back never rewinds data. If the new version may have changed the data, it keeps
+running until a person accepts the update or undoes it. Otherwise the old version returns at once.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.stored import digests
+from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.storage import places
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import groups, rewind_limits
 from edgek.projects.updates.attempts.groups import Attempt, Part
 from edgek.projects.updates.points import new_points
+from edgek.projects.updates.records import restored_by_hand
 from edgek.util.classes import evolve
 
 
@@ -44,14 +49,49 @@ def members_that_ran(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
     return tuple(sorted({*attempt.group.ran, *(part.workload.key.name for part in run)}))
 
 
-def keeps_data(withdrawn: Part, attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
-    """Return whether the member's old version returns on the current data, without a restore.
+def withdrawn(attempt: Attempt, snapshot: Snapshot, applied: Sequence[Workload] = ()) -> list[Part]:
+    """Return the members on probation that ask for their good version again, or will once the
+    `applied` workloads are stored. Without claims, that is a change like any other.
 
-    While a member was stopped or down, the owner may have put data back by hand."""
-    if not (attempt.group.purpose and attempt.group.claims):
+    With a restore point only the tags are compared, whatever else was edited or restarted."""
+    if not attempt.group.claims:
+        return []
+    edited = {workload.key: workload for workload in applied}
+    members = [edited.get(part.workload.key, part.workload) for part in attempt.parts]
+    requested, _ = groups.requested_parts(members, snapshot)
+    found = []
+    for tried, asked in zip(attempt.parts, requested, strict=True):
+        has_old_tag = attempt.group.purpose and tried.is_tag_reverted(asked.new)
+        if has_old_tag or (tried.changes and not asked.changes):
+            found.append(tried)
+    return found
+
+
+def needs_choice(part: Part, attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
+    """Return whether a person must choose the data on which a withdrawn member's old version runs.
+
+    While a member was stopped or down, the owner may have put data back by hand. And once no
+    failure would rewind the data, the old tag is treated as it is after the probation."""
+    group = attempt.group
+    if probation.is_accepted(part.workload, snapshot) or not may_have_run(part, attempt, snapshot):
         return False
-    was_stopped = withdrawn.uid not in attempt.group.judged
-    return was_stopped or bool(rewind_limits.why_forbidden(attempt, snapshot, now))
+    if not group.purpose:
+        return True
+    was_stopped = group.was_down or part.uid not in group.judged
+    if was_stopped or restored_by_hand.wants_restored(part.workload, snapshot):
+        return False
+    if is_stateless(part, snapshot):
+        return False
+    return part.uid in group.withdrawn or not rewind_limits.why_forbidden(attempt, snapshot, now)
+
+
+def is_stateless(part: Part, snapshot: Snapshot) -> bool:
+    """Return whether a Compose service has no data, and depends on no service that may have any."""
+    workload = part.workload
+    if part.awaits("started", "healthy", "completed"):
+        return False
+    has_data = places.written_by(workload.key.namespace, part.new.spec)
+    return not has_data and history.takes_points(workload, snapshot)
 
 
 def _has_migrated(attempt: Attempt, own: ProjectHistory, snapshot: Snapshot) -> bool:

@@ -5,20 +5,16 @@ way in which an image arrives: an added service, a Job or CronJob, or a bare pod
 `pods/versions/gate.py` makes it before each container is created.
 
 Such an image gets a point, but no probation. The project's first start, and an image that has run
-there, need no point. If none can be taken, an image whose name is new to the project starts with a
-warning, unless the project has a rollback policy. In place of an undone image, the earlier one of
-that name runs if a host has it.
+there, need no point. Any other waits while its point would lack data that the owner has not left
+out. In place of an undone image, the earlier one of that name runs if a host has it.
 """
 
 from __future__ import annotations
-
-from shlex import quote
 
 from edgek.api.advice import RETRY_UP
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
-from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
@@ -31,7 +27,7 @@ from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.writes import edit
 from edgek.projects.project import compose_name
 from edgek.projects.updates import history
-from edgek.projects.updates.attempts import coverage, groups, project_attempts
+from edgek.projects.updates.attempts import coverage, group_waits, groups, project_attempts
 from edgek.projects.updates.points import point_requests
 from edgek.projects.updates.records import overtaken, pulled
 from edgek.util.classes import evolve, frozen
@@ -46,7 +42,7 @@ class Decision:
 
     writes: tuple[Write, ...] = ()
     reason: str = ""  # the container's waiting reason, or "" if it may start
-    message: str = ""  # why it waits, or a warning about its start
+    message: str = ""  # why it waits
     remedy: str = ""  # if a person must act
 
 
@@ -104,14 +100,10 @@ def decide(
     marking = overtaken.record(project, mark, point or "") if mark else ()
     if point is not None:
         return Decision(writes=start.writes + marking)
-    goes_ahead = _is_edited_file(image, project, snapshot)
-    if covered.unanswered() and not goes_ahead:
-        lack = covered.unanswered()[0]
-        leave_out = f"edgek data -n {namespace} --leave-out {quote(lack.name)}"
-        problem = f"it would lack {lack.sentence()}"
-        return _wait(image, problem, f"to go on without that, run `{leave_out}`")
-    decision = _await_point(pod, image, project, snapshot, now, goes_ahead=goes_ahead)
-    return decision if decision.reason else evolve(decision, writes=decision.writes + marking)
+    if covered.unanswered():
+        wait = group_waits.lacking(namespace, snapshot)
+        return _wait(image, wait.awaited, wait.remedy)
+    return _await_point(pod, image, project, snapshot, now)
 
 
 def substitute_for(
@@ -197,24 +189,10 @@ def _update_with(image: ImageVersion, namespace: str, snapshot: Snapshot) -> gro
     return None
 
 
-def _is_edited_file(image: ImageVersion, project: ProjectHistory, snapshot: Snapshot) -> bool:
-    """Return whether a person has newly named the image, in a project without a rollback policy.
-    Such an image starts even if no point can be taken."""
-    policies = snapshot.list(WorkloadPolicy, project.key.namespace)
-    is_new_name = all(other.image != image.image for other in _known_images(project, snapshot))
-    return is_new_name and not any(policy.spec.rollback for policy in policies)
-
-
 def _await_point(
-    pod: Pod,
-    image: ImageVersion,
-    project: ProjectHistory,
-    snapshot: Snapshot,
-    now: float,
-    *,
-    goes_ahead: bool,
+    pod: Pod, image: ImageVersion, project: ProjectHistory, snapshot: Snapshot, now: float
 ) -> Decision:
-    """Request a point or wait for it. With `goes_ahead`, the image starts if none can be taken."""
+    """Request a point or wait for it."""
     own_id = _request_id(pod, image)
     awaited_id = next((r.id for r in open_requests(project) if r.next_images), own_id)
     state = point_requests.state_of(pod.key.namespace, awaited_id, snapshot)
@@ -225,12 +203,6 @@ def _await_point(
     if not (is_refused or state.wait.steps):
         return _wait(image, state.wait.awaited)
     problem = state.request.problem if is_refused else state.wait.awaited
-    if goes_ahead:
-        writes = history.record_start(project, image)
-        if awaited_id == own_id and not is_refused:
-            writes += point_requests.cancel(project, own_id)
-        warning = f'The image "{image.image}" starts without a restore point: {problem}'
-        return Decision(writes=writes, message=warning)
     remedy = state.wait.remedy or state.request.remedy or "edgek tries again every minute"
     is_due = is_refused and abs(now - state.request.asked_at) >= ASK_AGAIN_S
     return evolve(_wait(image, problem, remedy), writes=request if is_due else ())

@@ -24,8 +24,7 @@ from edgek.config import Config
 from edgek.projects.membership import compose_project
 from edgek.projects.project import Project
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.attempts import rewind_limits
-from edgek.projects.updates.points import new_points, tried_versions
+from edgek.projects.updates.points import new_points
 from edgek.projects.updates.records import empty_points, saved_files, versions
 from edgek.util.classes import evolve
 
@@ -87,7 +86,7 @@ def supports_histories(snapshot: Snapshot, config: Config) -> bool:
 
 
 def warnings(
-    applied: Sequence[Write], snapshot: Snapshot, now: float, updated: Collection[ObjectKey] = ()
+    applied: Sequence[Write], snapshot: Snapshot, updated: Collection[ObjectKey] = ()
 ) -> Iterator[str]:
     """Yield a warning for each undone or earlier version that the applied services name, and for
     settings that stay undone. The services in `updated` get a new image with this apply."""
@@ -95,9 +94,6 @@ def warnings(
         own = history.of(service.key.namespace, snapshot)
         entry = versions.present(service.key.namespace, snapshot).get(service.key)
         if own is None or entry is None:
-            continue
-        if rewind := rewind_warning(service, snapshot, now):
-            yield rewind
             continue
         running = {c.name: c.image for c in entry.template.spec.every_container}
         passed = history.entry_of(service.key, snapshot) or entry
@@ -135,19 +131,6 @@ def warnings(
                 )
 
 
-def rewind_warning(service: Workload, snapshot: Snapshot, now: float) -> str:
-    """Return the warning that applying the service rewinds its project's data, or ""."""
-    point = _rollback_point(service, snapshot, now)
-    if not point:
-        return ""
-    caveat = empty_points.restore_warning(service.key.namespace, point, snapshot)
-    return (
-        f"{service.key.name}: the old version is back during the probation of the new one, "
-        f"so the data is rewound to {point}{caveat}; the present is saved first, and "
-        "`edgek status` then says how to return to it"
-    )
-
-
 def stays_undone(service: Workload, snapshot: Snapshot) -> bool:
     """Return whether the service asks for the very template that a restore or rollback undid."""
     update = rolled_back(service, snapshot)
@@ -167,20 +150,6 @@ def _records(service: Workload, snapshot: Snapshot) -> Mapping[str, str]:
         return stored.metadata.annotations
     entry = history.entry_of(service.key, snapshot)
     return entry.records if entry else {}
-
-
-def _rollback_point(service: Workload, snapshot: Snapshot, now: float) -> str:
-    """Return the name of the point to which applying the service rolls its project back, or ""."""
-    stored = snapshot.get(type(service), service.key.namespace, service.key.name)
-    attempt = rewind_limits.attempt_of(stored, snapshot) if stored else None
-    if not (attempt and attempt.group.purpose and attempt.group.claims):
-        return ""
-    part = next((it for it in attempt.parts if it.workload.key == service.key), None)
-    if part is None or not part.is_tag_reverted(service.template()):
-        return ""
-    if tried_versions.keeps_data(part, attempt, snapshot, now):
-        return ""
-    return attempt.group.snapshot if tried_versions.may_have_run(part, attempt, snapshot) else ""
 
 
 def _services(applied: Iterable[Write]) -> Iterator[Workload]:

@@ -18,7 +18,7 @@ from edgek.projects.updates.triggers import start_update
 from tests.support.benches.groupkit import Project, database, group_policy, member
 from tests.support.benches.rollbackkit import DEADLINE_S, PROBATION_S
 from tests.support.paths import FIXTURES
-from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, web
+from tests.unit.projects.updates.grouped import OLD, on_probation, take, taken, undo, web
 
 
 def fail(bench, name="web"):
@@ -110,12 +110,28 @@ def test_an_image_after_a_working_one_gets_its_own_snapshot():
     assert (bench.steps.count("Stopping"), bench.running()) == (2, {"web:2", "db:1"})
 
 
-def test_an_undo_during_the_probation_takes_the_data_back_too():
+def withdrawn():
     bench = on_probation()
     bench.apply(web(1))
     bench.work()
+    bench.work(600)
+    assert (bench.steps, bench.running()) == (["Stopping"], {"web:2", "db:1"})
+    return bench
+
+
+def test_the_good_template_gets_the_present_data_once_the_update_is_accepted():
+    bench = withdrawn()
+    assert "`edgek rollout accept deployment/web`" in bench.state().wait.remedy
+    bench.accept()
+    bench.work()
+    assert (bench.steps, bench.running()) == (["Stopping", "Stopping"], OLD)
+
+
+def test_the_good_template_gets_its_data_back_by_an_undo():
+    bench = withdrawn()
+    assert "`edgek rollout undo deployment/web --with-data`" in bench.state().wait.remedy
+    assert undo(bench) == ""
     assert (bench.steps, bench.running()) == (["Stopping", "Reverting"], OLD)
-    assert bench.summary().causes == ()
 
 
 def test_the_good_templates_settle_a_rollback_without_a_restart():

@@ -120,11 +120,11 @@ def test_an_apply_says_that_its_settings_stay_undone(is_down):
     same = Apply(site.deployment("web").key, unstructure(site.deployment("web")))
     if is_down:
         site.down()
-    (warning,) = on_apply.warnings([same], site.snapshot, site.now)
+    (warning,) = on_apply.warnings([same], site.snapshot)
     assert "the earlier image and settings keep running" in warning
 
     same.doc["spec"]["template"]["metadata"]["annotations"][CONFIG_HASH] = "c"
-    assert list(on_apply.warnings([same], site.snapshot, site.now)) == []
+    assert list(on_apply.warnings([same], site.snapshot)) == []
 
 
 def test_a_third_version_runs_and_leaves_the_second_undone():

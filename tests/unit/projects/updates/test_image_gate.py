@@ -13,6 +13,7 @@ from edgek.projects.updates.points import point_requests
 from edgek.projects.updates.records import versions
 from edgek.projects.updates.triggers import image_gate
 from tests.support.benches.controllerkit import Bench
+from tests.support.benches.groupkit import member
 from tests.support.objects.storagekit import claim_yaml, pod, pod_yaml
 
 OLD = ImageVersion(image="app:1", ids=("old",))
@@ -79,13 +80,20 @@ def test_a_moved_tag_waits_out_a_refusal_and_asks_again():
     assert open_requests(gate.project)
 
 
-def test_a_newly_named_image_starts_with_a_warning_after_a_refusal():
+def test_a_newly_named_image_waits_after_a_refusal_too():
     gate = Gate()
     assert gate.decide(ADDED).reason == AWAITS_POINT
     gate.answer(REFUSED, problem="no room")
-    started = gate.decide(ADDED)
-    assert not started.reason
-    assert "without a restore point: no room" in started.message
+    assert gate.decide(ADDED).reason == NO_POINT
+
+
+@pytest.mark.parametrize(("path", "reason"), [("/srv/db", NO_POINT), ("/mnt/movies", AWAITS_POINT)])
+def test_a_new_image_waits_while_its_point_would_lack_data(path, reason):
+    gate = Gate()
+    gate.apply(member("web", volume={"hostPath": {"path": path}}))
+    decision = gate.decide(ADDED)
+    assert decision.reason == reason
+    assert (f"--leave-out {path} --once" in decision.remedy) == (reason == NO_POINT)
 
 
 def test_an_undone_image_starts_under_no_name_until_it_is_retried():

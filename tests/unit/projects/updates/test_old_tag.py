@@ -63,8 +63,8 @@ class Gated(ProjectWithHistory, WithPoints):
 class OnProbation(Gated):
     """A Compose project that has just got web:2."""
 
-    def __init__(self):
-        super().__init__()
+    def __init__(self, **web):
+        super().__init__(**web)
         self.edit_tag()
         assert (self.running(), self.state().phase) == (NEW, "Probation")
         (self.point,) = self.points()
@@ -74,16 +74,75 @@ class OnProbation(Gated):
         return listing._project_row(item | listing._last_copies([]))[1]
 
 
+USES_DB = {"needs": "db=started"}
+HAS_DATA = {"volume": {"persistentVolumeClaim": {"claimName": "tables"}}}
+
+
+def withdrawn(value="a", web=USES_DB, meanwhile=ProjectWithHistory.work):
+    """Return a project in which web:1 is back in the file during the probation of web:2."""
+    site = OnProbation(**web)
+    meanwhile(site)
+    site.up(db(), service("web", 1, value, **web))
+    return site
+
+
+@pytest.mark.parametrize("web", [USES_DB, HAS_DATA])
 @pytest.mark.parametrize(
     ("value", "meanwhile"), [("a", ProjectWithHistory.restart), ("b", ProjectWithHistory.work)]
 )
-def test_the_old_tag_never_starts_on_the_data_of_a_version_on_probation(value, meanwhile):
-    site = OnProbation()
-    meanwhile(site)
-    site.up(db(), service("web", 1, value))
+def test_the_old_tag_waits_for_a_choice_however_long_that_takes(value, meanwhile, web):
+    site = withdrawn(value, web, meanwhile)
     site.work(200)
-    assert (site.restored, site.running(), site.value()) == ([site.point], OLD, value)
-    assert f"the data is rewound to {site.point}" in site.warnings
+    site.work(86400)
+    assert (site.restored, site.running(), site.points()) == ([], NEW, [site.point])
+    (cause,) = site.summary().causes
+    assert "may have changed the data" in cause.reason
+    assert f"`edgek project restore default {site.point}`" in site.state().wait.remedy
+
+
+def test_the_old_tag_gets_the_present_data_after_a_point_once_the_update_is_accepted():
+    site = withdrawn("b")
+    site.accept()
+    site.work(200)
+    assert (site.restored, site.running(), site.value(), len(site.points())) == ([], OLD, "b", 2)
+
+
+def test_the_old_tag_gets_its_data_back_by_a_restore():
+    site = withdrawn("b")
+    site.restore(site.point)
+    site.work(200)
+    assert (site.restored, site.running()) == ([site.point], OLD)
+    assert site.state().is_over
+
+
+def test_a_failure_is_rolled_back_while_the_old_tag_waits():
+    site = withdrawn()
+    site.fail()
+    assert (site.restored, site.running()) == ([site.point], OLD)
+
+
+def test_the_probation_goes_on_once_the_new_tag_is_back():
+    site = withdrawn()
+    site.edit_tag()
+    site.work(200)
+    assert (site.restored, site.running(), site.state().phase) == ([], NEW, "Passed")
+
+
+def test_the_old_tag_of_a_service_without_data_needs_no_choice():
+    site = withdrawn(web={})
+    site.work(200)
+    assert (site.restored, site.running(), site.summary().causes) == ([], OLD, ())
+
+
+def test_the_old_tag_of_a_service_without_data_leaves_the_others_on_probation():
+    site = Gated()
+    site.up(db(2), service("web", 2))
+    site.up(db(2), service("web", 1))
+    assert (site.restored, site.running()) == ([], {"web:1", "db:2"})
+    site.advance(10)
+    site.crash("db")
+    site.work()
+    assert (site.restored, site.running()) == (site.points()[:1], OLD)
 
 
 @pytest.mark.parametrize(
@@ -97,9 +156,7 @@ def test_the_old_tag_never_starts_on_the_data_of_a_version_on_probation(value, m
     ],
 )
 def test_after_a_stop_the_old_tag_gets_the_data_as_it_is(meanwhile):
-    site = OnProbation()
-    meanwhile(site)
-    site.up(db(), service("web", 1))
+    site = withdrawn(meanwhile=meanwhile)
     site.scale("web", 1)
     site.work(200)
     assert (site.restored, site.running(), len(site.points())) == ([], OLD, 2)
@@ -146,11 +203,12 @@ def test_the_failure_of_a_tag_that_never_started_takes_back_only_the_tag():
 
 
 def test_a_mistyped_tag_does_not_hide_the_version_that_ran_before_it():
-    site = OnProbation()
+    site = OnProbation(**USES_DB)
     site.run_pod(site.pod_of("web"), ready=False)
-    site.up(service("web", 99))
-    site.up(service("web", 1))
-    assert (site.restored, site.running()) == ([site.point], OLD)
+    site.up(service("web", 99, **USES_DB))
+    site.up(service("web", 1, **USES_DB))
+    assert (site.restored, site.started) == ([], [])
+    assert "may have changed the data" in site.state().wait.awaited
 
 
 def test_a_mistyped_tag_does_not_hide_the_version_that_passed_before_it():

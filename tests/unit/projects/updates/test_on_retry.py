@@ -23,7 +23,7 @@ class Undone(ProjectWithHistory, WithPoints):
         web = self.deployment("web")
         versions = self.versions()
         marks = versions.retry()
-        assert versions.questions(self.now) == {"undoneImages": [], "rewinds": []}
+        assert versions.questions() == {"undoneImages": []}
         self.commit(*marks, *edit(web, with_annotations(web, versions.records().get(web.key, {}))))
         self.work()
         self.work()
@@ -33,7 +33,7 @@ class Undone(ProjectWithHistory, WithPoints):
 def test_a_retry_takes_a_point_and_runs_the_undone_image(value):
     site = Undone()
     site.up(service("web", 2, value))
-    (asked,) = site.versions().questions(site.now)["undoneImages"]
+    (asked,) = site.versions().questions()["undoneImages"]
     assert (asked["image"], asked["instead"], site.running()) == ("web:2", "web:1", OLD)
     points = len(site.points())
     site.up_with_retry()
@@ -43,7 +43,7 @@ def test_a_retry_takes_a_point_and_runs_the_undone_image(value):
 def test_an_image_that_the_file_no_longer_names_stays_undone():
     site = Undone()
     site.up(service("web", 1))
-    assert not any(site.versions().questions(site.now).values())
+    assert not any(site.versions().questions().values())
     site.up_with_retry()
     assert site.running() == OLD
     assert [it.image for it in history.undone(history.of("default", site.snapshot))] == ["web:2"]

@@ -5,8 +5,9 @@ import pytest
 from edgek.api.apps import Deployment
 from edgek.api.stored import digests
 from edgek.api.stored.restarts import CONFIG_HASH
+from edgek.api.stored.update_record import group_of
 from edgek.controllers.runtime.writes import edit
-from edgek.projects.updates.attempts import coverage
+from edgek.projects.updates.attempts import coverage, partial_points
 from edgek.projects.updates.points import retention
 from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.versions import (
@@ -22,28 +23,38 @@ from tests.unit.projects.updates.versions import (
 )
 
 
-def test_an_edit_goes_ahead_with_a_warning_and_is_not_rewound():
+def test_an_edit_waits_for_an_answer_that_holds_for_this_change_alone():
     host = ProjectWithHistory(volume=DOCUMENTS)
     host.edit_tag()
+    host.work(600)
+    assert (host.running(), host.lacked()) == (OLD, [])
+    (cause,) = host.summary().causes
+    assert "would lack the folder /home/pi/Documents" in cause.reason
+    assert "--leave-out /home/pi/Documents --once`" in host.state().wait.remedy
+    host.leave_out_once("/home/pi/Documents")
     assert (host.running(), host.lacked()) == (NEW, [("/home/pi/Documents",)])
-    (caution,) = host.cautions()
-    assert "--leave-out /home/pi/Documents" in caution
-    host.advance(10)
-    host.crash("web")
-    host.work()
+    host.fail()
     assert host.state().phase == "Probation"
     assert "nothing is rewound" in host.verdict(host.deployment("web")).reason
-    host.apply(answers(leaveOut=["/home/pi/Documents"]))
-    assert host.cautions() == []
+    host.up(service("web", 3, volume=DOCUMENTS))
+    assert ("web:3" not in host.started, host.state().phase) == (True, "Waiting")
 
 
-def test_an_edit_of_a_project_without_claims_is_not_rolled_back_onto_its_folder():
+def test_an_edit_of_a_project_without_claims_waits_for_an_answer_about_its_folder():
     host = VersionedProject(service("web", volume=DOCUMENTS))
     host.up(service("web", 2, volume=DOCUMENTS))
-    host.advance(10)
-    host.crash("web")
-    host.work()
-    assert host.started == ["web:2"]
+    assert (host.running(), host.state().phase) == ({"web:1"}, "Waiting")
+
+
+@pytest.mark.parametrize(
+    ("path", "unsaved"), [("/home/pi/Documents", ["/home/pi/Documents"]), ("/mnt/movies", [])]
+)
+def test_only_what_a_version_may_migrate_has_no_way_back(path, unsaved):
+    host = ProjectWithHistory(volume={"hostPath": {"path": path}})
+    host.apply(answers(leaveOut=[path]))
+    host.edit_tag()
+    group = group_of(host.deployment("web"))
+    assert partial_points.unsaved("default", group, host.snapshot) == unsaved
 
 
 def test_with_a_kept_answer_a_crash_rewinds():
@@ -52,7 +63,7 @@ def test_with_a_kept_answer_a_crash_rewinds():
     host.edit_tag()
     host.advance(10)
     host.crash("web")
-    assert (host.state().phase, host.cautions()) == ("Reverting", [])
+    assert host.state().phase == "Reverting"
 
 
 @pytest.mark.parametrize("ruled", [False, True])
@@ -72,34 +83,38 @@ def test_any_other_update_waits_for_an_answer_while_edits_pass(ruled):
     assert MOVED in host.pod_of("web").metadata.annotations[digests.STAMP]
 
 
-def test_a_media_folder_holds_no_unattended_update():
-    host = ProjectWithHistory(volume={"hostPath": {"path": "/mnt/movies"}}, ruled=True)
+@pytest.mark.parametrize("ruled", [False, True])
+def test_a_media_folder_holds_no_update(ruled):
+    host = ProjectWithHistory(volume={"hostPath": {"path": "/mnt/movies"}}, ruled=ruled)
     host.edit_tag()
     assert (host.running(), host.lacked()) == (NEW, [("/mnt/movies",)])
 
 
 @pytest.mark.parametrize(
-    ("failure", "name", "lacked"),
+    ("failure", "flags"),
     [
-        ({"lacks_room": False}, "tables", ("tables",)),
-        ({"lacks_room": True, "fits_without": ["tables"]}, "tables", ("tables",)),
-        ({"lacks_room": True, "fits_without": ["tables/library"]}, "tables/library", ()),
+        ({"lacks_room": False}, "tables --once"),
+        ({"lacks_room": True, "fits_without": ["tables"]}, "tables --once"),
+        ({"lacks_room": True, "fits_without": ["tables/library"]}, "tables/library"),
     ],
 )
-def test_an_edit_goes_ahead_after_a_failed_snapshot(failure, name, lacked):
+def test_an_edit_does_not_start_after_a_failed_snapshot(failure, flags):
     host = ProjectWithHistory()
     host.failure = failure
     host.edit_tag()
-    assert (host.running(), host.lacked()) == (NEW, [lacked])
-    assert f"no copy of {name} (the disk is full)" in host.cautions()[0]
+    assert (host.running(), host.lacked()) == (OLD, [])
+    verdict = host.verdict(host.deployment("web"))
+    assert f"`edgek data -n default --leave-out {flags}`" in f"{verdict.reason} {verdict.remedy}"
 
 
 def test_the_last_whole_point_does_not_give_way_to_partial_ones():
     host = ProjectWithHistory()
     for number in (2, 3, 4):
         host.up(service("web", number))
+        if host.failure:
+            host.leave_out_once("tables")
         host.work(600)
-        host.failure = {"lacks_room": False}
+        host.failure = {"lacks_room": True, "fits_without": ["tables"]}
     assert host.lacked() == [(), ("tables",), ("tables",)]
     expendable = retention.removable("default", host.snapshot)
     assert [point.spec.lacks for point in expendable] == [("tables",)]
@@ -111,9 +126,7 @@ def test_a_lack_of_room_needs_an_answer_each_time():
     host.edit_tag()
     assert (host.running(), host.why_held(host.pod_of("db"))) == (OLD, "")
     assert "--leave-out tables --once`" in host.state().wait.remedy
-    occasion = coverage.next_point_id("default", host.snapshot)
-    host.apply(answers(leaveOutOnce=["tables"], occasion=occasion))
-    host.work()
+    host.leave_out_once("tables")
     host.work(600)
     assert (host.running(), host.state().phase) == (NEW, "Passed")
     host.up(service("web", 3))

@@ -20,7 +20,7 @@ from edgek.api.stored.update_record import RETRY, RETRY_UNDONE, ROLLED_BACK, upd
 from edgek.cluster.store.api import Apply
 from edgek.controllers.runtime.writes import edit, put_status
 from edgek.projects.updates import port_check
-from edgek.projects.updates.attempts import groups, partial_points, project_attempts
+from edgek.projects.updates.attempts import coverage, groups, partial_points, project_attempts
 from edgek.projects.updates.records import saved_config
 from edgek.projects.updates.triggers import on_apply, pins
 from edgek.storage.attempts import group_work as storage
@@ -74,7 +74,7 @@ class VersionedProject(Project):
     def up(self, *texts):
         self.started.clear()
         writes = as_writes(*texts)
-        self.warnings = "\n".join(on_apply.warnings(writes, self.snapshot, self.now))
+        self.warnings = "\n".join(on_apply.warnings(writes, self.snapshot))
         self.commit(*on_apply.writes(writes, self.snapshot, CONFIG, by_hand=True))
         self.apply(*texts)
         self.work()
@@ -144,9 +144,10 @@ class ProjectWithHistory(VersionedProject):
     def lacked(self):
         return [point.spec.lacks for point in self.snapshot.list(RestorePoint)]
 
-    def cautions(self):
-        verdicts = (self.verdict(self.deployment(name)) for name in ("db", "web"))
-        return [str(it) for verdict in verdicts for it in verdict.warnings if "no copy" in str(it)]
+    def leave_out_once(self, *names):
+        occasion = coverage.next_point_id("default", self.snapshot)
+        self.apply(answers(leaveOutOnce=list(names), occasion=occasion))
+        self.work()
 
     def _turn(self):
         step = storage.step_of("default", "project", NODE, self.snapshot)
