@@ -20,7 +20,7 @@ POLICY = "restore-points"
 def add(
     client: Client, project: str, kept: Sequence[str], once: Sequence[str], occasion: str
 ) -> None:
-    """Leave `kept` out of all later points, and the claims in `once` out of the occasion's."""
+    """Leave `kept` out of all later points, and the places in `once` out of the occasion's."""
     policy = read_policy(client, project, POLICY)
     answers = policy["spec"].setdefault("restorePoints", {})
     answers["leaveOut"] = sorted({*answers.get("leaveOut", ()), *kept})

@@ -62,7 +62,7 @@ def upgrade(host, project, has_tried):
     run(f"{clear}; {EDIT_TAG}")
     if has_tried:
         refusal = run("edgek compose up -d", 1)
-        assert "nothing was started" in refusal
+        assert "nothing was changed" in refusal
         if project == "emptied":
             assert "on empty data" in run("script -qec 'edgek compose up -d'", keys="r\n")
         else:

@@ -75,7 +75,7 @@ def test_a_nearly_full_host_replaces_its_pods(host):
     for change in (
         "edgek rollout restart -n shop deploy/web",
         "sed -i s/first/second/ compose.yaml; edgek compose up -d",
-        "edgek rollout undo -n shop deploy/web",
+        "edgek rollout undo -n shop deploy/web --yes",
         "edgek compose down; edgek compose up -d",
     ):
         before = host.uids("pods")

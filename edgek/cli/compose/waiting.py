@@ -133,7 +133,12 @@ class StartWait:
             if told not in self._printed:
                 self._printed.add(told)
                 warn(told)
-        if way_back := self._way_back():
+        way_back = self._way_back()
+        unsaved = max((report.unsaved for report in self._reports.values()), default="")
+        if way_back and unsaved:
+            text = f"There is no way back for {unsaved}, of which edgek has kept no copy."
+            click.echo(printable(f"The new version runs. {text}"), err=True)
+        elif way_back:
             click.echo(f"The new version runs. To go back: {way_back}", err=True)
             if caveat := max(report.caveat for report in self._reports.values()):
                 click.echo(caveat, err=True)

@@ -42,7 +42,12 @@ edgek data blog --leave-out ./data/library
     multiple=True,
     help="Leave this place, or sub-folder of a claim, out of restore points. Backups keep it.",
 )
-@click.option("--once", is_flag=True, help="Leave the claim out of the next restore point alone.")
+@click.option("--once", is_flag=True, help="Leave the place out of the next restore point alone.")
+@click.option(
+    "--change",
+    metavar="ID",
+    help="The change of version that --leave-out is for, as a refusal prints it.",
+)
 @click.option("--include", metavar="PLACE", multiple=True, help="Withdraw a --leave-out.")
 @options.namespace_option
 @options.all_namespaces_option
@@ -52,6 +57,7 @@ def data(
     waived: tuple[str, ...],
     leave_out: tuple[str, ...],
     once: bool,
+    change: str | None,
     include: tuple[str, ...],
     namespace: str,
     everywhere: bool,
@@ -68,6 +74,8 @@ def data(
         raise click.UsageError("give only one of --waive, --leave-out and --include")
     if once and not leave_out:
         raise click.UsageError("--once needs --leave-out")
+    if change is not None and not (leave_out and change):
+        raise click.UsageError("--change needs --leave-out and an ID")
     if changes and everywhere:
         raise Failure("a waiver belongs to one namespace", "name it with -n instead of -A")
     if project is not None:
@@ -83,7 +91,7 @@ def data(
     report = _report(None if everywhere else namespace)
     table, notes = report.pop("table"), report.pop("notes")
     if leave_out:
-        _leave_out(Client(), namespace, leave_out, report["items"], once=once)
+        _leave_out(Client(), namespace, leave_out, report["items"], once=once, change=change)
     elif include:
         names = [_name_of(word, report["items"]) or word for word in include]
         left_out.withdraw(Client(), namespace, names)
@@ -127,7 +135,13 @@ def _implied(client: Client, changed: tuple[str, ...]) -> str:
 
 
 def _leave_out(
-    client: Client, namespace: str, words: tuple[str, ...], places: list[Doc], *, once: bool
+    client: Client,
+    namespace: str,
+    words: tuple[str, ...],
+    places: list[Doc],
+    *,
+    once: bool,
+    change: str | None,
 ) -> None:
     """Leave the named places or sub-folders out of the next restore point, or of all."""
     point = projects.next_point(client, namespace)
@@ -135,21 +149,26 @@ def _leave_out(
         raise Failure("this agent takes no restore points", "upgrade edgek on every host")
     places = [*places, *({"name": it["name"], "claim": False} for it in point["lacks"])]
     claims = {place["name"] for place in places if place["claim"]}
-    names = [_name_of(word, places) for word in words]
+    names = [_name_of(word, places) or _new_path(word, change) for word in words]
     for word, name in zip(words, names, strict=True):
         if not name:
             raise Failure(
                 f"{word} is no place with data of namespace {namespace}, nor a folder in a claim",
                 f"`edgek data -n {namespace}` lists them, and -n names another project",
             )
-        if once and name not in claims:
-            raise Failure(f"--once takes a whole claim, and {word} is none", "omit --once")
+        if once and name not in claims and name.partition("/")[0] in claims:
+            raise Failure(f"--once takes a whole place, and {word} is a part", "omit --once")
     if once:
-        left_out.add(client, namespace, [], names, point["occasion"])
+        left_out.add(client, namespace, [], names, change or point["occasion"])
     else:
         left_out.add(client, namespace, names, [], point["occasion"])
     subject = "the next restore point leaves" if once else "restore points leave"
     output.write(printable(f"{subject} out {', '.join(names)}; backups are not affected\n"))
+
+
+def _new_path(word: str, change: str | None) -> str:
+    """Return the word if it may be a host path or a share that only the named change mounts."""
+    return word if change and (word.startswith("/") or ":/" in word) else ""
 
 
 def _name_of(word: str, places: list[Doc]) -> str:

@@ -8,13 +8,22 @@ from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.revisions import RESTORE_DATA
 from edgek.api.stored.digests import RESTARTED
-from edgek.api.stored.group_record import FETCHING, PASSED, STOPPING, UNDO, UPDATE, WAITING, Group
+from edgek.api.stored.group_record import (
+    FETCHING,
+    PASSED,
+    PROBATION,
+    STOPPING,
+    UNDO,
+    UPDATE,
+    WAITING,
+    Group,
+)
 from edgek.api.stored.update_record import ROLLED_BACK
-from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.objects.rollout_progress import READERS, update_of
 from edgek.cli.output import formats as output
 from edgek.client import kinds, projects
+from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
@@ -25,14 +34,15 @@ from edgek.procedures.restore import missing_images
 WAIT_S = 600.0
 
 
-def warn(target: Target, namespace: str, group: Group) -> None:
+def agree_to_keep(target: Target, namespace: str, group: Group, *, yes: bool) -> None:
+    """Raise Failure unless the old version may run on the group's present data."""
     text = f"the old version will run on the new version's data in {_claims(group)}"
-    if group.phase == PASSED and group.leader:
+    if group.phase in (PROBATION, PASSED) and group.leader:
         text += f"; instead, `edgek rollout undo {target.at(namespace)} --with-data` puts both back"
-    _ask(text)
+    _ask(text, yes=yes)
 
 
-def by_point(client: Client, target: Target, doc: Doc) -> bool:
+def by_point(client: Client, target: Target, doc: Doc, *, yes: bool) -> bool:
     """Restore the point before the workload's last update, and wait until the data is back.
     Return False if that update has no restore point. Raises Failure."""
     project = doc["metadata"]["namespace"]
@@ -55,7 +65,8 @@ def by_point(client: Client, target: Target, doc: Doc) -> bool:
         notes = "".join(f"; {note}" for note in plan["notes"])
         _ask(
             f"this stops {members}, and puts their versions and {claims} back to "
-            f"{points.title(plan['point'])}{notes}. The present is saved as a restore point"
+            f"{points.title(plan['point'])}{notes}. The present is saved as a restore point",
+            yes=yes,
         )
         request = projects.begin_restore(client, plan, console)["request"]
     state = projects.follow_request(
@@ -140,7 +151,9 @@ def await_own_claims(client: Client, target: Target, namespace: str) -> None:
         raise Failure(f"{target} is not ready yet", f"see: edgek why {target.at(namespace)}")
 
 
-def with_data(client: Client, target: Target, namespace: str, number: int, group: Group) -> None:
+def with_data(
+    client: Client, target: Target, namespace: str, number: int, group: Group, *, yes: bool
+) -> None:
     """Ask the group's leader for the rollback of that attempt, and follow it."""
     path, at = target.kind.path(namespace, target.name), target.at(namespace)
     patch = {"metadata": {"annotations": {RESTORE_DATA: str(number)}}}
@@ -148,11 +161,12 @@ def with_data(client: Client, target: Target, namespace: str, number: int, group
     names = _workloads(client, namespace)
     members = ", ".join(name for uid, name in names.items() if uid in group.members)
     if group.phase in (FETCHING, STOPPING):
-        _ask("this gives up the update; if it has started by then, its writes are rewound")
+        _ask("this gives up the update; if it has started by then, its writes are rewound", yes=yes)
     else:
         _ask(
             f"this stops {members}, and puts their versions and {_claims(group)} back as they "
-            f"were at the snapshot {group.snapshot}. The present data goes to the trash"
+            f"were at the snapshot {group.snapshot}. The present data goes to the trash",
+            yes=yes,
         )
     client.patch(path, patch)
 
@@ -176,8 +190,6 @@ def _claims(group: Group) -> str:
     return ", ".join(f"pvc/{name}" for name in group.claims)
 
 
-def _ask(warning: str) -> None:
+def _ask(warning: str, *, yes: bool) -> None:
     output.warn(f"{warning}.")
-    terminal = Terminal(asks_on_stdout=True)
-    if terminal.can_ask and options.on_terminal():
-        terminal.confirm_or_abort("Go on?")
+    require_consent(Terminal(asks_on_stdout=True), yes=yes)

@@ -14,6 +14,7 @@ import click
 
 from edgek.api import revisions
 from edgek.api.document import Doc
+from edgek.api.stored.decisions import ACCEPT
 from edgek.cli import options, reading
 from edgek.cli.console import Terminal
 from edgek.cli.objects.rollout_progress import (
@@ -25,6 +26,7 @@ from edgek.cli.objects.rollout_progress import (
 )
 from edgek.cli.output import formats as output
 from edgek.client import kinds, targets
+from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
@@ -127,15 +129,15 @@ def _follow_probation(
 
 
 def undo_open(target: Target, doc: Doc) -> None:
-    """Undo the open update that `doc` shows, with its data. Raises Abort if the person says no."""
+    """Undo the open update that `doc` shows, with its data. Raises Failure after a no."""
     update = update_of(doc)
     group = update.group if update else None
+    with_data = bool(group.claims if group else update and update.data)
     if not (group and group.claims):  # Otherwise `undo` asks, and says what is rewound.
         if update and group and update.new is None:
             raise Failure(f"{target} has no new template to undo")
-        Terminal().confirm_or_abort(f"Undo the update of {target}?")
-    with_data = bool(group.claims if group else update and update.data)
-    _undo(Client(), target, doc["metadata"]["namespace"], 0, with_data=with_data)
+        require_consent(Terminal(), f"Undo the update of {target}?", yes=False)
+    _undo(Client(), target, doc["metadata"]["namespace"], 0, with_data=with_data, yes=False)
 
 
 @rollout.command(epilog=options.examples("edgek rollout accept deploy/web -n blog"))
@@ -214,19 +216,24 @@ edgek rollout undo sts/db --with-data
 @_object_argument
 @click.option("--to-revision", type=int, default=0, metavar="N", help="[default: the previous one]")
 @click.option("--with-data", is_flag=True, help="Rewind the data too, as described above.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @options.namespace_option
-def undo(args: tuple[str, ...], to_revision: int, with_data: bool, namespace: str) -> None:
+def undo(
+    args: tuple[str, ...], to_revision: int, with_data: bool, yes: bool, namespace: str
+) -> None:
     """Roll back to an earlier revision.
 
     For a workload of a Compose project, or of a group that updates together, --with-data takes
     the whole project or group back to before the last update, with all its versions and data.
     For any other workload, it restores the snapshots of that revision's claims.
+
+    In a project or a group with data, it asks first, also without --with-data.
     """
-    _undo(Client(), _with_history(args), namespace, to_revision, with_data=with_data)
+    _undo(Client(), _with_history(args), namespace, to_revision, with_data=with_data, yes=yes)
 
 
 def _undo(
-    client: Client, target: Target, namespace: str, to_revision: int, *, with_data: bool
+    client: Client, target: Target, namespace: str, to_revision: int, *, with_data: bool, yes: bool
 ) -> None:
     known = _revisions(client, target, namespace)
     doc = client.get(target.kind.path(namespace, target.name))
@@ -234,10 +241,10 @@ def _undo(
     group = update.group if update and update.group and update.group.claims else None
     if group or with_data:
         from edgek.cli.objects import group_undo
-    if with_data and not to_revision and group_undo.by_point(client, target, doc):
+    if with_data and not to_revision and group_undo.by_point(client, target, doc, yes=yes):
         return
     if update and group and with_data and not to_revision:
-        group_undo.with_data(client, target, namespace, update.number, group)
+        group_undo.with_data(client, target, namespace, update.number, group, yes=yes)
         return
     runs = known[-1][0] if known and update and update.state == ROLLED_BACK else 0
     to_revision = to_revision or runs  # After a rollback, the previous template already runs.
@@ -258,9 +265,13 @@ def _undo(
             raise Failure(same, "to take only its data back, use `edgek volume restore`")
         output.write(same + "\n")
         return
-    if group and group.is_over and not with_data and to_revision != runs:
-        group_undo.warn(target, namespace, group)
     patch = revisions.undo_patch(doc, earlier, data=with_data)
+    has_run = group is not None and (group.is_over or group.runs_new)
+    if update and group and has_run and not with_data and to_revision != runs:
+        group_undo.agree_to_keep(target, namespace, group, yes=yes)
+        if group.runs_new:  # The old version would wait for this choice.
+            path = f"/metadata/annotations/{ACCEPT.replace('/', '~1')}"
+            patch.append({"op": "add", "path": path, "value": str(update.number)})
     client.patch(target.kind.path(namespace, target.name), patch, "application/json-patch+json")
     output.write(f"{target} rolled back to revision {to_revision}\n")
     if with_data and to_revision != runs:

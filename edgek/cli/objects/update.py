@@ -18,7 +18,8 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.client import cluster, kinds, problems, targets
 from edgek.client.causes import message_lines
-from edgek.client.failure import Failure, printable, tolerating
+from edgek.client.console import Undecided
+from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, timed_out
 from edgek.procedures import point_question
@@ -101,14 +102,16 @@ def update(
     faults = [f"{_at(it)} was not checked" for it in items if takes and _is_unchecked(it)]
     faults += [f"{_at(it)} was skipped" for it in items if args and it["state"] == "Skipped"]
     due = [it for it in items if takes and it["state"] in ("Offered", "Updating", "Waiting")]
+    refusals = list[Undecided]()
     for where in sorted({it["namespace"] for it in due}):
-        if dry_run:
+        if not (dry_run or args or everything or _is_meant(where, due)):
+            faults.append(f"{where} was not updated")
+        elif refusal := _refusal(client, where, names, due, dry_run=dry_run):
+            faults.append(f"{where}: {refusal.message}")
+            refusals.append(refusal)
+        elif dry_run:
             ask("/take", where)
             say(f"would update {', '.join(_at(it) for it in due if it['namespace'] == where)}")
-        elif not (args or everything or _is_meant(where, due)) or _is_declined(
-            client, where, names
-        ):
-            faults.append(f"{where} was not updated")
         else:
             deadline = Deadline(timeout_s)
             wait = ProbationWait(client, where, deadline, undo_open, _services(where, due))
@@ -122,7 +125,7 @@ def update(
     elif lines := newer_versions.lines(newer, items, _at):
         say("\n".join(lines))
     if faults:
-        raise Failure("; ".join(faults))
+        raise Failure("; ".join(faults), "\n  ".join(it.hint for it in refusals if it.hint))
 
 
 def _project_called(client: Client, word: str) -> str:
@@ -168,12 +171,17 @@ def _begins_with_kind(args: Sequence[str]) -> bool:
     return False
 
 
-def _is_declined(client: Client, project: str, workloads: Sequence[str]) -> bool:
-    """Ask about what the project's restore point would lack. Return whether the answer is no."""
-    with tolerating(point_question.DECLINED):
-        point_question.before_update(client, project, workloads, Terminal())
-        return False
-    return True
+def _refusal(
+    client: Client, project: str, workloads: Sequence[str], due: Sequence[Doc], *, dry_run: bool
+) -> Undecided | None:
+    """Ask about what the project's restore point would lack. Return the error if nobody chose."""
+    if all(it["state"] == "Updating" for it in due if it["namespace"] == project):
+        return None
+    try:
+        point_question.before_update(client, project, workloads, Terminal(), dry_run=dry_run)
+    except Undecided as refusal:
+        return refusal
+    return None
 
 
 def _take(

@@ -33,13 +33,13 @@ def snapshot(
     client = Client()
     project = naming.project(client, name, namespace)
     plan = projects.snapshot(client, project, dry_run=True)
+    console = common.console_for(form)
+    point_question.before_snapshot(client, project, console, dry_run=dry_run)
     if dry_run:
         lines = [f"A restore point of {project} would have {', '.join(plan['claims'])}."]
         lines += (f"It would lack {place}." for place in plan["lacks"])
         common.show_result(lines, plan, form)
         return
-    console = common.console_for(form)
-    point_question.before_snapshot(client, project, console)
     request = projects.snapshot(client, project)["request"]
     hint = f"`edgek project history {project}` lists the point when it is whole"
     state = projects.follow_request(client, project, request, console, hint, Deadline(timeout_s))

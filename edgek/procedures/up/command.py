@@ -29,6 +29,7 @@ class Flags(NamedTuple):
     quiet_build: bool = False
     yes: bool = False
     retry: bool = False
+    no_retry: bool = False
     switch_data: Sequence[str] = ()
 
 

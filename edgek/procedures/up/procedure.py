@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from functools import partial
 from typing import NamedTuple
 
-from edgek.client.console import refusal
-from edgek.procedures import point_question
+from edgek.client.console import decide, refusal
 from edgek.procedures.manifests import projects
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.up import asking, grants, links, selection, versions
@@ -34,17 +32,23 @@ def agree(up: Command, planner: Planner, stated: Sequence[Loaded]) -> Agreed:
     if question and not question.choices:
         raise refusal(question)
     plan = planner.plan(stated, retry=up.flags.retry)
+    plan, kept_earlier = _agree_on_undone(up, planner, plan)
     projects.warn_of_other_sources(up.client, up.console, up.namespace, plan.preview["items"])
     for_links = links.check(up, mounts)
     lacking = grants.show(up, [it.doc for it in planner.choose(stated)], for_links)
-    questions = [question] if question else []
+    pending = versions.questions(up.client, plan.preview, up.console)
+    questions = [it.question for it in pending]
+    if question:
+        questions.append(question)
     if questions and lacking.needed and not up.flags.yes:
         questions.append(grants.question())
-    asking.decide_all(up.console, questions, yes=up.flags.yes, dry_run=up.dry_run)
-    plan, kept_earlier = _agree_on_versions(up, planner, plan)
+    choices = asking.decide_all(up.console, questions, yes=up.flags.yes, dry_run=up.dry_run)
     if not up.dry_run:
         gives = bool(questions) or grants.agree(up, lacking, required=bool(for_links))
-        if _prepare_host(up, mounts, lacking, gives=gives):
+        is_outdated = _prepare_host(up, mounts, lacking, gives=gives)
+        for asked, choice in zip(pending, choices, strict=False):
+            asked.store(choice)
+        if is_outdated or pending:
             plan = planner.plan(planner.translate(), retry=bool(plan.request.flags["retry"]))
     return Agreed(plan, mounts, {*lacking.needed, *lacking.optional}, kept_earlier)
 
@@ -64,24 +68,21 @@ def _prepare_host(up: Command, mounts: MountPlan, lacking: grants.Lacking, *, gi
     return has_given or bool(mounts.linked)
 
 
-def _agree_on_versions(up: Command, planner: Planner, plan: Plan) -> tuple[Plan, list[str]]:
-    """Ask about undone images, a rewind and the restore point. Return the plan for the answers,
-    and the containers that keep their earlier image."""
-    console, flags = up.console, up.flags
-    kept_earlier = []
-    if not up.dry_run:
-        asks = console.can_ask and console.is_live and not flags.yes
-        undone = plan.preview.get("undoneImages", [])
-        volumes = selection.named_volumes(plan.request.docs)
-        is_empty = partial(versions.has_empty_data, up.client, up.namespace)
-        empty = [it for it in undone if not planner.runs(it["container"]) and is_empty(it, volumes)]
-        if versions.wants_retry(console, undone, empty, asks=asks and not planner.data_for):
-            plan = planner.plan(plan.stated, retry=True)
-        elif asks:
-            kept_earlier = [it["container"] for it in undone]
-        if not flags.yes:
-            rewinds = plan.preview.get("rewinds", [])
-            versions.confirm_rewinds(console, rewinds, asks=asks, retry=flags.retry)
-    points = plan.preview.get("nextPoints", ())
-    point_question.before_apply(up.client, points, console, dry_run=up.dry_run)
-    return plan, kept_earlier
+def _agree_on_undone(up: Command, planner: Planner, plan: Plan) -> tuple[Plan, list[str]]:
+    """Ask about undone images, on which the other questions depend. Return the plan for the
+    answer, and the containers that keep their earlier image by choice."""
+    question = versions.undone_question(
+        up.client,
+        up.namespace,
+        plan.preview,
+        volumes=selection.named_volumes(plan.request.docs),
+        running=list(filter(planner.runs, planner.before)),
+        no_retry=up.flags.no_retry,
+        is_run=bool(planner.data_for),
+    )
+    if question:
+        choice = decide(up.console, question, yes=up.flags.yes, dry_run=up.dry_run)
+        if choice.key == versions.RETRY:
+            return planner.plan(plan.stated, retry=True), []
+    undone = [it["container"] for it in plan.preview.get("undoneImages", [])]
+    return plan, undone if question or up.flags.no_retry else []

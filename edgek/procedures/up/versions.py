@@ -1,20 +1,121 @@
-"""Asks before `up` runs another image than the file names, and before it rewinds data."""
+"""The questions of `up` and `apply` about versions. Making a question changes nothing."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
-from edgek.client import projects
+from edgek.api.stored.decisions import ACCEPT
+from edgek.client import caller, kinds, projects
+from edgek.client.console import Choice, Question
 from edgek.client.failure import Failure
+from edgek.procedures import point_question
+from edgek.procedures.point_question import Pending
 
 if TYPE_CHECKING:
-    from edgek.api.answers.projects import UndoneImage
+    from edgek.api.answers.projects import UndoneImage, Withdrawal
+    from edgek.api.document import Doc
     from edgek.client.console import Console
     from edgek.client.http import Client
 
+RETRY, EARLIER = "r", "e"  # the keys of the choices about undone images
+KEEP, REWIND = "k", "b"  # those about an old version that is put back
 
-def has_empty_data(
+
+def undone_question(
+    client: Client,
+    project: str,
+    preview: Doc,
+    *,
+    volumes: Collection[str],
+    running: Collection[str],
+    no_retry: bool,
+    is_run: bool = False,
+) -> Question | None:
+    """Return the question about the undone images that the file names, if there is one.
+
+    `volumes` are the project's named volumes, and `running` its containers that run now.
+    `compose run` changes no version, and so offers no choice."""
+    undone: list[UndoneImage] = preview.get("undoneImages", [])
+    can_go_on = all(it["instead"] for it in undone)
+    if can_go_on and no_retry:
+        return None
+    stopped = (it for it in undone if it["container"] not in running)
+    empty = [it for it in stopped if _has_empty_data(client, project, it, volumes)]
+    # If the file's tags run, the agent warns that they have newer images.
+    runs_file_tags = all(it["image"] == it["instead"] for it in undone)
+    if can_go_on and not empty and (runs_file_tags or is_run):
+        return None
+    facts = [_problem(it, is_empty=it in empty) for it in undone]
+    if is_run:
+        return Question(facts, (), "first run `edgek compose up -d --retry`")
+    again = caller.current.again
+    command = again("--retry", without=["--no-retry"])
+    choices = [Choice(RETRY, "retry what the file names, after a restore point", command)]
+    if can_go_on:
+        choices.append(Choice(EARLIER, "go on with the earlier version", again("--no-retry")))
+    return Question(facts, choices)
+
+
+def questions(client: Client, preview: Doc, console: Console) -> list[Pending]:
+    """Return the questions about the data that the previewed versions would get, and about the
+    restore points before them."""
+    if preview.get("rewinds"):  # The agent is of 2026.12.6, and would rewind without an answer.
+        hint = (
+            "first accept the update with `edgek update`, or undo it with `edgek project restore`"
+        )
+        raise Failure("nothing was changed: the old tag is back during a probation", hint)
+    withdrawals = (_of_withdrawal(client, it, console) for it in preview.get("withdrawals", ()))
+    points = (point_question.of_point(client, it, console) for it in preview.get("nextPoints", ()))
+    return [*withdrawals, *filter(None, points)]
+
+
+def _of_withdrawal(client: Client, withdrawal: Withdrawal, console: Console) -> Pending:
+    """Return the question about the data of an old version that is back during a probation."""
+    project = withdrawal["project"]
+    service = withdrawal["service"]
+    again = caller.current.again()
+    accept = caller.current.other("update", "-n", project, service, "--accept")
+    restore = caller.current.other("project", "restore", project, withdrawal["point"], "--yes")
+    rewind = f"rewind all data of {project} to before the update{withdrawal['caveat']}"
+    question = Question(
+        [
+            f"service {service} of {project} would get its old version back, but the new one may "
+            "have changed the data"
+        ],
+        [
+            Choice(KEEP, "run the old version on the data as it is", f"{accept} && {again}"),
+            Choice(REWIND, rewind, f"{restore} && {again}"),
+        ],
+        otherwise="name the new version in the file again",
+    )
+
+    def store(choice: Choice) -> None:
+        if choice.key == REWIND:
+            _restore(client, project, withdrawal["point"], console)
+            return
+        accepted = {"metadata": {"annotations": {ACCEPT: str(withdrawal["attempt"])}}}
+        client.patch(kinds.find("Deployment").path(project, service), accepted)
+
+    return Pending(project, question, store)
+
+
+def _restore(client: Client, project: str, point: str, console: Console) -> None:
+    """Restore a local point, and wait until its data is back. Raises Failure."""
+    from edgek.procedures.restore import missing_images
+
+    plan = projects.plan_restore(client, project, point)
+    assert "doneRequest" in plan  # The point is a local one.
+    request = plan["request"]
+    if not request:
+        missing_images.refuse(plan)
+        request = projects.begin_restore(client, plan, console, is_confirmed=True)["request"]
+    hint = "run this command again once the restore has ended"
+    saved = projects.follow_request(client, project, request, console, hint)["point"]
+    console.note(f"The data is rewound. To undo this, run: edgek project restore {project} {saved}")
+
+
+def _has_empty_data(
     client: Client, project: str, undone: UndoneImage, volumes: Collection[str]
 ) -> bool:
     """Return whether the service has places for data, and all are known to be empty.
@@ -30,47 +131,6 @@ def has_empty_data(
         if name not in (empty or ()):
             return False
     return bool(undone["data"])
-
-
-def wants_retry(
-    console: Console, undone: Sequence[UndoneImage], empty: Sequence[UndoneImage], *, asks: bool
-) -> bool:
-    """Return whether the person wants the undone images again. Raises Failure to change nothing.
-
-    The services in `empty` would start on empty data, which needs a person's word."""
-    refused = [it for it in undone if it in empty or not it["instead"]]
-    if not asks:
-        if refused:
-            problems = "; ".join(_problem(it, is_empty=it in empty) for it in refused)
-            hint = "to run what the file names: edgek compose up -d --retry"
-            raise Failure(f"nothing was started: {problems}", hint)
-        return False
-    if not refused and all(it["image"] == it["instead"] for it in undone):
-        return False  # The file's tags run, and the agent warns that they have newer images.
-    for it in undone:
-        console.note(_problem(it, is_empty=it in empty))
-    answers = {"r": "retry what the file names, after a restore point"}
-    if all(it["instead"] for it in undone):
-        answers["e"] = "go on with the earlier version"
-    answers["n"] = "change nothing"
-    for letter, text in answers.items():
-        console.note(f"  {letter}  {text}")
-    answer = console.prompt("Which?", default="n", choices=list(answers))
-    if answer == "n":
-        raise Failure("nothing was changed")
-    return answer == "r"
-
-
-def confirm_rewinds(console: Console, rewinds: Sequence[str], *, asks: bool, retry: bool) -> None:
-    """Raise Failure unless the data may be rewound. A script's plain `up` only gets a warning."""
-    if rewinds and asks:
-        for text in rewinds:
-            console.note(text)
-        if not console.confirm("Rewind the data?"):
-            raise Failure("nothing was changed", "to keep the newer version, put its tag back")
-    elif rewinds and retry:
-        message = "nothing was changed: the file has an old tag back, which would rewind the data"
-        raise Failure(message, "to agree, add --yes")
 
 
 def _problem(undone: UndoneImage, *, is_empty: bool) -> str:

@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from edgek.api.document import Doc
-from edgek.client.console import Undecided
+from edgek.client.console import Choice, Undecided
 from edgek.client.failure import one_line
 from edgek.client.http import Client
-from edgek.procedures import point_question
 from edgek.procedures.manifests import compose, survey
 from edgek.procedures.manifests.reader import Reader
-from edgek.procedures.up import asking
+from edgek.procedures.point_question import Pending
+from edgek.procedures.up import asking, versions
 from edgek.procedures.up.mount_question import MountPlan
 
 
@@ -31,37 +31,42 @@ class Answers(NamedTuple):
 
 
 def ask(client: Client, reader: Reader, docs: Sequence[Doc], preview: Doc) -> Answers:
-    """Ask about each project, and then create the folders that a person has chosen to start empty.
+    """Ask about each project, and then carry out the answers.
 
     `plan` and `diff` only warn. Raises Undecided if nothing is left to apply."""
     options, console = reader.options, reader.console
     agreed, refusals = [], {}
+    pending = versions.questions(client, preview, console)
+    answered = list[tuple[Pending, Choice]]()
     for name in reader.namespaces:
         own = [doc for doc in docs if _project_of(doc) == name]
         # An overlay may have put a project into another namespace than it was read for.
         host = reader.hosts.get(name) or survey.host(client, compose.local_node(), name, pulls=None)
         mounts = MountPlan(client, name, host, own, reader.projects.get(name))
         question = mounts.question(options.switch_data, follows_links=False)
-        questions = [question] if question else []
+        of_project = [it for it in pending if it.project == name]
+        questions = [it.question for it in of_project]
+        if question:
+            questions.append(question)
         if options.verb != "apply":
             for fact in (fact for it in questions for fact in it.facts):
                 console.note(f"Warning: {one_line(fact)}")
             continue
         try:
-            asking.decide_all(console, questions, yes=False, dry_run=options.dry_run)
+            choices = asking.decide_all(console, questions, yes=False, dry_run=options.dry_run)
         except Undecided as refusal:
             refusals[name] = refusal
             reader.records.pop(name, None)
         else:
             agreed.append(mounts)
+            answered += zip(of_project, choices, strict=False)
     answers = Answers(agreed, refusals)
     if len(refusals) == 1 and not any(map(answers.allows, docs)):
         raise next(iter(refusals.values()))
-    points = [it for it in preview.get("nextPoints", ()) if it["project"] not in refusals]
-    is_preview = options.dry_run or options.verb != "apply"
-    point_question.before_apply(client, points, console, dry_run=is_preview)
     for mounts in agreed:
         mounts.prepare(console)
+    for asked, choice in answered:
+        asked.store(choice)
     return answers
 
 

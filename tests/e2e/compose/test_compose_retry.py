@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.e2e.conftest import hosts
@@ -37,15 +39,15 @@ def test_a_retry_runs_what_the_file_names_after_a_point(host, name, tag, meanwhi
     project.edgek("compose up -d", 1)
     if name == "edited":
         project.write(app={**new, "environment": {"A": "b"}}, db=shell(RUN))
-        assert "further edits apply to it" in project.edgek("compose up -d").stderr
+        assert "further edits apply to it" in project.edgek("compose up -d --no-retry").stderr
     project.edgek("compose exec -T app sh -c >/data/versions")
     project.edgek(f"compose {meanwhile}")
     project.edgek("compose --dry-run up -d --retry")
     said = project.edgek("compose up -d", 1).stderr
-    if f"`edgek why {name}` has the other choices" in said and "nothing was started" not in said:
+    if f"`edgek why {name}` has the other choices" in said and "nothing was changed" not in said:
         assert "--retry" not in said
         said = project.edgek(f"why {name}").stdout
-    assert "edgek compose up -d --retry" in said
+    assert re.search("edgek compose up (-d --retry|--retry -d)", said)
 
     output = project.edgek("compose up -d --retry").stderr
     assert "undone" not in output
@@ -68,10 +70,10 @@ def test_a_terminal_is_asked_before_a_rewind_and_before_an_earlier_image(host):
         project.write(app=app)
         project.edgek("compose up -d")
     project.write(app=old)
-    assert "add --yes" in project.edgek("compose up -d --retry", 1).stderr
-    assert "Rewind the data?" in up("\n", "--retry")
+    assert "nothing was changed" in project.edgek("compose up -d --yes", 1).stderr
+    assert "rewind all data of asked" in up("\n")
     assert project.versions() == {"one", "two"}
-    project.edgek("compose up -d --retry --yes")
+    assert "The data is rewound" in up("b\n")
     assert project.versions() == {"one"}
 
     project.write(app=new)

@@ -158,7 +158,8 @@ def test_a_version_that_never_listens_is_left_to_the_owner(host):
     way_back = "project restore deaf --before-update"
     assert way_back in project.edgek("compose up -d", 1).stderr
     project.edgek(f"{way_back} --yes")
-    assert "was undone" in project.edgek("compose up -d").stderr
+    assert "was undone" in project.edgek("compose up -d", 1).stderr
+    project.edgek("compose up -d --no-retry")
     assert project.versions() == {"one"}
 
 

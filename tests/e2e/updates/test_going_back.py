@@ -117,7 +117,7 @@ def test_a_point_outlasts_edits_and_a_restore_outlasts_a_power_cut(shop: Shop) -
     shop.node.edgek("delete", "-f", str(shop.folder))
     shop.apply("2", "--wait", colour="blue")
 
-    saved = shop.edgek("rollout", "undo", "deploy/web", "--with-data").split()[-1]
+    saved = shop.edgek("rollout", "undo", "deploy/web", "--with-data", "--yes").split()[-1]
     assert shop.in_folder() == {"1"}
     shop.expect("1", {"1"})
     assert shop.shell("echo $COLOUR") == ["red"]

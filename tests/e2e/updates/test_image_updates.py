@@ -153,7 +153,9 @@ def test_a_bad_image_is_undone_with_every_row(two: tuple[Node, ...], tmp_path: P
 
             columns = "select column_name from information_schema.columns where table_name='notes'"
             assert "author" in query(columns)
-            done = second.run("edgek", "rollout", "undo", "-n", "notes", "deploy/db", "--with-data")
+            undo = "edgek", "rollout", "undo", "-n", "notes", "deploy/db", "--with-data"
+            assert "add --yes" in second.run(*undo, check=False).stderr
+            done = second.run(*undo, "--yes")
             assert re.search("deployment/app, deployment/db.* pvc/data ", done.stderr)
             until(lambda: rows()[-1][1] == "2.0", "the old version serves", 60)
             assert sorted(query(columns)) == ["n", "note"]

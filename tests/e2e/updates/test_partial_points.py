@@ -132,6 +132,13 @@ class Project:
         print(shown)
         return shown
 
+    def refusal(self, *argv):
+        """Run a command that a script is refused, and return its choices' commands."""
+        done = self.host.run("edgek", *argv, check=False)
+        print(done.stderr)
+        assert (done.returncode, "nothing was changed" in done.stderr) == (1, True)
+        return re.findall("^    (edgek .*)", done.stderr, re.MULTILINE)
+
     def follow_remedy(self, text):
         self.host.run(*shlex.split(re.search("`(edgek data .*?)`", text)[1]))
 
@@ -143,30 +150,31 @@ class Project:
 def test_one_question_covers_all_places_and_its_answer_is_kept(pair):
     host = pair[0]
     project = Project(host, "docs", outside=("papers", "music"))
-    assert "[y/N]" in project.in_terminal(project.edit("app:two"), "", code=1)
+    assert "Which?" in project.in_terminal(project.edit("app:two"), "", code=1)
     assert "app:two" not in host.edgek("get", "deploy/app", "-n", "docs", "-o", "json")
-    project.in_terminal(project.edit("app:two"), "y")
+    project.in_terminal(project.edit("app:two"), "l")
     project.passes("one", "two")
     assert project.points()[0]["lacks"] == sorted(map(str, project.outside))
     host.edgek("delete", "-f", str(project.folder))
     assert "lack" not in project.in_terminal([*project.edit("app:three"), "--prune"], "n")
     project.passes("one", "two", "three")
     host.edgek("data", "-n", "docs", "--include", str(project.outside[1]))
-    assert "[Y/n]" in project.in_terminal(("project", "snapshot", "docs"), "")
+    assert "Which?" not in project.in_terminal(("project", "snapshot", "docs"), "")
+    host.edgek("data", "-n", "docs", "--include", str(project.outside[0]))
+    assert len(project.refusal("project", "snapshot", "docs")) == 2
 
 
-def test_without_a_terminal_an_edit_starts_a_stopped_project_and_is_not_rewound(pair):
+def test_a_script_is_refused_and_its_answer_holds_for_that_change(pair):
     host = pair[0]
     project = Project(host, "script", outside=("papers",))
     host.edgek("stop", "--all", "-n", "script")
-    warning = host.run("edgek", *project.edit("app:two")).stderr
-    assert f"lacks the folder {project.outside[0]}" in warning
-    project.says("went ahead with no copy of", "status")
+    once, _ = project.refusal(*project.edit("app:two"))
+    host.run("sh", "-c", once)
     project.passes("one", "two")
     assert len(project.points()) == 1
-    host.edgek(*project.edit("app:bad"))
+    once, _ = project.refusal(*project.edit("app:bad"))
+    host.run("sh", "-c", once)
     project.says("nothing is rewound")
-    project.follow_remedy(warning)
     assert set(project.log()[2:]) == {"bad"}
     host.edgek("delete", "-f", str(project.folder))
 
@@ -178,8 +186,7 @@ def test_a_library_that_does_not_fit_is_left_out_and_a_restore_spares_it(pair, n
     if name == "asked":
         assert "data/library (60 MiB)" in project.in_terminal(project.edit("app:two"), "")
     else:
-        assert "lacks room" in pair[0].run("edgek", *project.edit("app:two")).stderr
-        project.says("no copy of ./data/library", "status")
+        pair[0].run("sh", "-c", project.refusal(*project.edit("app:two"))[-1])
     project.passes("one", "two")
     assert project.points()[0]["claims"][0]["leftOut"] == ["library"]
     renamed = film.rename(film.with_name("renamed"))
@@ -194,8 +201,10 @@ def test_the_undo_of_an_update_without_a_copy_says_that_the_data_is_not_back(pai
     project = Project(host, "unsaved")
     project.fill("film")
     project.edit("app:two")
-    up = host.run("edgek", "compose", "-f", project.folder / "compose.yaml", "up", "-d", "--wait")
-    assert "that does not bring back ./data" in up.stderr.partition("To go back")[2]
+    file = project.folder / "compose.yaml"
+    once = project.refusal("compose", "-f", file, "up", "-d", "--wait")[0]
+    said = host.run("sh", "-c", once).stderr
+    assert ("There is no way back for ./data" in said, "To go back" in said) == (True, False)
     project.passes("one", "two")
 
     said = host.edgek("project", "restore", "unsaved", "--before-update", "--yes")
@@ -206,14 +215,18 @@ def test_the_undo_of_an_update_without_a_copy_says_that_the_data_is_not_back(pai
     until(lambda: project.log() == ["one", "two", "one"], host.seen, 120)
 
 
-def test_under_a_policy_a_lack_of_room_waits_for_an_answer_or_for_room(pair):
-    project = Project(pair[0], "ruled", settings=POLICY)
+@pytest.mark.parametrize(("name", "settings"), [("ruled", POLICY), ("plain", {})])
+def test_a_change_that_asks_nobody_waits_for_an_answer_or_for_room(pair, name, settings):
+    def set_image(image):
+        pair[0].edgek("set", "image", "deploy/app", f"app={image}", "-n", name)
+
+    project = Project(pair[0], name, settings=settings)
     database = project.fill("state/main.sqlite")
     assert "DATABASE" in project.in_terminal(project.edit("app:two"), "", code=1)
-    assert "The update waits" in pair[0].run("edgek", *project.edit("app:two")).stderr
+    set_image("app:two")
     project.follow_remedy(project.says("--once"))
     project.passes("one", "two")
-    pair[0].edgek(*project.edit("app:three"))
+    set_image("app:three")
     project.says("once there is room")
     database.unlink()
     project.passes("one", "two", "three")
@@ -244,15 +257,19 @@ def test_edgek_update_asks_about_places_and_room_at_once(pair, tmp_path):
         project.fill("library/film")
         publish("second")
         project.in_terminal(("update", "-n", "moved", "--all"), "n", code=1)
-        assert "is updated" in project.in_terminal(("update", "-n", "moved", "--all"), "o")
+        once, _ = project.refusal("update", "--all")
+        assert "is updated" in host.run("sh", "-c", once).stdout
     assert project.log() == ["first", "second"]
 
 
-def test_an_edit_goes_ahead_while_another_services_host_is_away(pair):
+def test_an_edit_goes_ahead_without_another_services_host_only_by_choice(pair):
     far = {"image": "app:one", "volumes": ["far:/data"], "x-edgek": {"nodeName": "node2"}}
     project = Project(pair[0], "spread", others={"far": far})
     assert "lack" not in pair[0].run("edgek", *project.edit("app:two"), "--dry-run").stderr
     cluster("kill", "node2", name=CLUSTER)
-    assert "may lack far" in pair[0].run("edgek", *project.edit("app:two")).stderr
+    assert "have to wait for far" in pair[0].run("edgek", *project.edit("app:two")).stderr
+    said = project.says("--once")
+    assert project.log() == ["one"]
+    project.follow_remedy(said)
     project.passes("one", "two")
     assert project.points()[0]["lacks"] == ["far"]

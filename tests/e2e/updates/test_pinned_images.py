@@ -103,7 +103,7 @@ def test_only_an_update_moves_the_tag(tmp_path: Path) -> None:
                 registry.terminate()
         move(node)
         runs(node, "two")
-        node.edgek("rollout", "undo", "deploy/app", "-n", "kept")
+        node.edgek("rollout", "undo", "deploy/app", "-n", "kept", "--yes")
         runs(node, "one")
 
         # As `edgek adopt` leaves it.

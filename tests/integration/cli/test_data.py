@@ -77,7 +77,7 @@ async def test_places_are_left_out_of_restore_points_and_included_again(edgek): 
     await edgek("data", "--leave-out", "/srv/a/", "--leave-out", "data/it's here/")
     assert "no place" in await edgek("data", "--leave-out", "/srv/b", code=1)
     assert "CLAIM/PATH" in await edgek("data", "--leave-out", "data/../x", code=1)
-    assert "whole claim" in await edgek("data", "--leave-out", "data/x", "--once", code=1)
+    assert "whole place" in await edgek("data", "--leave-out", "data/x", "--once", code=1)
     listing = await edgek("data")
     commands = re.findall("run: edgek (data .*)", listing)
     assert (len(commands), "waived" in listing) == (2, False)

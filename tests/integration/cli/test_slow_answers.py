@@ -116,7 +116,7 @@ async def test_rollout_undo(tmp_path):
         def is_asked_for():
             return UNDO in it.world.store.get(WEB)["metadata"]["annotations"]
 
-        words = "rollout", "undo", "deploy/web", "-n", "shop", "--with-data"
+        words = "rollout", "undo", "deploy/web", "-n", "shop", "--with-data", "--yes"
         async with answered_late(Edgek(it.world, tmp_path), *words) as process:
             await eventually(lambda: is_asked_for() or process.poll() is not None)
         assert is_asked_for()
@@ -138,6 +138,8 @@ async def test_up_with_a_point_that_would_lack_a_folder(tmp_path):
         await edgek("apply", "-f", file)
         await as_agent(it, HISTORY)
         write("app:2")
+        assert "would lack the folder" in await edgek("apply", "-f", file, code=1)
+        await edgek("data", "-n", "shop", "--leave-out", f"{tmp_path}/data")
         async with answered_late(edgek, "compose", "-f", file, "up", "-d") as process:
             await eventually(lambda: is_applied() or process.poll() is not None)
         assert is_applied()

@@ -77,7 +77,7 @@ def test_the_present_is_not_kept_only_on_request(site):
     "undo",
     [
         "edgek project restore shop --before-update --yes",
-        "edgek rollout undo deploy/app -n shop --with-data",
+        "edgek rollout undo deploy/app -n shop --with-data --yes",
     ],
     ids=["project restore", "rollout undo"],
 )
@@ -96,6 +96,33 @@ def test_an_update_is_undone_with_its_data_and_only_once(site, undo):
     since = shop.write()
     assert "already undone" in str(site.attempt(undo))
     assert since <= shop.data()
+
+
+@pytest.mark.parametrize("flag", ["", "--with-data"])
+def test_an_undo_during_the_probation_needs_consent_and_rewinds_only_with_data(site, flag):
+    shop = site.shop
+    site.up(COMPOSE_FILE.replace("sound:1", "sound:2"))
+    migrated = shop.write()
+    undo = f"edgek rollout undo deploy/app -n shop {flag}"
+    site.refuses(undo, "to agree, add --yes")
+    site.refuses(undo, "nothing was changed", answer=lambda: "n")
+
+    site.run(f"{undo} --yes")
+
+    site.wait(lambda: shop.running() == ["sound:1 on n1"])
+    assert migrated & shop.data() == (set() if flag else migrated)
+
+
+@pytest.mark.parametrize("left_out", ["", "db"])
+def test_up_names_a_way_back_only_if_the_point_has_the_data(site, left_out):
+    if left_out:
+        site.run(f"edgek data -n shop --leave-out {left_out}")
+    (site.shop.folder("n1") / "compose.yaml").write_text(COMPOSE_FILE.replace(":1", ":2"))
+
+    said = site.attempt(f"{site.shop.compose} up -d").notes
+
+    assert ("There is no way back for db" if left_out else "To go back: edgek") in said
+    assert ("To go back" in said) != bool(left_out)
 
 
 def test_nothing_is_restored_without_consent_or_a_fitting_point(site):

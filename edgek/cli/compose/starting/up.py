@@ -1,8 +1,7 @@
 """`edgek compose up` and `create`: their flags. `procedures/up` plans, and `applying.py` runs.
 
 `up` changes nothing if the image of a service that is down cannot be pulled. If the file names an
-undone tag and there is no terminal, it starts the earlier image and exits with 1. It warns and
-exits with 0 after a person's own restore, or if only a tag's newest image was undone.
+undone tag, it asks whether to retry that. It only warns if a tag's newest image was undone.
 
 An awaited one-shot service is not run again while an update is on probation or undone, or with
 --no-recreate.
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
 _ABORTS = ("abort_on_container_exit", "abort_on_container_failure")
 _INCOMPATIBLE = (
     ("build", "no_build"),
+    ("retry", "no_retry"),
     ("force_recreate", "no_recreate"),
     ("always_recreate_deps", "no_recreate"),
     ("attach", "attach_dependencies"),
@@ -55,6 +55,8 @@ _create_options = options.stacked(
     services.arguments,
     click.option("--force-recreate", is_flag=True, help="Replace unchanged containers too."),
     click.option("--no-recreate", is_flag=True, help="Leave existing services unchanged."),
+    click.option("--retry", is_flag=True, help="Try images and settings again that were undone."),
+    click.option("--no-retry", is_flag=True, help="Run the earlier version of an undone image."),
     click.option("--remove-orphans", is_flag=True, help="Remove services that left the file."),
     click.option(
         "--scale",
@@ -91,7 +93,6 @@ edgek compose up --exit-code-from tests
 @click.option("--wait-timeout", type=click.IntRange(0), metavar="SECONDS", help="Limit --wait.")
 @click.option("--no-deps", is_flag=True, help="Leave the dependencies alone.")
 @click.option("--no-start", is_flag=True, help="Create the services, but start none.")
-@click.option("--retry", is_flag=True, help="Try images and settings again that were undone.")
 @_create_options
 @click.option("--always-recreate-deps", is_flag=True, help="Replace the dependencies' containers.")
 @click.option("--quiet-build", is_flag=True, help="Build without printing the output.")

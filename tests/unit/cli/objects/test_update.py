@@ -9,6 +9,7 @@ import pytest
 
 from edgek.cli.objects import probation_wait, update
 from edgek.cli.root import run
+from edgek.client.console import Undecided
 from edgek.client.failure import Failure
 
 
@@ -52,6 +53,7 @@ def agent(monkeypatch):
     )
     monkeypatch.setattr(update, "Client", lambda: made)
     monkeypatch.setattr(probation_wait, "POLL_S", 0)
+    monkeypatch.setattr(update.point_question, "before_update", lambda *_, dry_run: None)
     return made
 
 
@@ -69,6 +71,20 @@ def test_projects_update_in_turn_and_a_rollback_fails_the_command(agent, capsys)
     out, err = capsys.readouterr()
     assert [item["state"] for item in orjson.loads(out)["items"]] == ["RolledBack", "Current"]
     assert "deployment/web -n blog was rolled back" in err
+
+
+@pytest.mark.parametrize("flags", [[], ["--dry-run"]])
+def test_a_refusal_holds_for_one_project(agent, monkeypatch, capsys, flags):
+    def refuse_blog(_client, project, *_, dry_run):
+        if project == "blog":
+            raise Undecided("nothing was changed: it lacks room", "To go on: a command")
+
+    monkeypatch.setattr(update.point_question, "before_update", refuse_blog)
+    assert (run(["update", "--all", *flags]), agent.taken) == (1, [] if flags else ["shop"])
+    out, err = capsys.readouterr()
+    assert "blog: nothing was changed: it lacks room" in err
+    assert "To go on: a command" in err
+    assert ("would update deployment/web -n shop" in out) == bool(flags)
 
 
 def test_a_namespace_is_updated_alone(agent):
@@ -102,7 +118,6 @@ def test_a_failed_check_fails_an_update(agent):
 )
 def test_a_terminal_is_asked_if_only_a_project_is_named(agent, monkeypatch, words, typed, taken):
     monkeypatch.setattr(update.Terminal, "can_ask", True)
-    monkeypatch.setattr(update.point_question, "before_update", lambda *_: None)
     monkeypatch.setattr("sys.stdin", io.StringIO(typed))
     agent.states["shop"] = ["Offered", "Current"]
     assert (run(["update", "-n", "shop", *words]), agent.taken) == (0 if taken else 1, taken)
