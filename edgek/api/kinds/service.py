@@ -61,10 +61,15 @@ NETWORK_LABEL = "network.edgek.dev/"  # With a Compose network's name, a label o
 SHARING_KEYS = ("metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip")
 POOL_KEYS = ("metallb.io/address-pool", "metallb.universe.tf/address-pool")
 _ADDRESSES = re.compile(r"(metallb\.(io|universe\.tf)|kube-vip\.io)/loadbalancerips", re.IGNORECASE)
+# Annotations by which a cloud's load balancer keeps some clients out.
+_RESTRICTS = re.compile(
+    r"[^/]*(kubernetes\.io|oraclecloud\.com)/.*(allowed-(ip-ranges|service-tags)|(allow|deny)-rules"
+    r"|security-groups|prefix-lists|firewall-(acl|id)|acl-id)",
+    re.IGNORECASE,
+)
 _IGNORED = {  # annotations of other load balancers and of kube-proxy -> what to do instead
     r"lbipam\.cilium\.io/ips": "set spec.loadBalancerIP",
     r"lbipam\.cilium\.io/sharing-key": f"set {SHARING_KEYS[0]}",
-    re.escape(SOURCE_RANGES): "write its name in lower case",
     r"service\.kubernetes\.io/topology-(mode|aware-hints)": "set spec.trafficDistribution",
     r"service\.alpha\.kubernetes\.io/tolerate-unready-endpoints": (
         "set spec.publishNotReadyAddresses"
@@ -109,7 +114,7 @@ class ServiceSpec:
     traffic_distribution: str | None = None  # PreferSameZone (or PreferClose), PreferSameNode
     session_affinity: str | None = None  # None, ClientIP
     session_affinity_config: SessionAffinityConfig | None = None
-    load_balancer_source_ranges: tuple[str, ...] = ()  # If empty, every client is allowed.
+    load_balancer_source_ranges: tuple[str, ...] = ()  # They guard node ports and externalIPs too.
     # You must route these addresses to a node yourself.
     external_ips: tuple[str, ...] = wire("externalIPs", ())
     load_balancer_ip: str | None = wire("loadBalancerIP")  # It must be an address of a pool.
@@ -205,14 +210,26 @@ def pool_name(service: Service) -> str:
 def ignored_annotations(annotations: StrMap) -> Iterator[str]:
     for key in annotations:
         for pattern, instead in _IGNORED.items():
-            if key != SOURCE_RANGES and re.fullmatch(pattern, key.lower()):
+            if re.fullmatch(pattern, key.lower()):
                 yield f"edgek ignores annotation {key}: {instead}"
 
 
 def source_ranges(service: Service) -> tuple[str, ...]:
-    """Returns the clients that a LoadBalancer serves, or () for all. The field wins over the
-    annotation. Earlier releases accepted any annotation, so its entries may be invalid."""
+    """Returns the clients that are served at its external addresses and node ports, or () for all.
+    The field wins over the annotation, whose entries may be invalid."""
     return service.spec.load_balancer_source_ranges or _annotated(service.metadata.annotations)
+
+
+def is_reached_from_outside(service: Service) -> bool:
+    return service.spec.type in _WITH_NODE_PORTS or bool(service.spec.external_ips)
+
+
+def unenforced_restriction(service: Service) -> str:
+    """Returns an annotation that closes a LoadBalancer until it has source ranges, or ""."""
+    if service.spec.type != "LoadBalancer" or source_ranges(service):
+        return ""
+    annotations = service.metadata.annotations
+    return next((key for key in annotations if _RESTRICTS.fullmatch(key) and annotations[key]), "")
 
 
 def source_ranges_problem(ranges: tuple[str, ...]) -> str:
@@ -220,16 +237,12 @@ def source_ranges_problem(ranges: tuple[str, ...]) -> str:
     if (bad := next((block for block in ranges if not _is_block(block)), None)) is None:
         return ""
     text = f"annotation {SOURCE_RANGES} has {bad[:64]!a}, which is not an address block"
-    return f"its external address refuses every client: {text}"
-
-
-def unused_source_ranges(type_: str | None, annotations: StrMap) -> Iterator[str]:
-    if type_ != "LoadBalancer" and _annotated(annotations):
-        yield f"edgek ignores annotation {SOURCE_RANGES}: it needs type LoadBalancer"
+    return f"it refuses every client from outside: {text}"
 
 
 def _annotated(annotations: StrMap) -> tuple[str, ...]:
-    text = (annotations.get(SOURCE_RANGES) or "").strip()
+    spelled = (value for key, value in annotations.items() if key.lower() == SOURCE_RANGES)
+    text = (annotations.get(SOURCE_RANGES) or next(spelled, "") or "").strip()
     return tuple(text.split(",")) if text else ()
 
 
@@ -243,8 +256,8 @@ def _is_block(text: str) -> bool:
 
 def _warnings(doc: Mapping[str, Any]) -> Iterator[str]:
     spec, annotations = doc.get("spec") or {}, doc.get("metadata", {}).get("annotations") or {}
-    found = [*ignored_annotations(annotations), *unused_source_ranges(_type(spec), annotations)]
-    if _type(spec) == "LoadBalancer" and not spec.get("loadBalancerSourceRanges"):
+    found = [*ignored_annotations(annotations)]
+    if not spec.get("loadBalancerSourceRanges"):
         found += filter(None, [source_ranges_problem(_annotated(annotations))])
     return (f"Service {doc['metadata']['name']}: {message}" for message in found)
 

@@ -1,6 +1,6 @@
 """Builds the chains n<k>, which spread a port's connections over its k endpoints. Pure.
 
-A chain id encodes the endpoint count, the session affinity timeout and whether sources are
+A chain id encodes the endpoint count, the session affinity timeout and how sources are
 restricted. Ports with the same id share a chain, so the number of chains does not grow with the
 number of Services. With ClientIP affinity, the map `affinity`, which the kernel fills, is checked
 first.
@@ -35,7 +35,7 @@ from edgek.network.nftables.expressions import (
 from edgek.network.nftables.headers import Family, families
 
 _AFFINITY_AT, _GUARDED_AT = 11, 28  # bits of `way`: 1,024 endpoints and a day fit below each
-_HOLD_AT = 29
+_HOLD_AT = 30  # The guard has two bits.
 WAKE_LIMIT_S = 60  # how long connections wait for a ready pod; Linux clients try for 127 s
 LOG_GROUP = 25963  # "ek" in ASCII
 # This bounds the agent's work until it has moved a busy port to WAKING, which logs nothing.
@@ -50,46 +50,60 @@ class Hold(IntEnum):
     WAKING = 2  # They are dropped.
 
 
-def hold_chain_id(hold: Hold, *, guarded: bool = False) -> int:
-    return hold << _HOLD_AT | guarded << _GUARDED_AT
+class Guard(IntEnum):
+    """Under which address `sources` lists the clients that a port serves."""
+
+    NONE = 0  # It serves every client.
+    ADDRESS = 1  # the packet's own
+    NODE_PORT = 2  # NODE_PORT_ADDRESS
 
 
-def chain_id(count: int, affinity_s: int = 0, *, guarded: bool = False) -> int:
-    """Encode the endpoint count, the affinity timeout (0 for none) and whether only the clients in
-    `sources` are served."""
-    return count | affinity_s << _AFFINITY_AT | guarded << _GUARDED_AT
+_GUARD_SUFFIXES = ("", "-guarded", "-guarded-node-port")
+
+
+def hold_chain_id(hold: Hold, guard: Guard = Guard.NONE) -> int:
+    return hold << _HOLD_AT | guard << _GUARDED_AT
+
+
+def chain_id(count: int, affinity_s: int = 0, guard: Guard = Guard.NONE) -> int:
+    """Encode the endpoint count, the affinity timeout (0 for none) and the guard."""
+    return count | affinity_s << _AFFINITY_AT | guard << _GUARDED_AT
 
 
 def chain_of(chain_id: int) -> str:
     """Its chain: "n3", "n3-10800s" with affinity, "n3-guarded", "asleep"."""
-    count, seconds, guarded = _parts(chain_id)
+    count, seconds, guard = _parts(chain_id)
     hold = Hold(chain_id >> _HOLD_AT)
     name = hold.name.lower() if hold else f"n{count}"
-    return name + f"-{seconds}s" * bool(seconds) + "-guarded" * guarded
+    return name + f"-{seconds}s" * bool(seconds) + _GUARD_SUFFIXES[guard]
 
 
 def chain_id_of(chain: str) -> int | None:
     """Return the id of the chain with this name, or None if it is not a balancing chain."""
-    if held := re.fullmatch(r"(asleep|waking)(-guarded)?", chain):
-        return hold_chain_id(Hold[held[1].upper()], guarded=bool(held[2]))
-    found = re.fullmatch(r"n([0-9]+)(?:-([0-9]+)s)?(-guarded)?", chain)
-    return chain_id(int(found[1]), int(found[2] or 0), guarded=bool(found[3])) if found else None
+    suffixes = "|".join(_GUARD_SUFFIXES)
+    found = re.fullmatch(rf"(?:(asleep|waking)|n([0-9]+)(?:-([0-9]+)s)?)({suffixes})", chain)
+    if found is None:
+        return None
+    guard = Guard(_GUARD_SUFFIXES.index(found[4]))
+    if found[1]:
+        return hold_chain_id(Hold[found[1].upper()], guard)
+    return chain_id(int(found[2]), int(found[3] or 0), guard)
 
 
-def _parts(chain_id: int) -> tuple[int, int, bool]:
-    """Count, seconds, whether guarded."""
+def _parts(chain_id: int) -> tuple[int, int, Guard]:
+    """Count, seconds, guard."""
     seconds = (chain_id & (1 << _GUARDED_AT) - 1) >> _AFFINITY_AT
-    return chain_id & (1 << _AFFINITY_AT) - 1, seconds, bool(chain_id >> _GUARDED_AT & 1)
+    return chain_id & (1 << _AFFINITY_AT) - 1, seconds, Guard(chain_id >> _GUARDED_AT & 3)
 
 
 def count_chain(chain_id: int, prefix: bytes = b"") -> Chain:
     """One of k slots, first under the packet's own address, else as a NodePort. `prefix`: that of
     the program."""
-    count, seconds, guarded = _parts(chain_id)
+    count, seconds, guard = _parts(chain_id)
     hold = Hold(chain_id >> _HOLD_AT)
     rules: list[Rule] = []
     for f in families(prefix):
-        rules += (_source_filter(f),) if guarded else ()
+        rules += _source_filter(f, guard) if guard else ()
         if not hold:
             rules += _affine(f, count, seconds) if seconds else _one_endpoint(f, count)
     if hold is Hold.ASLEEP:
@@ -122,15 +136,22 @@ def to_endpoint(f: Family, count: int) -> tuple[Step, ...]:
     return (*port, Lookup("endpoints", at, into=to), *f.dnat(to, to + 1))
 
 
-def _source_filter(f: Family) -> Rule:
-    """Not translated, so refused: see `rules._refused_external`. Only external addresses are
-    guarded."""
+def _source_filter(f: Family, guard: Guard) -> Iterator[Rule]:
+    """At a LoadBalancer's address, a client that is not translated is refused by
+    `rules._refused_external`. At any other it would reach the host's own programs, so it is
+    dropped."""
+    address = f.external(1) if f.ipv6 else f.key(f.target, 1)
+    if guard is Guard.NODE_PORT:
+        address = (Load(1, NODE_PORT_ADDRESS),)
     port = (Meta("l4proto", 2), Payload("transport", 2, 2, 3))
     if f.ipv6:
         client = Payload("network", f.source - 12, 16, 4), Lookup("sources-ipv6", 1, negate=True)
-        return Rule("client that may not", (*f.only, *f.external(1), *port, *client, Return()))
-    may_not = (*f.key(f.source, 4), Lookup("sources", 1, negate=True))
-    return Rule("client that may not", (*f.only, *f.key(f.target, 1), *port, *may_not, Return()))
+    else:
+        client = Payload("network", f.source, 4, 4), Lookup("sources", 1, negate=True)
+    may_not = (*address, *port, *client)
+    if guard is Guard.ADDRESS:
+        yield Rule("client that may not", (*f.only, *f.is_balanced(), *may_not, Return()))
+    yield Rule("client that may not, at any other address", (*f.only, *may_not, Drop()))
 
 
 def _affine(f: Family, count: int, seconds: int) -> Iterator[Rule]:

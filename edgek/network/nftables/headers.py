@@ -70,6 +70,12 @@ class Family:
         ready = (Load(reg - 1, bytes(4)), Load(reg, bytes(4)))  # for nft, which must list it
         return (*ready, *self.whole(self.target), Lookup(SURROGATES.name, SPARE, into=reg - 1))
 
+    def is_balanced(self, *, negate: bool = False) -> tuple[Step, ...]:
+        """Whether the destination is a LoadBalancer's address."""
+        if self.ipv6:
+            return (*self.whole(self.target), Lookup("externals-ipv6", SPARE, negate=negate))
+        return (*self.key(self.target, 0), Lookup("externals", 0, negate=negate))
+
     def within(self, at: int, net: IPv4Network, *, negate: bool = False) -> tuple[Step, ...]:
         """The address lies in the block of the cluster (or, negated, outside). Uses register 0
         and, for IPv6, the three after it."""

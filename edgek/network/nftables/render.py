@@ -32,10 +32,11 @@ from edgek.api.kinds.service import (
     own_address,
     source_ranges,
     source_ranges_problem,
+    unenforced_restriction,
 )
 from edgek.api.machinery.dualstack import IPV6, origin
 from edgek.api.pod import Pod
-from edgek.network.nftables.balancing import Hold, chain_id, chain_of, hold_chain_id
+from edgek.network.nftables.balancing import Guard, Hold, chain_id, chain_of, hold_chain_id
 from edgek.network.nftables.expressions import (
     AFFINE,
     ENDPOINTS,
@@ -59,6 +60,7 @@ SERVICE_LABEL = "kubernetes.io/service-name"  # on an EndpointSlice: whose it is
 NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
 DNS_PORT = 53
 TARGET_BYTES = 8
+_NOBODY = ("0.0.0.0/32",)  # source ranges that have no client
 
 Element = tuple[bytes, bytes]
 Live = Callable[[str], bool]  # node name -> whether it is there, as this node believes
@@ -75,14 +77,18 @@ class Port:
     external: bytes = b""  # the IPv6 address (16 bytes) that the key's stands for; b"": none
     ipv4_only: bool = False  # of a NodePort: it is none at this host's IPv6 addresses
     hold: Hold = Hold.NONE  # of a port without targets
+    ipv6_sources: bytes = b""  # of a NodePort, whose `sources` are those of IPv4
 
     @property
     def chain_id(self) -> int:
         """The id of its balancing chain, or 0 if it refuses connections."""
+        guard = Guard.NONE
+        if self.sources:
+            guard = Guard.NODE_PORT if self.key.startswith(NODE_PORT_ADDRESS) else Guard.ADDRESS
         if self.hold:
-            return hold_chain_id(self.hold, guarded=bool(self.sources))
+            return hold_chain_id(self.hold, guard)
         count = len(self.targets) // TARGET_BYTES
-        return chain_id(count, self.affinity_s, guarded=bool(self.sources)) if count else 0
+        return chain_id(count, self.affinity_s, guard) if count else 0
 
 
 @frozen
@@ -137,6 +143,7 @@ def ports_of(
     if vip is None or spec.type == "ExternalName":
         return ()
     usable = _one_family(slices)
+    ranges = _NOBODY if unenforced_restriction(service) else source_ranges(service)
     vips: list[Port] = []
     nodes: list[Port] = []
     for port in spec.ports:
@@ -150,16 +157,19 @@ def ports_of(
         vips.append(Port(port_key(vip, protocol, port.port), *inside))
         if port.node_port and spec.type in NODE_PORT_TYPES:
             key = port_key(NODE_PORT_ADDRESS, protocol, port.node_port)
-            nodes.append(Port(key, *behind, ipv4_only=IPV6 not in ip_families(spec)))
+            node = Port(key, *behind, sources_of(ranges, bytes(4)))
+            if IPV6 in ip_families(spec):
+                nodes.append(evolve(node, ipv6_sources=sources_of(ranges, bytes(16))))
+            else:
+                nodes.append(evolve(node, ipv4_only=True))
         outside = [*filter(None, map(raw, external_addresses(service)))]
         # Without an endpoint here the packet goes on, to the host that carries the address.
         if behind[0] or hold or not is_local(service):
             vips += (
-                _outside(ip, protocol, port.port, *behind, sources_of(source_ranges(service), ip))
-                for ip in outside
+                _outside(ip, protocol, port.port, *behind, sources_of(ranges, ip)) for ip in outside
             )
         vips += (
-            _outside(ip, protocol, port.port, *behind)
+            _outside(ip, protocol, port.port, *behind, sources_of(ranges, ip))
             for ip in filter(None, map(raw, dict.fromkeys(spec.external_ips)))
             if ip not in (vip, *outside) and (len(ip) == 4 or IPV6 in ip_families(spec))
         )
@@ -413,12 +423,17 @@ def elements(port: Port) -> Iterator[tuple[str, bytes, bytes]]:
         for n in range(len(targets) // TARGET_BYTES):
             at = n * TARGET_BYTES
             yield name, key + slot(n), before + targets[at : at + TARGET_BYTES]
-        clients, size = (SOURCES6, 16) if port.external else (SOURCES, 4)
-        for at in range(0, len(port.sources), 2 * size):
-            first, last = port.sources[at : at + size], port.sources[at + size : at + 2 * size]
-            yield clients.name, key + first + key + last, b""
+        yield from _source_elements(key, port.sources, 16 if port.external else 4)
+        yield from _source_elements(key, port.ipv6_sources, 16)
     elif key.startswith(NODE_PORT_ADDRESS):
         yield REFUSED.name, key, b""
+
+
+def _source_elements(key: bytes, sources: bytes, size: int) -> Iterator[tuple[str, bytes, bytes]]:
+    clients = SOURCES6 if size == 16 else SOURCES
+    for at in range(0, len(sources), 2 * size):
+        first, last = sources[at : at + size], sources[at + size : at + 2 * size]
+        yield clients.name, key + first + key + last, b""
 
 
 def count_element(chain_id: int) -> Element:

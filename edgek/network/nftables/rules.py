@@ -59,10 +59,10 @@ from edgek.network.nftables.expressions import (
     Rule,
     Step,
 )
-from edgek.network.nftables.headers import SPARE, Family, families, has_bit, prefix_of
+from edgek.network.nftables.headers import Family, families, has_bit, prefix_of
 from edgek.network.route_plan import TUNNEL_PORT
 
-FORMAT = 14  # raised when a rule or what an element means changes: the table is replaced whole
+FORMAT = 15  # raised when a rule or what an element means changes: the table is replaced whole
 ANNOUNCED = b"eklb"  # how devices begin that carry an external address; pods' are "ek" and hex
 
 
@@ -134,26 +134,19 @@ def _to_relay(f: Family) -> tuple[Rule, ...]:
     """IPv6 clients of a host port whose program listens only on IPv4 go to `ipv6_relay`."""
     if not f.ipv6:
         return ()
-    own = (*_host_but_loopback(f), *_is_external(f, negate=True))
+    own = (*_host_but_loopback(f), *f.is_balanced(negate=True))
     return (Rule("to the relay", (*own, Load(1, RELAY_ADDRESS), *to_endpoint(f, 1))),)
 
 
 def _to_node_port(f: Family) -> Rule:
     """Not at an address that belongs to Services: what none of them offers there is refused. By
     IPv6, where the Internet often reaches a host, only if the Service has that family."""
-    own = _is_external(f, negate=True)
+    own = f.is_balanced(negate=True)
     if f.ipv6:
         port = (Meta("l4proto", 1), Payload("transport", 2, 2, 2))
         own += (Load(0, NODE_PORT_ADDRESS), *port, Lookup("ipv4-ports", 0, negate=True))
     steps = (*_host_but_loopback(f), *own, Load(1, NODE_PORT_ADDRESS), *_count_of_service())
     return Rule("to a node port", steps)
-
-
-def _is_external(f: Family, *, negate: bool = False) -> tuple[Step, ...]:
-    """Whether the destination is a LoadBalancer's address."""
-    if f.ipv6:
-        return (*f.whole(f.target), Lookup("externals-ipv6", SPARE, negate=negate))
-    return (*f.key(f.target, 0), Lookup("externals", 0, negate=negate))
 
 
 def _count_of_service() -> tuple[Step, ...]:
@@ -308,7 +301,7 @@ def _refused_external(f: Family) -> Rule:
         "no such port of an external address",
         (
             *has_bit("state", NEW),
-            *_is_external(f),
+            *f.is_balanced(),
             Meta("l4proto", 0),
             Compare(0, bytes([ICMP6 if f.ipv6 else ICMP]), negate=True),
             Jump(f.chain("refuse")),

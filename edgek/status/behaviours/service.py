@@ -16,14 +16,16 @@ from edgek.api.kinds.service import (
     POOL_KEYS,
     SOURCE_RANGES,
     address_annotations,
+    has_node_ports,
     held_addresses,
     ignored_annotations,
+    is_reached_from_outside,
     own_address,
     pool_name,
     requested_address,
     source_ranges,
     source_ranges_problem,
-    unused_source_ranges,
+    unenforced_restriction,
 )
 from edgek.api.machinery.dualstack import family
 from edgek.api.meta import get_condition
@@ -57,8 +59,10 @@ _Problem = tuple[str, str | Step | Steps] | tuple[str, Step | Steps, str] | None
 
 def _settled(service: Service, snapshot: Snapshot, now: float) -> Settled:
     """Judge whether the Service is provided as requested, outside and then inside the cluster."""
-    external = service.spec.type == "LoadBalancer" and service.spec.cluster_ip
-    if external and (found := _external_problem(service, snapshot)):
+    found = _restriction_problem(service, snapshot) if is_reached_from_outside(service) else None
+    if service.spec.type == "LoadBalancer" and service.spec.cluster_ip:
+        found = found or _external_problem(service, snapshot)
+    if found:
         since_s = seconds_since(service.metadata.creation_timestamp, now)
         held = ", ".join(held_addresses(service))
         state = f"It holds the address {held}" if held else "It has no address on the LAN"
@@ -66,7 +70,17 @@ def _settled(service: Service, snapshot: Snapshot, now: float) -> Settled:
         return Settled(UNSETTLED, found[0], since_s, remedy=found[1], told=told)
     routed = routed_ports(service, snapshot)
     verdict = backend_verdict(service, service.spec.ports, routed, snapshot, now)
-    return evolve(verdict, warnings=(*verdict.warnings, *_on_wifi(service, snapshot)))
+    warnings = (*_on_wifi(service, snapshot), *_unguarded(service, snapshot))
+    return evolve(verdict, warnings=(*verdict.warnings, *warnings))
+
+
+def _unguarded(service: Service, snapshot: Snapshot) -> Iterator[Caution]:
+    """Warn of the hosts on which source ranges guard only a LoadBalancer's address."""
+    if not (source_ranges(service) and (has_node_ports(service) or service.spec.external_ips)):
+        return
+    if older := older_hosts(8, snapshot):
+        text = f"the older edgek on {named('host', older)} serves every client at its node ports"
+        yield Caution(f"{text} and externalIPs", UPGRADE.text(), steps=UPGRADE)
 
 
 def _on_wifi(service: Service, snapshot: Snapshot) -> Iterator[Caution]:
@@ -121,7 +135,7 @@ def _external_problem(service: Service, snapshot: Snapshot) -> _Problem:
         pool = Step("run", create, " with unused addresses of your LAN")
         reason = "no external address: the cluster has no address pool with a free one"
         return reason, (pool, Step(f"use type NodePort{node_port}"))
-    return _unannounced(service, snapshot) or _annotation_problem(service, snapshot)
+    return _unannounced(service, snapshot)
 
 
 def _own_address_problem(service: Service, snapshot: Snapshot) -> _Problem:
@@ -135,7 +149,7 @@ def _own_address_problem(service: Service, snapshot: Snapshot) -> _Problem:
     if ip not in held_addresses(service):
         why = obstacle(service, ip, snapshot) or "is not free"
         return f"the address {ip} {why}", remedy, f"another service has the address {ip}"
-    return _unannounced(service, snapshot, remedy) or _annotation_problem(service, snapshot)
+    return _unannounced(service, snapshot, remedy)
 
 
 def _unannounced(service: Service, snapshot: Snapshot, step: Step | None = None) -> _Problem:
@@ -189,8 +203,11 @@ def _let_it_move(service: Service, first: str = "") -> Step:
     return Step(f"{first}let it move:", patch_command(service.key, patch))
 
 
-def _annotation_problem(service: Service, snapshot: Snapshot) -> _Problem:
-    """Judge source ranges that only the annotation gives."""
+def _restriction_problem(service: Service, snapshot: Snapshot) -> _Problem:
+    """Judge the limits on its clients that only annotations give."""
+    if key := unenforced_restriction(service):
+        reason = f"it refuses every client from outside: edgek cannot enforce annotation {key}"
+        return reason, wording.edit("list its clients in spec.loadBalancerSourceRanges", service)
     ranges = source_ranges(service)
     if not ranges or service.spec.load_balancer_source_ranges:
         return None
@@ -250,7 +267,6 @@ def _why(service: Service, snapshot: Snapshot, now: float) -> Iterator[str]:
     yield from ignored_annotations(service.metadata.annotations)
     if pool_name(service) and not named_pool(service, snapshot):
         yield f"there is no IPAddressPool, so lb_pool stands for {pool_name(service)!a}"
-    yield from unused_source_ranges(service.spec.type, service.metadata.annotations)
     if service.spec.type == "ExternalName":
         yield f"DNS answers with {service.spec.external_name}; no traffic is proxied"
         return

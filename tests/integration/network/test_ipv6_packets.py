@@ -214,7 +214,7 @@ BALANCED, EXTERNAL = "2001:db8::200", "2001:db8::50"
 
 
 def balanced(plain, *blocks: str, families=FAMILIES):
-    """Reached at both, from these blocks at the first."""
+    """Reached at both, from these blocks."""
     spec = attrs.evolve(
         plain.spec, type="LoadBalancer", external_ips=(EXTERNAL, "192.0.2.50"),
         load_balancer_source_ranges=blocks, ip_families=families,
@@ -243,13 +243,18 @@ async def test_external_addresses_of_ipv6_serve_whom_they_may(affinity):
             met[address] = await s.tally(s.outside, "tcp", address, 80)
             assert {seen for _, seen in met[address]} == {client}
             assert len(met[address]) == (2 if affinity == "None" else 1)
+        s.world.put(balanced(plain))
+        await s.settled()
         assert (await s.ask(s.pods["client"], "tcp", EXTERNAL, 80))[1] == CLIENT
-        began = time.monotonic()
-        for blocks in (("2001:db8::2/128",), ("0.0.0.0/0",)):
+        for blocks, seen in ((("2001:db8::2/128",), OUTSIDE), (("0.0.0.0/0",), "")):
             s.world.put(balanced(plain, *blocks))
             await s.settled()
             assert await s.ask(s.outside, "tcp", BALANCED, 80) == REFUSED
-            assert (await s.ask(s.outside, "tcp", EXTERNAL, 80))[1] == OUTSIDE
+            for port in (80, 30080):
+                assert (await s.ask(s.outside, "tcp", EXTERNAL, port, 0.5))[1] == seen
+            by_ipv4 = await s.ask(s.outside, "tcp", "192.0.2.1", 30080, 0.5)
+            assert (by_ipv4[0] == "timeout") == bool(seen)
+        began = time.monotonic()
         assert await s.ask(s.outside, "tcp", BALANCED, 22) == REFUSED
         s.world.put(balanced(plain, families=("IPv4",)))
         await s.settled()

@@ -303,6 +303,36 @@ async def test_external_addresses_serve_whom_they_may():
             assert (await s.ask(s.outside, "tcp", "192.0.2.200", 80))[0] == answer, annotation
 
 
+@pytest.mark.parametrize(("kind", "affinity"), [("tcp", "None"), ("udp", "ClientIP")])
+async def test_source_ranges_guard_node_ports_and_external_ips(kind, affinity):
+    """Both are at the host's own address, where a program of the host has the same ports."""
+    async with staged() as s:
+        plain = service("s", "10.43.0.7", protocol=kind.upper(), node_port=30080)
+        s.world.put(slice_("s", {A: READY}, protocol=kind.upper()))
+        for port in (80, 30080):
+            s.echo(s.host, "192.0.2.1", port, "host")
+
+        async def answers(type_, *blocks, annotations=None):
+            spec = attrs.evolve(
+                plain.spec, type=type_, external_ips=("192.0.2.1",), session_affinity=affinity,
+                load_balancer_source_ranges=blocks,
+            )  # fmt: skip
+            meta = attrs.evolve(plain.metadata, annotations=annotations or {})
+            s.world.put(attrs.evolve(plain, metadata=meta, spec=spec))
+            await s.settled()
+            assert (await s.ask(s.pods["client"], kind, "10.43.0.7", 80))[0] == "a"
+            return {(await s.ask(s.outside, kind, "192.0.2.1", p, 0.5))[0] for p in (80, 30080)}
+
+        assert await answers("LoadBalancer", "192.0.2.2/32") == {"a"}
+        assert await answers("LoadBalancer", "192.0.2.3/32", "::/0") == {"timeout"}
+        assert "guarded-node-port" in s.host.sh("nft list table inet edgek")
+        assert await answers("NodePort", annotations={SOURCE_RANGES: "10.0.0.0/8"}) == {"timeout"}
+        cloud = {"service.beta.kubernetes.io/azure-allowed-ip-ranges": "10.0.0.0/8"}
+        assert await answers("LoadBalancer", annotations=cloud) == {"timeout"}
+        assert await answers("LoadBalancer", "192.0.2.0/24", annotations=cloud) == {"a"}
+        assert await answers("LoadBalancer") == {"a"}
+
+
 @pytest.mark.parametrize("via", ["vip", "node port"])
 async def test_a_udp_flow_moves_when_its_endpoint_goes_and_not_while_it_drains(via):
     async with staged() as s:

@@ -9,7 +9,7 @@ import pytest
 
 from edgek.api.machinery.dualstack import ipv6_of, origin
 from edgek.api.meta import ObjectKey
-from edgek.network.nftables.balancing import chain_id, chain_id_of, chain_of, count_chain
+from edgek.network.nftables.balancing import Guard, chain_id, chain_id_of, chain_of, count_chain
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.expressions import (
@@ -405,9 +405,9 @@ def external(address: str, pod: str = A) -> Port:
 
 
 @pytest.mark.parametrize("seconds", [0, 1, 10_800, 86_400])
-@pytest.mark.parametrize("guarded", [False, True])
-def test_a_way_is_what_its_chain_is_called(seconds, guarded):
+@pytest.mark.parametrize("guard", Guard)
+def test_a_way_is_what_its_chain_is_called(seconds, guard):
     for count in (1, 1024):
-        made = chain_id(count, seconds, guarded=guarded)
+        made = chain_id(count, seconds, guard)
         assert chain_id_of(chain_of(made)) == made < 2**32
         assert chain_id_of(count_chain(made).name) == made

@@ -257,11 +257,6 @@ def test_a_lone_host_always_reaches_its_pods():
             ),
             "ignores annotation lbipam.cilium.io/ips: set spec.loadBalancerIP",
         ),
-        (
-            Service,
-            service_yaml().replace("name: web", f"name: web, annotations: {RANGES}"),
-            "it needs type LoadBalancer",
-        ),
         (NetworkPolicy, policy("[], policyTypes: [Ingress], egress: [{}]"), "add Egress to"),
     ],
 )

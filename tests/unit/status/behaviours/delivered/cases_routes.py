@@ -353,6 +353,13 @@ CASES = (
     ),
     Case(
         kind="Service", field="annotations",
+        when="Only a cloud's annotation limits its clients, so it serves nobody.",
+        healthy=balancer(), words="cannot enforce annotation", remedy="loadBalancerSourceRanges",
+        broken=balancer(annotations="{service.beta.kubernetes.io/azure-allowed-ip-ranges: x}"),
+        mended=balancer(annotations=RANGES),
+    ),
+    Case(
+        kind="Service", field="annotations",
         when="A host has an older edgek, which ignores the annotation with its source ranges.",
         healthy=balancer(annotations=RANGES), broken=downgrades, words="serves every client",
         mended=patched(Service),
