@@ -7,6 +7,7 @@ Source: sigs.k8s.io/gateway-api/apis/v1.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -15,6 +16,7 @@ from edgek.api.document import Document
 from edgek.api.kind import Kind
 from edgek.api.kinds.ingress import DEFAULT_CERTIFICATE, host_problem
 from edgek.api.machinery import rules
+from edgek.api.machinery.dualstack import parse_address
 from edgek.api.machinery.rules import Findings, label_problem, subdomain_problem
 from edgek.api.meta import Condition, LabelSelector, Object, ObjectKey, always, wire
 from edgek.util.classes import field, frozen
@@ -26,6 +28,12 @@ PORTS = {"HTTP": 80, "HTTPS": 443}  # the listeners that edgek serves
 ALLOW_LIST = "give the routes of an internal Gateway an allow-list (edgek help gateway)"
 _FROM = ("None", "Same", "All")  # They are alike, because no ListenerSet can exist.
 OLDER_VERSIONS = ("v1beta1", "v1alpha2", "v1alpha3")  # They have the fields of v1.
+# Other implementations' settings, as "KEY=VALUE" in lower case, that keep some clients out.
+_LIMITS_CLIENTS = (
+    r"source-ranges|security-group|allowed-ip|allow-rules|firewall|=internal$"
+    r"|(internal|private)[^=/]*=(?!false$)"
+)
+_CHECKS_CLIENTS = r"mutual|mtls|client-?(ca|cert|auth|valid)|verify-?client"
 
 
 @frozen(kw_only=True)
@@ -130,7 +138,7 @@ class GatewayInfrastructure:
 class GatewaySpec:
     gateway_class_name: str = ""  # edgek, or the name of a GatewayClass.
     listeners: tuple[Listener, ...] = ()  # The ports and host names.
-    addresses: tuple[GatewaySpecAddress, ...] = ()  # They are ignored: every host serves it.
+    addresses: tuple[GatewaySpecAddress, ...] = ()  # Only public ones: every host serves it.
     infrastructure: GatewayInfrastructure | None = None  # It is ignored.
 
     UNSUPPORTED = {
@@ -177,6 +185,25 @@ class Gateway(Object):
         found = [f"spec.{n}" for n in ("addresses", "infrastructure") if getattr(self.spec, n)]
         with_options = (n for n, it in enumerate(self.spec.listeners) if it.tls and it.tls.options)
         return found + [f"spec.listeners[{n}].tls.options" for n in with_options]
+
+    def unenforced(self) -> Iterator[tuple[str, str, str]]:
+        """Yield each field that is meant to keep clients out, why it cannot, and the remedy."""
+        everywhere = "edgek cannot enforce it, since every host serves every Gateway"
+        remove = f"remove it, and {ALLOW_LIST}"
+        for n, address in enumerate(self.spec.addresses):
+            ip = parse_address(address.value or "")
+            if ip and not ip.is_global:
+                yield f"spec.addresses[{n}]", everywhere, remove
+        annotations = (self.spec.infrastructure or GatewayInfrastructure()).annotations or {}
+        for key, value in annotations.items():
+            if re.search(_LIMITS_CLIENTS, f"{key}={value}".lower()):
+                yield f"spec.infrastructure.annotations[{key}]", everywhere, remove
+        for n, listener in enumerate(self.spec.listeners):
+            options = (listener.tls or ListenerTLSConfig()).options or {}
+            if any(re.search(_CHECKS_CLIENTS, f"{k}={v}".lower()) for k, v in options.items()):
+                why = "the proxy does not check client certificates"
+                login = "remove it, and use a Middleware with a login instead"
+                yield f"spec.listeners[{n}].tls.options", why, login
 
     def secrets(self) -> Iterator[ObjectKey]:
         for ref in (ref for each in self.spec.listeners for ref in each.certificates()):
@@ -266,15 +293,9 @@ def _validate_gateway(found: Findings, gateway: Gateway) -> None:
     found.unique(((f"{at}.name", each.name) for at, each in listeners), "the name")
     places = ((at, (each.port, each.protocol, each.hostname)) for at, each in listeners)
     found.unique(places, "the combination of port, protocol and hostname")
-    for key in (gateway.spec.infrastructure or GatewayInfrastructure()).annotations or ():
-        if key.endswith("source-ranges"):
-            at = f"spec.infrastructure.annotations[{key}]"
-            found.forbidden(at, "edgek cannot enforce it", f"remove it, and {ALLOW_LIST}")
+    for at, why, remedy in gateway.unenforced():
+        found.forbidden(at, why, remedy)
     for at, listener in listeners:
-        options = listener.tls.options or {} if listener.tls else {}
-        if any("MUTUAL" in value for value in options.values()):  # as Istio asks for it
-            why = "the proxy does not check client certificates"
-            found.forbidden(f"{at}.tls.options", why, "use a Middleware with a login instead")
         check_reference(found, at, listener)
         found.valid(f"{at}.protocol", listener.protocol, rules.qualified_problem)
         found.valid(f"{at}.hostname", listener.hostname, host_problem)

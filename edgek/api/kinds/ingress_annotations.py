@@ -2,7 +2,8 @@
 
 Lists of source addresses are honoured, and so are the common annotations of ingress-nginx and
 Traefik. Any other that restricts access, rewrites paths or asks for another protocol to the backend
-keeps its Ingress from being served. The rest are ignored with a warning.
+keeps its Ingress from being served. Any that keeps plain HTTP out is honoured. The rest are ignored
+with a warning.
 
 Controllers keep adding annotations, so they are recognised by the words in their names rather than
 by a complete list.
@@ -12,14 +13,15 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from ipaddress import IPv4Network, IPv6Network, ip_network
+from itertools import product
 from typing import Any
 
 from edgek.api.kinds.certificate import ROUTE_ANNOTATIONS
 from edgek.api.machinery.rules import show
-from edgek.util.classes import evolve, field, frozen
+from edgek.util.classes import field, frozen
 
 Networks = tuple[IPv4Network | IPv6Network, ...]
 
@@ -28,11 +30,12 @@ ACCESS_UNSUPPORTED = "AccessUnsupported"
 RANGE_INVALID = "SourceRangeInvalid"
 REWRITE_UNSUPPORTED = "RewriteUnsupported"
 PROTOCOL_UNSUPPORTED = "ProtocolUnsupported"
+CANARY_UNSUPPORTED = "CanaryUnsupported"
 READINGS_KEPT = 256  # every Ingress is read again for each other one of its host
 NAMED_MAX = 5  # annotations named in one message
 NGINX, TRAEFIK = "nginx.ingress.kubernetes.io/", "traefik.ingress.kubernetes.io/"
 AUTH_URL, MIDDLEWARES = f"{NGINX}auth-url", f"{TRAEFIK}router.middlewares"
-ENTRY_POINTS = f"{TRAEFIK}router.entrypoints"
+ENTRY_POINTS, PRIORITY = f"{TRAEFIK}router.entrypoints", f"{TRAEFIK}router.priority"
 PRIVATE_REMEDY = "limit its clients with an allow-list unless it is for everybody, then name "
 PRIVATE_REMEDY += "websecure (port 443) or web (port 80) instead"
 RESTRICTING = (f"{NGINX}auth-secret", AUTH_URL, MIDDLEWARES)  # of those that are honoured
@@ -94,6 +97,8 @@ _REFUSALS = {
     PROTOCOL_UNSUPPORTED: "not served: edgek cannot speak to the backend in this way; correct or "
     "remove {}, since only ingress-nginx's backend-protocol is honoured, or use a LoadBalancer "
     "Service",
+    CANARY_UNSUPPORTED: "not served: edgek cannot send only some requests here, as {} asks; use an "
+    "HTTPRoute with weights or header matches",
 }
 
 # The patterns are searched in the whole key, in lower case and with "-" for "_".
@@ -126,6 +131,24 @@ _PROTOCOL = (
     r"/((backend-)?protocol(-version)?|server-(ssl|proto)|secure-backends|(ssl|grpc)-services"
     r"|ssl-passthrough)$"
 )
+_CANARY = r"/canary$"
+# Pairs of a key and a value, in lower case, by which a controller is told what port 80 does.
+_NEEDS_HTTPS = (
+    (r"/(force-ssl-redirect|force-https|(redirect|http)-to-https|https-redirect)$", "true|enabled"),
+    (r"/redirect-entry-point$", "https|websecure"),
+    (r"/(actions\.)?ssl-redirect$", r"\d+|\{.*"),  # AWS names the port.
+    (r"/frontend-entry-points$", "https|websecure"),
+    (r"konghq\.com/protocols$", r"((https|grpcs|wss)[\s,]*)+"),
+    (r"/listen-ports$", r'(?!.*"http")\[.*"https".*'),
+)
+_FORBIDS_HTTP = ((r"[/.]allow-http$", "false"),)
+_KEEPS_HTTP = ((r"/ssl-redirect$", "false"),)
+# These controllers also read a Service's annotations.
+_READS_SERVICES = r"^(konghq\.com/|haproxy|alb\.ingress\.|traefik\.ingress\.[^/]*/service\.middlew)"
+_TLS_ON_SERVICE = (
+    (r"/(service\.serversscheme|(backend-)?protocol)$", "https|grpcs"),
+    (r"/(server-ssl|secure-backends)$", "true"),
+)
 _PLAIN_HTTP = (*_OFF, "http", "http1", "h1", "auto_http")
 _PUBLIC_ENTRY_POINTS = {"web", "websecure", "http", "https"}  # that an agent below level 4 knows
 _ENTRY_PORTS = {"(web|http)(80|insecure)?": (80,), "(web(secured?|tls|ssl)|https)(443)?": (443,)}
@@ -150,6 +173,9 @@ class Annotations:
     whole_host: bool = False  # the restriction is meant for other Ingresses of its hosts too
     given: Mapping[str, str] = field(factory=dict)  # the honoured values, by key without prefix
     newer: tuple[str, ...] = ()  # the honoured keys that an agent below level 3 cannot serve
+    needs_https: bool = False  # Plain HTTP is redirected, whether or not the host name has TLS.
+    forbids_http: bool = False  # Port 80 does not even redirect.
+    keeps_http: bool = False  # Plain HTTP is served although the host name has TLS.
 
     def is_on(self, name: str) -> bool:
         return self.given.get(name, "").lower() == "true"
@@ -161,9 +187,11 @@ class Annotations:
 
     @property
     def ports(self) -> tuple[int, ...]:
-        """The ports of Traefik's entry points."""
-        usual = "websecure" if self.is_on("router.tls") else "web,websecure"
-        return public_ports(self.given.get("router.entrypoints", usual))
+        """The ports on which it is served. As in Traefik, a router with TLS has no plain HTTP."""
+        named = public_ports(self.given.get("router.entrypoints", "web,websecure"))
+        if 443 in named and (self.forbids_http or self.is_on("router.tls")):
+            return (443,)
+        return named
 
     @property
     def renames_entry_points(self) -> bool:
@@ -212,11 +240,15 @@ def _read(annotations: tuple[tuple[str, str], ...], only_root: bool, tls: bool) 
                 allow.append(networks(value))
             elif known and re.search(_DENY_LIST, name):
                 deny += networks(value) if value else ()
-            elif reason or (known and key not in ELSEWHERE):
+            elif reason or (known and key not in ELSEWHERE and not _is_about_http(name, value)):
                 keys[reason].append(key + hints.get(key, ""))
         except ValueError as error:
             remedy = "write addresses or ranges with commas between them, like 192.0.2.0/24"
             refusals.append((RANGE_INVALID, f"not served: annotation {key} {error}; {remedy}"))
+    forbids_http = _first(annotations, _FORBIDS_HTTP)
+    if forbids_http and public_ports(given.get(ENTRY_POINTS, "")) == (80,):
+        message = f"not served: annotation {forbids_http} forbids its only entry point"
+        refusals.append((ACCESS_UNSUPPORTED, f"{message}; name the entry point websecure"))
     closed = refusals or keys[ACCESS_UNSUPPORTED]
     access = NOBODY if closed else Access(tuple(allow), deny) if allow or deny else None
     unsupported = [(r, text.format(named(keys[r]))) for r, text in _REFUSALS.items() if keys[r]]
@@ -226,11 +258,49 @@ def _read(annotations: tuple[tuple[str, str], ...], only_root: bool, tls: bool) 
     whole_host = any(re.search(_WHOLE_HOST, key) for key in keys[ACCESS_UNSUPPORTED])
     whole_host |= master and (access is not None or any(key in given for key in RESTRICTING))
     short = {key.partition("/")[2]: value for key, value in given.items()}
-    found = Annotations(access, tuple(refusals), tuple(keys[""]), whole_host, short, tuple(newer))
-    if len(found.ports) == 1 and not found.middlewares:  # The other port is still served.
-        limits = (key for key in given if key.startswith(TRAEFIK))
-        return evolve(found, ignored=(*found.ignored, *limits))
-    return found
+    return Annotations(
+        access,
+        tuple(refusals),
+        tuple(keys[""]),
+        whole_host,
+        short,
+        tuple(newer),
+        needs_https=bool(_first(annotations, _NEEDS_HTTPS)),
+        forbids_http=bool(forbids_http),
+        keeps_http=bool(_first(annotations, _KEEPS_HTTP)),
+    )
+
+
+def _first(annotations: Iterable[tuple[str, str]], patterns: Iterable[tuple[str, str]]) -> str:
+    """Return the first key of a controller that matches a pattern with its value, or ""."""
+    for (key, value), (of_key, of_value) in product(annotations, patterns):
+        name = key.lower().replace("_", "-")
+        is_named = re.search(_CONTROLLER, name) and re.search(of_key, name)
+        if is_named and re.fullmatch(of_value, value.strip().lower(), re.DOTALL):
+            return key
+    return ""
+
+
+def _is_about_http(name: str, value: str) -> bool:
+    return bool(_first([(name, value)], (*_NEEDS_HTTPS, *_FORBIDS_HTTP, *_KEEPS_HTTP)))
+
+
+def is_canary(annotations: Mapping[str, str]) -> bool:
+    canaries = ((key, value) for key, value in annotations.items() if key.endswith("/canary"))
+    return bool(_first(canaries, [(_CANARY, "true")]))
+
+
+def refused_on_service(annotations: Mapping[str, str]) -> dict[str, str]:
+    """Return, by reason, an annotation of a backend's Service that edgek cannot follow."""
+    restricting = (
+        key
+        for key, value in annotations.items()
+        if re.search(_READS_SERVICES, key) and read({key: value}).access
+    )
+    return {
+        ACCESS_UNSUPPORTED: next(restricting, ""),
+        PROTOCOL_UNSUPPORTED: _first(annotations.items(), _TLS_ON_SERVICE),
+    }
 
 
 def _honoured(annotations: dict[str, str], tls: bool) -> tuple[dict[str, str], dict[str, str]]:
@@ -261,6 +331,8 @@ def _reason(name: str, value: str, known: bool, only_root: bool) -> str:
         return ACCESS_UNSUPPORTED
     if known and re.search(_REWRITES, name) and value.lower() not in _OFF:
         return "" if only_root and value == "/" else REWRITE_UNSUPPORTED
+    if is_canary({name: value}):
+        return CANARY_UNSUPPORTED
     plain = value.lower() in _PLAIN_HTTP
     return PROTOCOL_UNSUPPORTED if known and re.search(_PROTOCOL, name) and not plain else ""
 
@@ -279,12 +351,7 @@ def warnings(doc: Mapping[str, Any]) -> Iterator[str]:
 
 
 def ignored_message(found: Annotations) -> str:
-    keys = [key for key in found.ignored if key.removeprefix(TRAEFIK) not in found.given]
-    said = [f"edgek ignores {named(keys)}"] if keys else []
-    if len(keys) < len(found.ignored):
-        other = 443 if 80 in found.ports else 80
-        said.append(f"it is also served on port {other}, unless another Ingress has the path there")
-    return "; ".join(said)
+    return f"edgek ignores {named(list(found.ignored))}" if found.ignored else ""
 
 
 def named(keys: list[str]) -> str:
@@ -298,6 +365,8 @@ def _restricts(name: str, value: str) -> bool:
         return False
     if name.endswith(("router.entrypoints", "frontend-entry-points")):
         return not set(re.findall(r"[^,\s]+", value)) <= _PUBLIC_ENTRY_POINTS
+    if name.endswith(("/listen-ports", "/listen-ports-ssl", "/override-frontend-port")):
+        return not set(re.findall(r"\d+", value)) <= {"80", "443"}  # Another may be private.
     if name.endswith(("/scheme", "/use-private-ip")):
         return value in ("internal", "true")
     return bool(re.search(_RESTRICTS, name)) and not re.search(_HARMLESS, name)

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 
 from edgek.api.kinds.ingress_annotations import Access
-from edgek.network.ingress import bodies, logins, servers
+from edgek.network.ingress import bodies, https, logins, servers
 from edgek.network.ingress.access import address_rules
 from edgek.network.ingress.screening import encoded
 from edgek.network.ingress.text import Put, anchored, answer, literal, quoted, undecided
@@ -31,6 +31,7 @@ TIMEOUT_S_MAX = 24 * 86_400  # HAProxy counts milliseconds in 31 bits.
 
 
 def rules(route: Route, put: Put) -> Iterator[str]:
+    yield from https.redirect_rules(route)
     for step in route.filters:
         match step:
             case Access():
@@ -83,6 +84,8 @@ def _new_path(path: NewPath, when: str = "TRUE") -> Iterator[str]:
 
 def _redirect(to: Redirect) -> Iterator[str]:
     when = "{ var(txn.scheme) -m str http }" if to.only_http else "TRUE"
+    if to.only_http:
+        yield https.REFUSE_UNTRUSTED_PROXY
     if to.path:
         yield from _new_path(to.path, when)
     without_port = ',\'regsub(":[0-9]*$","")\'' if to.scheme or to.port else ""

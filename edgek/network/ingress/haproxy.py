@@ -18,7 +18,7 @@ from ipaddress import ip_network
 
 from edgek.api.core import Service
 from edgek.api.meta import ObjectKey
-from edgek.network.ingress import bodies, filters, logins, matching, servers
+from edgek.network.ingress import bodies, filters, https, logins, matching, servers
 from edgek.network.ingress.access import ranges, spelling_rules
 from edgek.network.ingress.screening import is_host, screened
 from edgek.network.ingress.text import ADMIN, ENDPOINTS, Put, digest
@@ -81,11 +81,13 @@ def render(
     names = {route: f"route-{digest(body)}" for route, body in texts.items()}
     frontend = (
         *_binds(place, _certificates(routes.certificates, default_pem, put)),
+        https.NOTE_CLAIM,
         *_client(place.trusted_proxies, put),
         "http-request set-var(txn.host) req.hdr(host),field(1,:),lower",
         "http-request set-var(txn.path) path",
         "http-request set-var(txn.uri) pathq",
         *_challenges(routes.challenges, put),
+        *https.host_rules(routes.tls_hosts, put),
         *spelling_rules(served, put),
         *matching.rules(names, put),
         "http-response set-log-level silent",

@@ -50,7 +50,8 @@ class Refusals:
         return self._message(wanted) if self._found else ""
 
     def _substituted(self, wanted: Routes) -> Routes:
-        return _whole(self._found[p][1] if p in self._found else p for p in _parts(wanted))
+        parts = (self._found[p][1] if p in self._found else p for p in _parts(wanted))
+        return evolve(_whole(parts), tls_hosts=wanted.tls_hosts)
 
     def _message(self, wanted: Routes) -> str:
         """Name the objects of which a part is refused, and give HAProxy's first objection."""

@@ -15,7 +15,6 @@ from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.ingress_annotations import Annotations
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.routes import logins, middlewares, patterns, powers
-from edgek.network.routes.certificates import covers
 from edgek.network.routes.model import (
     CLOSED,
     BackendTls,
@@ -39,10 +38,6 @@ def honour(
     """Return the route as the annotations ask for it. `is_pattern`: its path looks like one."""
     given, match, problems = asked.given, route.match, []
     filters: list[Filter] = [*route.filters]
-    named = (name for tls in ingress.spec.tls for name in tls.hosts or (route.host,))
-    certified = any(name == route.host or covers(name, route.host) for name in named)
-    if asked.is_on("force-ssl-redirect") or (certified and asked.is_on("ssl-redirect")):
-        filters.append(Redirect("https", status=308, only_http=True))
     if url := given.get("temporal-redirect"):
         filters.append(_redirect(url, 302))
     elif url := given.get("permanent-redirect"):

@@ -29,7 +29,14 @@ from edgek.api.ingress import (
 )
 from edgek.api.kinds import ingress_annotations
 from edgek.api.kinds.ingress import IngressServiceBackend, backends, class_of
-from edgek.api.kinds.ingress_annotations import ACCESS_UNSUPPORTED, NOBODY, Annotations
+from edgek.api.kinds.ingress_annotations import (
+    ACCESS_UNSUPPORTED,
+    NGINX,
+    NOBODY,
+    PRIORITY,
+    PROTOCOL_UNSUPPORTED,
+    Annotations,
+)
 from edgek.api.machinery.rules import show
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.routes import targets
@@ -38,8 +45,10 @@ from edgek.network.routes.model import (
     CLOSED,
     HTTP,
     HTTPS,
+    ONLY_HTTPS,
     Backend,
     Certificate,
+    Filter,
     ForwardLogin,
     Match,
     Problem,
@@ -86,7 +95,9 @@ def translate(snapshot: Snapshot) -> Routes:
     for (*_, port), claim in owners.items():
         route = evolve(claim.route, ports=_BOTH)
         ports[route] = _BOTH if route in ports else (port,)
-    return Routes(tuple(evolve(r, ports=won) for r, won in ports.items()), tuple(certificates))
+    routes = tuple(evolve(route, ports=won) for route, won in ports.items())
+    tls_hosts = tuple(host.lower() for ingress in served for host in _tls_hosts(ingress))
+    return Routes(routes, tuple(certificates), tls_hosts=tls_hosts)
 
 
 def problems(ingress: Ingress, snapshot: Snapshot) -> list[Problem]:
@@ -177,9 +188,11 @@ def class_missing(ingress: Ingress, snapshot: Snapshot) -> bool:
 # --- paths -----------------------------------------------------------------------------------
 
 
-def _seniority(ingress: Ingress) -> tuple[str, str, str]:
+def _seniority(ingress: Ingress) -> tuple[bool, str, str, str]:
+    """A canary comes last, so that it never takes a path from the Ingress that it is beside."""
     made, key = ingress.metadata.creation_timestamp, ingress.key
-    return made.isoformat() if made else "", key.namespace, key.name
+    is_canary = ingress_annotations.is_canary(ingress.metadata.annotations)
+    return is_canary, made.isoformat() if made else "", key.namespace, key.name
 
 
 def _paths(ingress: Ingress) -> Iterator[tuple[str | None, HTTPIngressPath]]:
@@ -196,11 +209,19 @@ def _claims(ingress: Ingress, snapshot: Snapshot) -> tuple[list[_Claim], list[_C
 
     def claim(host: str | None, path: HTTPIngressPath) -> _Claim:
         to, problem = target(ingress, path.backend, snapshot)
-        unenforced = closed[host] or _service_closed(to, snapshot)
-        access = CLOSED if unenforced or asked.access == NOBODY else asked.access
         plain, cover = _matches(path)
-        filters, name = (access,) if access else (), (host or "").lower()
-        route = Route(ingress.key, name, plain, filters, (to,), asked.ports)
+        of_service = _service_problem(to, asked, snapshot)
+        unenforced = closed[host] or _outranked(ingress, host, plain, snapshot)
+        if of_service and of_service.reason == ACCESS_UNSUPPORTED:
+            unenforced = unenforced or of_service
+        access = CLOSED if unenforced or asked.access == NOBODY else asked.access
+        filters: tuple[Filter, ...] = (access,) if access else ()
+        if asked.needs_https:
+            filters += (ONLY_HTTPS,)
+        route = Route(ingress.key, (host or "").lower(), plain, filters, (to,), asked.ports)
+        if asked.ports == _BOTH and not asked.keeps_http:
+            is_for_all = not host and any(not tls.hosts for tls in ingress.spec.tls)
+            route = evolve(route, to_https="Always" if is_for_all else "IfHostHasTls")
         found: list[Problem] = []
         if asked.given:
             from edgek.network.routes.annotations import honour  # Most agents never need it.
@@ -214,20 +235,25 @@ def _claims(ingress: Ingress, snapshot: Snapshot) -> tuple[list[_Claim], list[_C
             route = evolve(route, match=cover, filters=(CLOSED,))
         if CLOSED in route.filters:
             route = evolve(route, filters=(CLOSED,))
-        elif asked.refusals:
+        elif asked.refusals or of_service:
             route = evolve(route, filters=(*route.filters, Refuse(503)))
-        return _Claim(ingress, route, tuple(filter(None, (unenforced, *found, problem))))
+        every = (unenforced, of_service, *found, problem)
+        return _Claim(ingress, route, tuple(dict.fromkeys(filter(None, every))))
 
     backend = ingress.spec.default_backend
     defaults = [claim(h, HTTPIngressPath(backend=backend)) for h in hosts] if backend else []
     paths = [claim(host, path) for host, path in _paths(ingress)]
-    # On an entry point that it does not name, its requests must not fall through to another path.
-    for each in (*paths, *defaults) if len(asked.ports) == 1 else ():
-        refused = (CLOSED if each.route.restricted else Refuse(404),)
-        filters = refused if asked.middlewares else each.route.filters
-        other = evolve(each.route, filters=filters, ports=(HTTP + HTTPS - asked.ports[0],))
-        defaults.append(evolve(each, route=other))
+    if len(asked.ports) == 1:
+        defaults += [evolve(c, route=_on_other_port(c.route, asked)) for c in (*paths, *defaults)]
     return paths, defaults
+
+
+def _on_other_port(route: Route, asked: Annotations) -> Route:
+    """Where a route is not served, its requests must not fall through to another path."""
+    if route.ports == (HTTPS,) and not asked.forbids_http:
+        return evolve(route, filters=(ONLY_HTTPS, *route.filters), ports=(HTTP,))
+    other = HTTP if route.ports == (HTTPS,) else HTTPS
+    return evolve(route, filters=(CLOSED if route.restricted else Refuse(404),), ports=(other,))
 
 
 def _matches(path: HTTPIngressPath) -> tuple[Match, Match | None]:
@@ -259,6 +285,48 @@ def _host_closed(ingress: Ingress, host: str | None, snapshot: Snapshot) -> Prob
             message = f"not served: {other.key} restricts all of {host or '*'} in a way that edgek "
             return Problem(ACCESS_UNSUPPORTED, f"{message}cannot enforce", "correct that Ingress")
     return None
+
+
+def _outranked(
+    ingress: Ingress, host: str | None, match: Match, snapshot: Snapshot
+) -> Problem | None:
+    """Return an error if Traefik would give the path's requests to an Ingress that may restrict
+    them, because of its priority. The proxy would prefer the longer path."""
+    default = len(f"Host(`{host}`) && PathPrefix(`{match.path}`)")
+    for other in snapshot.indexed(Ingress, "host", host or ""):
+        if PRIORITY not in other.metadata.annotations or other.key == ingress.key:
+            continue
+        theirs = annotations_of(other)
+        prefixes = (
+            path.path or "/"
+            for its_host, path in _paths(other)
+            if its_host == host and path.path_type != "Exact"
+        )
+        if (
+            other.key.namespace == ingress.key.namespace
+            and _priority(other) > (_priority(ingress) or default)
+            and {*theirs.ports} & {*annotations_of(ingress).ports}
+            and any(match.path.startswith(prefix) for prefix in prefixes)
+            and _is_guarded(other, snapshot)
+            and is_ours(other, snapshot)
+        ):
+            message = f"not served: {other.key} restricts {match.path} by its {PRIORITY}"
+            remedy = "remove that annotation, and restrict each path that needs it"
+            return Problem(ACCESS_UNSUPPORTED, f"{message}, which edgek cannot follow", remedy)
+    return None
+
+
+def _priority(ingress: Ingress) -> int:
+    text = ingress.metadata.annotations.get(PRIORITY, "").strip()
+    return int(text) if re.fullmatch(r"-?[0-9]{1,19}", text) else 0
+
+
+def _is_guarded(ingress: Ingress, snapshot: Snapshot) -> bool:
+    """Return whether its annotations, or the Middlewares that they name, keep some clients out."""
+    from edgek.network.routes.annotations import honour
+
+    asked, bare = annotations_of(ingress), Route(ingress.key, "", Match())
+    return asked.access is not None or honour(bare, False, asked, ingress, snapshot)[0].restricted
 
 
 def _owners(claims: Iterable[_Claim]) -> dict[_Place, _Claim]:
@@ -325,21 +393,31 @@ def target(
     return targets.located(evolve(nowhere, port=port.port), service, port, snapshot), None
 
 
-def _service_closed(target: Backend, snapshot: Snapshot) -> Problem | None:
-    """Kong and the HAProxy controllers also take restrictions from a Service's annotations."""
+def _service_problem(target: Backend, asked: Annotations, snapshot: Snapshot) -> Problem | None:
+    """Some controllers also take restrictions and the protocol from a Service's annotations."""
     service = snapshot.get(Service, target.namespace, target.service)
-    for key, value in service.metadata.annotations.items() if service else ():
-        if (
-            key.startswith(("konghq.com/", "haproxy"))
-            and ingress_annotations.read({key: value}).access
-        ):
-            why = f"not served: edgek cannot enforce annotation {key} of Service {target.service}"
-            remedy = "put an allow-list on the Ingress or check access in the pod, then remove it"
-            return Problem(ACCESS_UNSUPPORTED, why, remedy)
+    refused = ingress_annotations.refused_on_service(
+        service.metadata.annotations if service else {}
+    )
+    if key := refused.get(ACCESS_UNSUPPORTED):
+        why = f"not served: edgek cannot enforce annotation {key} of Service {target.service}"
+        remedy = "put an allow-list on the Ingress or check access in the pod, then remove it"
+        return Problem(ACCESS_UNSUPPORTED, why, remedy)
+    key = refused.get(PROTOCOL_UNSUPPORTED)
+    if key and not asked.given.get("backend-protocol", "").upper().endswith("S"):
+        why = f"not served: annotation {key} of Service {target.service} asks for TLS"
+        remedy = f"set {NGINX}backend-protocol to HTTPS on the Ingress"
+        return Problem(PROTOCOL_UNSUPPORTED, why, remedy)
     return None
 
 
 # --- certificates ----------------------------------------------------------------------------
+
+
+def _tls_hosts(ingress: Ingress) -> Iterator[str]:
+    """An entry of `tls` without hosts stands for those of the rules."""
+    for tls in ingress.spec.tls:
+        yield from tls.hosts or (rule.host for rule in ingress.spec.rules if rule.host)
 
 
 def _certificates(ingress: Ingress, snapshot: Snapshot) -> Iterator[Certificate]:

@@ -30,7 +30,6 @@ from edgek.network.routes.certificates import pem_of
 from edgek.network.routes.model import CLOSED, HTTP, HTTPS, Backend, Filter, Problem, Route
 
 _Table = dict[traefik_rules.Match, Route]
-_TO_HTTPS = model.Redirect("https", status=308, only_http=True)
 
 
 def translate(snapshot: Snapshot) -> model.Routes:
@@ -41,7 +40,9 @@ def translate(snapshot: Snapshot) -> model.Routes:
         for name, hosts in (obj.hosts_by_secret() if is_ours(obj, snapshot) else {}).items()
         if (pem := pem_of(obj.key.namespace, name, snapshot)[0])
     )
-    return model.Routes(tuple(routes(every, snapshot)), tuple(certificates))
+    ours = (obj for obj in every if is_ours(obj, snapshot))
+    tls_hosts = tuple(h for obj in ours for hosts in obj.hosts_by_secret().values() for h in hosts)
+    return model.Routes(tuple(routes(every, snapshot)), tuple(certificates), tls_hosts=tls_hosts)
 
 
 def routes(objects: Iterable[IngressRoute], snapshot: Snapshot) -> Iterator[Route]:
@@ -66,7 +67,7 @@ def routes(objects: Iterable[IngressRoute], snapshot: Snapshot) -> Iterator[Rout
     yield from served
     plain = {(route.host, route.match) for route in served if route.ports == (HTTP,)}
     for route in (route for route in served if (route.host, route.match) not in plain):
-        yield evolve(route, filters=(_TO_HTTPS, *route.filters), ports=(HTTP,))
+        yield evolve(route, filters=(model.ONLY_HTTPS, *route.filters), ports=(HTTP,))
 
 
 def model_match(match: traefik_rules.Match) -> model.Match:
@@ -123,6 +124,8 @@ def _of_rule(
     for match in rule.matches():
         filters = _filters(obj, rule, match.path, snapshot)[0]
         route = Route(obj.key, match.host, model_match(match), filters, backends, obj.ports())
+        if len(route.ports) > 1:
+            route = evolve(route, to_https="IfHostHasTls")
         if is_ours(obj, snapshot) and CLOSED not in filters:
             yield match, route
         elif route.restricted:

@@ -31,6 +31,7 @@ def routes(snapshot: Snapshot) -> Routes:
         for host in certificate.hosts or ("",):
             pems.setdefault(host, certificate.pem)
     default = [Certificate(pems.pop(""))] if "" in pems else []
+    tls_hosts = {host for part in parts for host in part.tls_hosts} | pems.keys()
     hosts_of: dict[str, list[str]] = {}
     for host, pem in pems.items():
         hosts_of.setdefault(pem, []).append(host)
@@ -38,4 +39,5 @@ def routes(snapshot: Snapshot) -> Routes:
         tuple(route for part in parts for route in part.routes),
         (*default, *(Certificate(pem, tuple(hosts)) for pem, hosts in hosts_of.items())),
         tuple(challenge for part in parts for challenge in part.challenges),
+        tuple(sorted(tls_hosts)),
     )

@@ -19,6 +19,7 @@ from edgek.network.routes import logins, patterns
 from edgek.network.routes.model import (
     CLOSED,
     HTTPS,
+    ONLY_HTTPS,
     BodyLimit,
     ErrorPage,
     Filter,
@@ -154,7 +155,7 @@ def _page(owner: Middleware, asked: MiddlewareErrors, snapshot: Snapshot) -> Fil
 
 def _headers(asked: MiddlewareHeaders) -> Iterator[Filter]:
     if asked.ssl_redirect:
-        yield Redirect("https", status=308, only_http=True)
+        yield ONLY_HTTPS
     request = {name.lower(): value.strip() for name, value in asked.custom_request_headers.items()}
     response = {name.lower(): value.strip() for name, value in asked.response().items()}
     if host := request.pop("host", ""):

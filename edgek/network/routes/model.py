@@ -154,6 +154,7 @@ class Refuse:
 
 
 CLOSED = Refuse(403)  # for a restriction that cannot be enforced
+ONLY_HTTPS = Redirect("https", status=308, only_http=True)
 # `Access` is an allow-list of client addresses.
 Login = BasicLogin | ForwardLogin | ErrorPage
 Filter = Access | Login | Redirect | Rewrite | Headers | BodyLimit | Refuse
@@ -161,7 +162,10 @@ Filter = Access | Login | Redirect | Rewrite | Headers | BodyLimit | Refuse
 
 @frozen
 class Route:
-    """`host` is a name, "*.example.org", or "" for every name. `filters` run in their order."""
+    """`host` is a name, "*.example.org", or "" for every name. `filters` run in their order.
+
+    `to_https` says when plain HTTP is redirected before the filters run. Unlike ONLY_HTTPS, it
+    restricts nobody: ACME's challenges pass, and so does any request that claims to be HTTPS."""
 
     source: ObjectKey
     host: str
@@ -171,6 +175,7 @@ class Route:
     ports: tuple[int, ...] = (HTTP, HTTPS)
     subdomains: bool = False  # a wildcard covers any number of labels, not just one
     timeout_s: float | None = None  # for the backend's answer; 0 is no limit
+    to_https: Literal["Never", "IfHostHasTls", "Always"] = "Never"
 
     @property
     def servers(self) -> tuple[Backend, ...]:
@@ -212,3 +217,4 @@ class Routes:
     routes: tuple[Route, ...] = ()
     certificates: tuple[Certificate, ...] = ()
     challenges: tuple[Challenge, ...] = ()
+    tls_hosts: tuple[str, ...] = ()  # names and wildcards with TLS, even if no certificate is ready

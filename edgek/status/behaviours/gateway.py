@@ -58,6 +58,8 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
         parts += (
             certificate_verdict(s, lacking, snapshot, now) for s in secrets if isinstance(s, Secret)
         )
+    for path, why, remedy in gateway.unenforced():  # An earlier release has accepted it.
+        found.append(Problem("AccessUnsupported", f"{path} keeps no client out: {why}", remedy))
     waits = unissued(gateway, snapshot, now)
     parts.append(apart := Settled(SETTLED, warnings=tuple(_not_apart(gateway, snapshot))))
     if problems := [each for each in _problems(found) if each.message not in waits]:

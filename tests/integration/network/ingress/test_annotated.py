@@ -118,13 +118,13 @@ def test_traefik(play):
     )
     wanted = {
         "https://a.test/a.b": "/", "https://a.test/c/a.b?x": "/a.b?x", "https://a.test/axb": "/axb",
-        "https://b.test/": 403, "c.test/": 404, "https://c.test/c/d": "/d",
+        "https://b.test/": 403, "c.test/": 308, "https://c.test/c/d": "/d",
     }  # fmt: skip
     friends = (ask(url, source=FRIEND) for url in ("https://b.test/", "b.test/"))
     full = ask("https://a.test/a.b/c/d", {"Cookie": "a=1"})
     *got, friend, plain, moved, full = play(served, [*wanted, *friends, "a.test/c/d?e", full])
     assert dict(zip(wanted, (answer.path for answer in got), strict=True)) == wanted
-    assert (friend.status, plain.status) == (200, 403)
+    assert (friend.status, plain.status) == (200, 308)
     assert (moved.status, moved.header("location")) == (308, ["https://a.test:8443/c/d?e"])
     assert (full.path, full.sent("x-forwarded-prefix")) == ("/c/d", ["/a.b"])
     assert (full.sent("x-site"), full.sent("cookie")) == (['100% "a" $b #c'], [])

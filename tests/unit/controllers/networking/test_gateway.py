@@ -10,7 +10,9 @@ from edgek.api.core import ConfigMap, Secret, Service
 from edgek.api.decoding.validation import warnings
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
+from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.cluster.store.api import Replace
 from edgek.controllers.runtime.writes import put_status
 from edgek.errors import Invalid
 from edgek.network.routes import gateway_rules, merge
@@ -146,7 +148,7 @@ def test_what_other_controllers_need_is_accepted_and_named(cluster):
     ref = "parametersRef: {group: x.test, kind: Proxy, name: a}"
     https = HTTPS.replace("tls: {", "tls: {options: {x.test/alpn: h2}, ")
     https += ", allowedRoutes: {kinds: [{kind: HTTPRoute}, {kind: GRPCRoute}]}"
-    more = f"addresses: [{{value: 192.0.2.1}}], infrastructure: {{labels: {{a: b}}, {ref}}}"
+    more = f"addresses: [{{value: 192.0.1.1}}], infrastructure: {{labels: {{a: b}}, {ref}}}"
     more += ", allowedListeners: {namespaces: {from: All}}"
     cluster.apply(gateway_class("web", f"x.test/y, {ref}", SERVE), certificate("web.test"))
     cluster.apply(gateway(https, class_="web", more=more), route())
@@ -160,6 +162,16 @@ def test_what_other_controllers_need_is_accepted_and_named(cluster):
         newest = [path for path, level in levels.features(doc["kind"], doc) if level == 4]
         for texts in (warnings(doc), newest, [reason.reason, "parametersRef"]):
             assert re.search(".*".join(paths), " ".join(texts))
+
+
+def test_a_stored_gateway_with_a_private_address_is_served_and_unsettled(cluster):
+    cluster.apply(gateway(), route())
+    doc = cluster.doc(Gateway, "web")
+    spec = {**doc["spec"], "addresses": [{"type": "IPAddress", "value": "192.168.1.9"}]}
+    cluster.commit(Replace(ObjectKey("Gateway", "default", "web"), {**doc, "spec": spec}))
+    assert served(cluster).routes
+    found = settled(cluster.snapshot.get(Gateway, "default", "web"), cluster.snapshot, cluster.now)
+    assert (found.state, "spec.addresses[0] keeps no client" in found.reason) == ("Unsettled", True)
 
 
 @pytest.mark.parametrize("broken", [HTTPS, "name: https, port: 8443, protocol: HTTP"])
@@ -293,6 +305,10 @@ REFUSED = {
     "1 to 64 entries": manifest("Gateway", "web", "gatewayClassName: edgek"),
     "cannot enforce": gateway(more="infrastructure: {annotations: {a.test/source-ranges: x}}"),
     "client certificates": gateway(HTTPS.replace("tls: {", "tls: {options: {a: MUTUAL}, ")),
+    "addresses[0]": gateway(more="addresses: [{value: 192.168.1.9}]"),
+    "lb-scheme": gateway(more="infrastructure: {annotations: {a.test/lb-scheme: internal}}"),
+    "lb-internal": gateway(more="infrastructure: {annotations: {a.test/lb-internal: 'true'}}"),
+    "tls.options": gateway(HTTPS.replace("tls: {", "tls: {options: {a.test/client-ca: b}, ")),
     "is used twice": gateway(HTTP, HTTP),
     "certificateRefs": gateway("name: a, port: 443, protocol: HTTPS"),
     "expected Terminate": gateway(HTTPS.replace("tls: {", "tls: {mode: Passthrough, ")),

@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from edgek.api.decoding.validation import warnings
-from edgek.api.kinds.ingress_annotations import NOBODY, ignored_message, read
+from edgek.api.kinds.ingress_annotations import ENTRY_POINTS, NOBODY, PRIORITY, read
 from edgek.network.routes.merge import routes
 from edgek.network.routes.model import CLOSED, Refuse
 from tests.support.benches.controllerkit import Bench, service_yaml
@@ -59,7 +59,6 @@ def test_a_restriction_that_cannot_be_enforced_lets_nobody_in(key: str):
         ("nginx.org/rewrite-target", "/"),
         ("haproxy.org/server-proto", "h1"),
         (f"{NGINX}ssl-passthrough", "false"),
-        ("traefik.ingress.kubernetes.io/router.entrypoints", "websecure"),
     ],
 )
 def test_other_annotations_of_controllers_are_named(key: str, value: str):
@@ -67,13 +66,95 @@ def test_other_annotations_of_controllers_are_named(key: str, value: str):
     assert (found.access, found.refusals, found.ignored) == (None, (), (key,))
 
 
-@pytest.mark.parametrize(("name", "other"), [("web", 443), ("websecure", 80)])
-def test_one_entry_point_is_told_that_the_other_port_is_served(name: str, other: int):
-    given = {"traefik.ingress.kubernetes.io/router.entrypoints": name}
-    said = ignored_message(read(given))
-    assert said.startswith(f"it is also served on port {other},")
-    both = ignored_message(read({**given, f"{NGINX}app-root": "/x"}))
-    assert both == f"edgek ignores annotation {NGINX}app-root; {said}"
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("ingress.kubernetes.io/force-ssl-redirect", "true"),
+        ("nginx.org/redirect-to-https", "True"),
+        ("ingress.cilium.io/force-https", "enabled"),
+        ("k8s.apisix.apache.org/http-to-https", "true"),
+        ("alb.ingress.kubernetes.io/ssl-redirect", "443"),
+        ("alb.ingress.kubernetes.io/listen-ports", '[{"HTTPS": 443}]'),
+        ("konghq.com/protocols", "https, grpcs"),
+        ("traefik.ingress.kubernetes.io/redirect-entry-point", "https"),
+    ],
+)
+def test_any_controllers_demand_for_https_is_met(key: str, value: str):
+    found = read({key: value})
+    assert (found.needs_https, found.refusals, found.ignored) == (True, (), ())
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("example.com/force-ssl-redirect", "true"),
+        ("nginx.org/redirect-to-https", "false"),
+        ("alb.ingress.kubernetes.io/listen-ports", '[{"HTTP": 80}, {"HTTPS": 443}]'),
+        ("konghq.com/protocols", "http,https"),
+    ],
+)
+def test_these_do_not_demand_https(key: str, value: str):
+    assert (read({key: value}).needs_https, read({key: value}).refusals) == (False, ())
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"nginx.org/listen-ports": "8080"},
+        {"alb.ingress.kubernetes.io/listen-ports": '[{"HTTPS": 8443}]'},
+        {"kubernetes.io/ingress.allow-http": "false", ENTRY_POINTS: "web"},
+    ],
+)
+def test_a_route_for_another_port_is_not_served_on_the_public_ones(bench: Bench, given):
+    bench.apply(annotated("site", given, ROOT))
+    assert next(iter(given)) in verdict(bench).reason
+    assert {route.filters for route in routes(bench.snapshot).routes} == {(CLOSED,)}
+
+
+def test_a_canary_gets_no_requests_even_if_it_is_older(bench: Bench):
+    bench.apply(annotated("next", {f"{NGINX}canary": "true", f"{NGINX}canary-weight": "5"}, ROOT))
+    assert by_place(routes(bench.snapshot))["web.test/"].filters == (Refuse(503),)
+    bench.advance(5)
+    bench.apply(annotated("site", {}, ROOT))
+    assert by_place(routes(bench.snapshot))["web.test/"].source.name == "site"
+    assert verdict(bench).state == "Settled"
+    assert f"{NGINX}canary" in verdict(bench, "next").reason
+
+
+@pytest.mark.parametrize(
+    ("first", "own", "is_closed"),
+    [
+        ({PRIORITY: "100", ALLOW: "192.0.2.0/24"}, {}, True),
+        ({PRIORITY: "100", f"{NGINX}auth-url": "http://web/"}, {PRIORITY: "99"}, True),
+        ({PRIORITY: "100", ALLOW: "192.0.2.0/24"}, {PRIORITY: "101"}, False),
+        ({PRIORITY: "1", ALLOW: "192.0.2.0/24"}, {}, False),
+        ({PRIORITY: "100"}, {}, False),
+    ],
+)
+def test_a_longer_path_does_not_escape_a_restriction_of_higher_priority(
+    bench: Bench, first, own, is_closed
+):
+    bench.apply(annotated("all", first, ROOT), annotated("site", own, "web.test/a Prefix web:80"))
+    assert ("restricts /a by its" in verdict(bench).reason) == is_closed
+    (route,) = (each for each in routes(bench.snapshot).routes if each.source.name == "site")
+    assert (route.filters == (CLOSED,)) == is_closed
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "refusal"),
+    [
+        ("alb.ingress.kubernetes.io/auth-type", "oidc", CLOSED),
+        ("traefik.ingress.kubernetes.io/service.middlewares", "a@kubernetescrd", CLOSED),
+        ("traefik.ingress.kubernetes.io/service.serversscheme", "https", Refuse(503)),
+        ("haproxy.org/server-ssl", "true", Refuse(503)),
+    ],
+)
+def test_what_a_service_asks_of_its_routes_is_not_ignored(bench: Bench, key, value, refusal):
+    bench.apply(with_annotations(service_yaml("web"), {key: value}), annotated("site", {}, ROOT))
+    assert key in verdict(bench).reason
+    assert by_place(routes(bench.snapshot))["web.test/"].filters == (refusal,)
+    bench.apply(annotated("site", {f"{NGINX}backend-protocol": "HTTPS"}, ROOT))
+    assert (key in verdict(bench).reason) == (refusal == CLOSED)
 
 
 @pytest.mark.parametrize("value", ["", " , ", "lan", "10.0.0.0/33", "fe80::1%x", "::1 !::2", "1"])

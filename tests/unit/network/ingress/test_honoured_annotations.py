@@ -11,7 +11,7 @@ from edgek.api.kinds.ingress_annotations import ENTRY_POINTS, MIDDLEWARES, TRAEF
 from edgek.api.kinds.middleware import KIND, Middleware
 from edgek.errors import Invalid
 from edgek.network.routes.merge import routes
-from edgek.network.routes.model import CLOSED, BackendTls, BodyLimit, Redirect, Refuse
+from edgek.network.routes.model import CLOSED, ONLY_HTTPS, BackendTls, BodyLimit, Refuse
 from edgek.network.routes.powers import APPROVED
 from edgek.status.behaviours.middleware import MIDDLEWARE
 from edgek.status.behaviours.registry import explain
@@ -42,23 +42,6 @@ def route(bench, annotations, rule=ROOT, more=""):
     bench.settle()
     (found,) = routes(bench.snapshot).routes
     return found
-
-
-@pytest.mark.parametrize(
-    ("given", "hosts", "redirects"),
-    [
-        ({}, "[web.test]", False),
-        ({"ssl-redirect": "false"}, "[web.test]", False),
-        ({"ssl-redirect": "True"}, "[web.test]", True),
-        ({"ssl-redirect": "true"}, "['*.test']", True),
-        ({"ssl-redirect": "true"}, "[]", True),
-        ({"ssl-redirect": "true"}, "[other.test]", False),
-        ({"force-ssl-redirect": "true"}, "[other.test]", True),
-    ],
-)
-def test_an_ingress_is_redirected_only_if_it_asks(bench, given, hosts, redirects):
-    found = route(bench, nginx(given), more=f"tls: [{{hosts: {hosts}}}]")
-    assert found.filters == (Redirect("https", status=308, only_http=True),) * redirects
 
 
 @pytest.mark.parametrize(
@@ -232,7 +215,8 @@ def test_two_ingresses_share_a_path_by_entry_point(bench):
     entry = f"{TRAEFIK}router.entrypoints"
     bench.apply(annotated("site", {entry: "websecure"}, ROOT))
     bench.advance(5)
-    assert [r.ports for r in routes(bench.snapshot).routes] == [(80, 443)]
+    alone = {r.ports: r.filters for r in routes(bench.snapshot).routes}
+    assert alone == {(443,): (), (80,): (ONLY_HTTPS,)}
     bench.apply(middleware("https", redirectScheme=HTTPS))
     bench.apply(annotated("plain", {entry: "web", **using("default-https")}, ROOT))
     assert verdict(bench).state == verdict(bench, "plain").state == "Settled"
@@ -251,7 +235,8 @@ def test_two_ingresses_share_a_path_by_entry_point(bench):
 def test_only_entry_points_with_public_names_are_served(bench, names, ports):
     bench.apply(middleware("lan", ipAllowList=LAN))
     bench.apply(annotated("site", {ENTRY_POINTS: names, **using("default-lan")}, ROOT))
-    served = [r.ports for r in routes(bench.snapshot).routes if CLOSED not in r.filters]
+    found = routes(bench.snapshot).routes
+    served = [r.ports for r in found if r.filters[0] not in (CLOSED, ONLY_HTTPS)]
     assert served == ([ports] if ports else [])
     assert verdict(bench).state == ("Settled" if ports else "Unsettled")
     assert ports or re.search("allow-list.*then name websecure", verdict(bench).remedy)
