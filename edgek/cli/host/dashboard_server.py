@@ -1,7 +1,8 @@
 """Serves the live page on loopback, and passes its requests to the agent as the command's user.
 
 The sessions are kept here, so they outlast a restart of the agent. Each connection carries one
-request, so none passes unchecked. Without a session, a client gets only the page's files.
+request, so none passes unchecked, and is closed when its session ends. Without a session, a client
+gets only the page's files.
 """
 
 from __future__ import annotations
@@ -98,6 +99,7 @@ class Gateway:
     def __init__(self, client: Client) -> None:
         self._client = client
         self.sessions = Sessions(time.time, math.inf)
+        self._open: dict[trio.CancelScope, Principal] = {}  # the connections of sessions
 
     async def attend(self, browser: trio.SocketStream) -> None:
         gone = (trio.BrokenResourceError, trio.TooSlowError, h11.RemoteProtocolError, OSError)
@@ -122,22 +124,40 @@ class Gateway:
         if not _LOCAL.fullmatch(host) or headers.get("origin") not in (None, f"http://{host}"):
             raise Forbidden("serve request: requests from other sites are not allowed")
         if (method, target) == ("POST", LOGIN_PATH):
-            await _reply(browser, 200, self.sessions.login(await _small_body(http, browser)))
+            login = self.sessions.login(await _small_body(http, browser))
+            self._close_ended()  # The oldest session may have made room.
+            await _reply(browser, 200, login)
             return
         if (method, target) == ("DELETE", LOGIN_PATH):
             self.sessions.end(token_of(headers))
+            self._close_ended()
             await _reply(browser, 200, {})
             return
         is_file = method in ("GET", "HEAD") and bool(_FILE.fullmatch(target))
-        if not is_file:
-            self.sessions.user_of(token_of(headers))
         head = self._head(f"{method} {target}", headers, is_file)
+        if is_file:
+            await self._relay(browser, head, is_two_way=False)
+            return
+        with trio.CancelScope() as connection:
+            self._open[connection] = self.sessions.user_of(token_of(headers))
+            try:
+                await self._relay(browser, head + http.trailing_data[0], is_two_way=True)
+            finally:
+                del self._open[connection]
+
+    async def _relay(self, browser: trio.SocketStream, start: bytes, *, is_two_way: bool) -> None:
         async with await self._connect() as agent:
-            await agent.send_all(head if is_file else head + http.trailing_data[0])
+            await agent.send_all(start)
             async with trio.open_nursery() as nursery:
-                if not is_file:
+                if is_two_way:
                     nursery.start_soon(_copy, browser, agent, nursery.cancel_scope)
                 await _copy(agent, browser, nursery.cancel_scope)
+
+    def _close_ended(self) -> None:
+        """A session here has no expiry, so only a login or a logout ends one."""
+        for connection, user in self._open.items():
+            if not user.valid():
+                connection.cancel()
 
     def _head(self, line: str, headers: dict[str, str], is_file: bool) -> bytes:
         """The request for the agent, with the command's credential in place of the session's."""

@@ -33,12 +33,11 @@ const loggedIn = logIn();
 // A link that is pasted into an open tab changes only the fragment.
 addEventListener("hashchange", () => location.hash.startsWith(LINK) && location.reload());
 
-/** Drops a token that no longer works, but not a newer one from another tab. */
-export function forgetToken() {
-  for (const storage of [sessionStorage, localStorage]) {
-    if (storage.getItem(KEY) === token) storage.removeItem(KEY);
-  }
-  token = null;
+/** Only this tab keeps a token that has ended, so that no stored login or certificate takes its place. */
+export function retireToken() {
+  if (!token) return;
+  sessionStorage.setItem(KEY, token);
+  if (localStorage.getItem(KEY) === token) localStorage.removeItem(KEY);
 }
 
 /** Whether the page has a login to end. A client certificate is none. */
@@ -51,7 +50,7 @@ export async function logOut() {
   } catch (error) {
     if (error.status !== 401) return alert(`You are still logged in. ${error.message}`);
   }
-  forgetToken();
+  retireToken();
   location.reload();
 }
 

@@ -1,7 +1,7 @@
 // Keeps the one WebSocket that carries all watches, and the objects that it has delivered.
 // The messages are described in edgek/server/dashboard/watches.py.
 
-import { forgetToken, loginProblem, response, socket } from "./session.js";
+import { loginProblem, response, retireToken, socket } from "./session.js";
 
 const SILENCE_MS = 4000; // The node sends something every second.
 const RETRY_MS = 1000;
@@ -116,7 +116,7 @@ async function connect() {
     if (error.status !== 401 && error.status !== 403) return retry("The node does not answer.");
     report("unauthorized", { message: loginProblem || error.message });
     for (const each of byId.values()) each.receive({ error: { message: error.message, code: 403 } });
-    forgetToken(); // After a reload, a client certificate can take its place.
+    retireToken();
     return;
   }
   const opened = socket("/apis/edgek.dev/v1/dashboard/watch", ["watch.edgek.dev"]);

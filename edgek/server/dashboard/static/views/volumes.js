@@ -1,7 +1,6 @@
 // Volumes: use against request, node, replicas and moves. #/volumes/NAMESPACE/CLAIM browses the files.
 import { useList, useLive, useMay } from "../api.js";
 import { Badge, Empty, ErrorNote, Loading, Meter, ObjectLink, age, bytes, html, quantity, useEffect, useState } from "../lib.js";
-import { sizesOfMove } from "../released-texts.js";
 import { NamespacePicker, collection, useNamespace } from "../namespaces.js";
 import { Verdict } from "../verdicts.js";
 import { Files, filesHref } from "./volume-files.js";
@@ -18,7 +17,7 @@ function TickingAge({ time }) {
   return html`<time datetime=${time} title=${time}>${age(time)}</time>`;
 }
 
-/** A move that is under way. `progress` is null if the volume's node is older and gives only a message. */
+/** A move that is under way. */
 function Move({ volume, progress }) {
   const annotations = volume?.metadata.annotations ?? {};
   if (annotations["edgek.dev/from-copy"]) return html`<p class="notice warn">Its new host is putting the data in place.</p>`;
@@ -26,11 +25,10 @@ function Move({ volume, progress }) {
   if (!target) return null;
   const { reason, message } = volume.status ?? {};
   const text = reason === "Moving" || reason === "MoveStalled" ? message : "starting";
-  const [done, total] = reason === "Moving" && progress === null
-    ? sizesOfMove(text).map((size) => quantity(size)) : [progress?.doneBytes, progress?.totalBytes];
+  const { doneBytes, totalBytes } = progress ?? {};
   return html`<div class="notice move ${reason === "MoveStalled" ? "bad" : "warn"}">
     Moving to ${target}: ${text}
-    ${total > 0 && html`<progress value=${done} max=${total} aria-label="Progress of the move" />`}
+    ${totalBytes > 0 && html`<progress value=${doneBytes} max=${totalBytes} aria-label="Progress of the move" />`}
   </div>`;
 }
 
