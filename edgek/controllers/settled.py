@@ -112,6 +112,8 @@ class Cause:
     successor: ObjectKey | None = None  # as in Caution
     steps: Steps = field(default=(), kw_only=True, converter=steps_of)
     told: Told | None = field(default=None, kw_only=True)
+    quotes_pods: bool = field(default=False, kw_only=True)  # Its reason passes on a pod's.
+    is_rolled_back: bool = field(default=False, kw_only=True)  # as in Settled
     # What a notification says in place of the reason, if it is about a Compose project.
     message: Message | None = field(default=None, kw_only=True, eq=False)
 

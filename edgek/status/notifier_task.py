@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 
 import trio
-from attrs import define, evolve, field
+from attrs import define, field
 
 from edgek.api.core import Secret
 from edgek.api.kinds.notifier import Notifier, NotifierSpec
@@ -130,7 +130,7 @@ class Sender:
             entry = self._entries.setdefault(uid, _Entry(Decider(self._node, uid, self._started)))
             self._keep_beating(notifier, entry, nursery)
         rest_s = REST_FACTOR * (now - began)
-        causes = [*map(self._with_message, summary.causes), *self._news()]
+        causes = [*map(self._for_sending, summary.causes), *self._news()]
         wake_at = min(
             self._attend(notifier, self._entries[uid], causes, nursery)
             for uid, notifier in notifiers.items()
@@ -143,13 +143,12 @@ class Sender:
             return min(wake_at, now + SPREAD_S)
         return wake_at
 
-    def _with_message(self, cause: Cause) -> Cause:
-        if cause.state == SETTLING:
+    def _for_sending(self, cause: Cause) -> Cause:
+        if cause.state == SETTLING:  # It is never sent.
             return cause
-        from edgek.status.words import translate  # Other agents do not need its memory.
+        from edgek.status.notifications import outgoing  # Other agents do not need its memory.
 
-        message = translate.message_of(cause, self._cache.snapshot, self._clock())
-        return evolve(cause, message=message)
+        return outgoing.for_sending(cause, self._cache.snapshot, self._clock())
 
     def _news(self) -> Iterable[Cause]:
         if not any(each.follows_tags() for each in self._cache.snapshot.list(WorkloadPolicy)):

@@ -185,7 +185,9 @@ def complete_backups(site):
 def wrong_image_name(owner, site):
     owner.edit("feeds", "/miniflux:", "/minifux:")
     said = owner.run(UP, "feeds", code=1)
-    assert re.search(r"^feeds +Running ", owner.look_into("feeds", "minifux"), re.MULTILINE)
+    status = owner.look_into("feeds", "could not be pulled")
+    assert "minifux" in status
+    assert re.search(r"^feeds +Running ", status, re.MULTILINE)
     owner.edit("feeds", "/minifux:", "/miniflux:")
     owner.follow(said, "correct the image", "feeds")
 

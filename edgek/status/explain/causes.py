@@ -213,6 +213,8 @@ class _Graph:
             topic,
             steps=steps,
             told=verdict.told,
+            quotes_pods=any(quoted.kind == Pod.KIND for quoted in verdict.quotes),
+            is_rolled_back=verdict.is_rolled_back,
         )
 
     def warnings(self) -> Sliced[list[Cause]]:

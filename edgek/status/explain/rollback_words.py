@@ -71,14 +71,18 @@ def of_held_back(workload: Workload, snapshot: Snapshot) -> tuple[Told, Steps]:
     return Told(happened, now, service=service), (_retry(workload),)
 
 
-def failure(workload: Workload, fault: str, snapshot: Snapshot) -> Told:
-    """Say why an update is rolled back, with the end of the log. `fault` is as in its record."""
+def failure(workload: Workload, fault: str, snapshot: Snapshot, *, quotes: bool = True) -> Told:
+    """Say why an update is rolled back, with the end of the log. `fault` is as in its record.
+
+    Without `quotes`, the sentence has only its names and numbers, and none of its text."""
     project = workload.key.namespace
     facts, log = released_texts.facts_of_fault(fault)
     service = facts.get("service") or wording.service_of(workload, snapshot)
     cause = facts["cause"]
     if cause == "Undone":
         return Told(f"The upgrade of {project} was undone.", service=service)
+    if "text" in facts and not quotes:
+        return Told(f"The upgrade of {project} failed at service {service}.", service=service)
     if facts.get("reason") == "OOMKilled":
         why = f"service {service} ran out of memory"
     elif cause in _EXITS:

@@ -1,7 +1,7 @@
 """The text of a message, and the request that each type of receiver expects.
 
-Reasons contain text that users and containers wrote. It never reaches a header, and no receiver is
-asked to interpret it as markup.
+The causes come from `outgoing`. They contain text that users wrote, which never reaches a header,
+and which no receiver is asked to interpret as markup.
 """
 
 from __future__ import annotations

@@ -25,6 +25,8 @@ from edgek.util.classes import asdict, evolve, field, fields_dict, frozen
 UNSETTLED, WARNING, RESOLVED, TEST = "Unsettled", "Warning", "Resolved", "Test"
 UPDATED = "Updated"  # the state of news that is told once, and has no end
 UNNAMED = "-"  # the id of whatever a message of 2026.12.1 was about
+# The mark of a record whose texts hold no output of a container. An earlier release leaves it out.
+_UNQUOTED = "unquoted"
 
 
 @frozen(kw_only=True)
@@ -100,7 +102,7 @@ def encode(record: Record) -> str:
         "recurring": any(told.recurring for told in faults),
         "relapses": max((told.relapses for told in faults), default=0),
     }
-    return orjson.dumps(doc | for_older).decode()
+    return orjson.dumps(doc | for_older | {_UNQUOTED: True}).decode()
 
 
 def decode(text: str) -> Record:
@@ -118,7 +120,15 @@ def decode(text: str) -> Record:
         id_: Told(**_known(Told, told | {"key": tuple(told.get("key", ()))}))
         for id_, told in doc["causes"].items()
     }
+    if not doc.get(_UNQUOTED):
+        doc["causes"] = {id_: _without_text(told) for id_, told in doc["causes"].items()}
     return Record(**_known(Record, doc))
+
+
+def _without_text(told: Told) -> Told:
+    if told.update or not told.reason:
+        return told
+    return evolve(told, reason="the problem that was reported earlier", happened="")
 
 
 def _known(cls: type[Told | Record], doc: dict[str, Any]) -> dict[str, Any]:

@@ -18,9 +18,16 @@ from edgek.util.classes import evolve
 
 
 def message_of(
-    cause: Cause, snapshot: Snapshot, now: float, may: May = lambda _verb, _key: True
+    cause: Cause,
+    snapshot: Snapshot,
+    now: float,
+    may: May = lambda _verb, _key: True,
+    *,
+    quotes_faults: bool = True,
 ) -> Message | None:
-    """Return None if the reader may not see enough. A message for manifests has no projects."""
+    """Return None if the reader may not see enough. A message for manifests has no projects.
+
+    With `quotes_faults`, it can have the fault of a rollback that is under way."""
     if cause.source.kind and not may("get", cause.source):
         return None
     concerned = concerns.projects_of(cause, snapshot, may)
@@ -32,7 +39,7 @@ def message_of(
         cause = evolve(cause, told=None)  # It may name that project's services and folders.
     if cause.source.namespace and not cause.key.namespace:
         cause = evolve(cause, key=cause.source)
-    cause = upgrades.retold(cause, snapshot)
+    cause = upgrades.retold(cause, snapshot, quotes_faults=quotes_faults)
     cause = owners.completed(cause, snapshot, now)
     told = cause.told or defaults.for_project(cause, snapshot)
     if not cause.source.namespace:

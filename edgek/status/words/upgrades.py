@@ -18,7 +18,7 @@ from edgek.status.words import defaults
 from edgek.util.classes import evolve
 
 
-def retold(cause: Cause, snapshot: Snapshot) -> Cause:
+def retold(cause: Cause, snapshot: Snapshot, *, quotes_faults: bool = True) -> Cause:
     """Return the cause as it is, unless it is part of a service's open update."""
     obj = snapshot.find(cause.key)
     if not (isinstance(obj, Workload) and wording.service_of(obj, snapshot)):
@@ -35,7 +35,8 @@ def retold(cause: Cause, snapshot: Snapshot) -> Cause:
     if state is None or state.is_over:
         return cause
     if cause.state == SETTLING or (state.phase == REVERTING and cause.source.kind == Pod.KIND):
-        return evolve(cause, steps=(), told=_under_way(obj, update, state, snapshot))
+        told = _under_way(obj, update, state, snapshot, quotes_faults=quotes_faults)
+        return evolve(cause, steps=(), told=told)
     return cause
 
 
@@ -47,14 +48,21 @@ def _is_silent_port(cause: Cause, workload: Workload, snapshot: Snapshot) -> boo
     return bool(port_check.fault(workload, pod, snapshot))
 
 
-def _under_way(workload: Workload, update: Update, state: GroupState, snapshot: Snapshot) -> Told:
+def _under_way(
+    workload: Workload,
+    update: Update,
+    state: GroupState,
+    snapshot: Snapshot,
+    *,
+    quotes_faults: bool,
+) -> Told:
     project = workload.key.namespace
     service = wording.service_of(workload, snapshot)
     doing = state.wait.awaited and f"At the moment, {state.wait.awaited}."
     if update.group and update.group.purpose == RESTORE:
         return Told(f"Service {service} of {project} is being restored.", doing, service=service)
     if state.phase == REVERTING and state.cause == workload.key:
-        told = rollback_words.failure(workload, state.fault, snapshot)
+        told = rollback_words.failure(workload, state.fault, snapshot, quotes=quotes_faults)
         return evolve(told, now="The earlier version is being brought back.")
     if state.phase == REVERTING:
         happened = f"Service {service} waits until the upgrade of {project} is undone."

@@ -465,7 +465,7 @@ def test_an_upgraded_owner_goes_on_from_what_the_release_said(causes, said):
     assert (world.said, world.writes) == (said, 4)
     assert world.believed == {c.id for c in causes}
     ended = [str(told) for told in world.messages[0].resolved.values()]
-    assert ended == ([] if causes else ["Deployment default/web: it cannot be scheduled"])
+    assert ended == ([] if causes else ["the problem that was reported earlier"])
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,7 @@ from edgek.status.behaviours.registry import summary
 from edgek.status.notifications import record
 from edgek.status.notifications.decision import Decider, Moment
 from edgek.status.notifications.messages import render, text_of
+from edgek.status.notifications.outgoing import for_sending
 from edgek.status.words.translate import message_of
 from tests.support import command_lines, rewording
 from tests.support.benches.controllerkit import deployment_yaml
@@ -315,12 +316,12 @@ def test_a_role_learns_nothing_of_another_projects_folder():
 def test_a_notification_has_the_message_and_so_has_its_end():
     cluster = site()
     crash(cluster, "FATAL")
-    message = told(cluster)
-    cause = evolve(*causes(cluster), message=message)
+    message = told(cluster) | {"log": []}
+    cause = for_sending(*causes(cluster), cluster.snapshot, cluster.now)
     spec, decider = structure_lenient(notifier()).spec, Decider("n1", "uid", 0.0)
     decider.see(spec, record.Record(), [cause], Moment(0, 0), True)
     sent = json.loads(render(spec, decider.begin()).body)
-    assert sent["text"].startswith(f"New:\n- {message['happened']}\n    | FATAL\n")
+    assert sent["text"].startswith(f"New:\n- {message['happened']}\n  {message['now']}\n")
     del message["steps"]
     assert (sent["reasons"][0]["reason"], sent["reasons"][0]["message"]) == (cause.reason, message)
     decider.delivered(0)
