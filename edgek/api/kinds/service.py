@@ -237,7 +237,7 @@ def source_ranges_problem(ranges: tuple[str, ...]) -> str:
     if (bad := next((block for block in ranges if not _is_block(block)), None)) is None:
         return ""
     text = f"annotation {SOURCE_RANGES} has {bad[:64]!a}, which is not an address block"
-    return f"it refuses every client from outside: {text}"
+    return f"its external address refuses every client: {text}"
 
 
 def _annotated(annotations: StrMap) -> tuple[str, ...]:

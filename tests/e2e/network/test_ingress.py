@@ -37,8 +37,9 @@ def shop(node: Node):
     node.edgek("apply", "-f", str(SHOP))
     node.apply(ingress_yaml("any-host", "/ Prefix shop-front:80"))
     node.settled()
-    for host in (HOST, node.address):  # The proxy may get the two Ingresses in two reloads.
-        until(lambda host=host: get(node, "/", "http", host)[1] == "200", timeout_s=30)
+    # The proxy may get the two Ingresses in two reloads.
+    until(lambda: get(node, "/api/")[0] == '["apples", "pears"]', timeout_s=30)
+    until(lambda: get(node, "/", "http", node.address)[1] == "200", timeout_s=30)
     yield node
     node.edgek("delete", "-f", str(SHOP))
     node.edgek("delete", "ingress/any-host", "secret/shop-tls")
@@ -63,10 +64,10 @@ def test_requests_go_by_host_and_path(shop: Node) -> None:
     fronts = {
         p["metadata"]["name"] for p in shop.json("get", "pods", "-l", "app=shop-front")["items"]
     }
-    for scheme in ("http", "https"):
-        seen = {get(shop, "/", scheme)[0].split()[0] for _ in range(20)}
-        assert seen == fronts, "each replica answers"
-        assert get(shop, "/api/", scheme) == ('["apples", "pears"]', "200")
+    seen = {get(shop, "/")[0].split()[0] for _ in range(20)}
+    assert seen == fronts, "each replica answers"
+    assert get(shop, "/api/") == ('["apples", "pears"]', "200")
+    assert get(shop, "/api/", "http")[1] == "308"
     pod = next(iter(fronts))  # by the way that a stranger's packets take
     said = shop.edgek("exec", pod, "--", "wget", "-qO-", f"http://{shop.address}/")
     assert said.split()[0] in fronts

@@ -8,6 +8,7 @@ import pytest
 from tests.e2e.conftest import hosts
 from tests.e2e.harness.three_hosts import HELLO
 from tests.e2e.harness.waiting import report
+from tests.support.objects.annotations import nginx, with_annotations
 from tests.support.objects.ingresses import ingress_yaml, key_pair, secret_yaml
 from tests.support.polling import until
 from tests.unit.status.behaviours.delivered.cases_routes import CHART, policy
@@ -80,7 +81,8 @@ def test_a_policy_that_keeps_the_proxy_out(two, rules):
 
 def test_an_expired_certificate(two):
     two[0].apply(secret_yaml("site", key_pair(valid=(1.6e9, time.time() - 60))))
-    two[0].apply(ingress_yaml("site", "/ Prefix hello:80", more="tls: [{secretName: site}]"))
+    site = ingress_yaml("site", "/ Prefix hello:80", more="tls: [{secretName: site}]")
+    two[0].apply(with_annotations(site, nginx({"ssl-redirect": "false"})))
     command = remedy(two[0], "Secret", "expired")
     pem = "".join(f"echo {part} | base64 -d;" for part in key_pair().values())
     two[0].run("sh", "-c", f"f=$(mktemp); ({pem}) >$f; {command.replace('FILE', '$f')} && rm $f")

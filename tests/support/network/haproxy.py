@@ -116,7 +116,9 @@ def ingress(**paths: str) -> Ingress:
     )
     rule = IngressRule(host="web.test", http=HTTPIngressRuleValue(paths=made))
     tls = IngressTLS(hosts=("web.test",), secret_name="cert")
-    return Ingress(metadata=meta("site"), spec=IngressSpec(rules=(rule,), tls=(tls,)))
+    on_both_ports = {"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
+    metadata = attrs.evolve(meta("site"), annotations=on_both_ports)
+    return Ingress(metadata=metadata, spec=IngressSpec(rules=(rule,), tls=(tls,)))
 
 
 def secret(data: dict[str, str]) -> Secret:

@@ -4,6 +4,8 @@ import json
 
 from attrs import evolve
 
+from edgek.api import levels
+from edgek.api.cluster import Member
 from edgek.api.core import Service
 from edgek.api.ingress import Ingress
 from edgek.api.kinds.node import BACKENDS_REACHED, ROUTES_SERVED
@@ -17,7 +19,7 @@ from edgek.network.backends import Sockets
 from edgek.status.behaviours.registry import settled
 from tests.support.benches.controllerkit import START, deployment_yaml, service_yaml
 from tests.support.objects.ingresses import CLASS, ingress_yaml, key_pair, secret_yaml
-from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
+from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, steps
 from tests.unit.status.behaviours.delivered.cases_autoscalers import downgrades
 
 DAY = 86_400
@@ -33,6 +35,17 @@ FCGI = HTTPS.replace("HTTPS", "FCGI")
 LOGIN = service_yaml().replace("name: web", "name: login")
 ASKS_LOGIN = "annotations: {nginx.ingress.kubernetes.io/auth-url: 'http://login/verify'}"
 CHART = "[{from: [{podSelector: {}}, {namespaceSelector: {matchLabels: {team: ingress}}}]}]"
+
+
+def limits_clients(cluster):
+    ranges = {"loadBalancerSourceRanges": ["10.0.0.0/8"]}
+    cluster.edit(Service, "web", lambda doc: doc["spec"].update(ranges))
+    cluster.settle()
+
+
+def upgrades(cluster):
+    newest = {levels.ANNOTATION: str(levels.LEVEL)}
+    cluster.edit(Member, "n2", lambda doc: doc["metadata"].update(annotations=newest), "")
 
 
 def to_port(number):
@@ -362,7 +375,13 @@ CASES = (
         kind="Service", field="annotations",
         when="A host has an older edgek, which ignores the annotation with its source ranges.",
         healthy=balancer(annotations=RANGES), broken=downgrades, words="serves every client",
-        mended=patched(Service),
+        mended=upgrades,
+    ),
+    Case(
+        kind="Service", field="`loadBalancerSourceRanges`", state=WARNING,
+        when="A host has an older edgek, which does not apply them to node ports.",
+        healthy=steps(balancer(), limits_clients), broken=downgrades, words="at its node ports",
+        remedy="upgrade edgek", mended=upgrades,
     ),
     Case(
         kind="Service", field="`ports`", when="The endpoints that you listed lack the port.",
