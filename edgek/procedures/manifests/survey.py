@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 from attrs import evolve
 
+from edgek.api import pruning
 from edgek.api.document import Doc
 from edgek.client import kinds
 from edgek.client.console import Console
@@ -52,9 +53,11 @@ def host(
         return []
 
     status = client.get("/apis/edgek.dev/v1/status?limits=true")
+    # An editor may be unable to list the claims of other projects.
+    claims = readable_docs(pruning.CLAIM, "") or readable_docs(pruning.CLAIM, project)
     return evolve(
         survey.host(readable_docs, project, node),
-        volume_names=volume_names.of(readable_docs("PersistentVolumeClaim", "")),
+        volume_names=volume_names.of(claims),
         gives_grants=bool(node) and _gives_grants(),
         volumes_of=volumes_of,
         ports_of=cache(ports_of),

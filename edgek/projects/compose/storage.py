@@ -368,6 +368,8 @@ def _content(draft: Draft, unit: Unit, at: Node, section: str) -> None:
     elif entry["executable"]:
         item["mode"] = 0o755
     data = {} if entry["external"] else {item["key"]: entry["data"].value}
+    if section == "configs" and kind == "Secret":  # A secret may have the same name.
+        name = f"config/{name}"
     name, source = _holder(draft, unit, entry, kind, name, data, [item])
     add_mount(draft, unit, at, name, source, at["target"].value, item["path"])
 

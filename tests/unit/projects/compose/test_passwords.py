@@ -61,6 +61,14 @@ def test_a_copy_of_an_env_file_or_a_secret_is_a_secret(keys, rest):
     assert WORD not in readable(web(keys, rest, files=FILES, host_dir=None).docs.values())
 
 
+def test_a_config_with_a_password_does_not_get_the_secret_of_its_name():
+    rest = "configs: {c: {content: 'is $DB_PASSWORD'}}\nsecrets: {c: {file: vars}}"
+    result = web("configs: [c], secrets: [c]", rest, files=FILES)
+    source, key = result.mounts()["/c"]
+    secret = result.docs[f"Secret/{source['secret']['secretName']}"]
+    assert secret["stringData"][key] == f"is {WORD}"
+
+
 def test_a_check_without_a_shell_gets_its_words_from_the_secret():
     result = web("healthcheck: {test: [CMD, ping, '$$(A)', '$DB_PASSWORD']}", files=FILES)
     variables = result.docs["Secret/web-env"]["stringData"]
