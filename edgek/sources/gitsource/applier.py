@@ -47,7 +47,6 @@ from edgek.util.classes import evolve, field, frozen
 from edgek.util.timeslice import TimeSlice
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
-DELETED = "was deleted"
 _FIXED = "differs in a field that cannot be changed"
 Changes = dict[str, list[str]]  # a phrase for each object, by the reason of their Event
 
@@ -250,7 +249,7 @@ class Applier:
             return ""
         old = self._store.get(manifest.key)
         if old is None or old["metadata"].get("deletionTimestamp"):
-            return "" if _expires(manifest) else DELETED
+            return "" if _expires(manifest) else "was deleted"
         try:
             batch = Batch(self._store, self._config, self._cache, from_file=True)
             doc = await batch.admit(manifest.doc, old, apply=True, validated=manifest.obj)

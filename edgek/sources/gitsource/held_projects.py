@@ -11,7 +11,7 @@ import hashlib
 from edgek.api.kinds.gitsource import SYNC, GitSource
 from edgek.cluster.store.api import Store
 from edgek.sources import upgrade_hold
-from edgek.sources.gitsource.applier import DELETED, Applier, Commit, project_of
+from edgek.sources.gitsource.applier import Applier, Commit, project_of
 from edgek.util.timeslice import TimeSlice
 
 
@@ -51,8 +51,11 @@ async def _comes_out_differently(
         return True
     turn = TimeSlice()
     for key, manifest in wanted.items():
+        stored = store.get(key)
+        if stored is None or stored["metadata"].get("deletionTimestamp"):
+            continue
         how = await applier.drift(manifest)
-        if how not in ("", DELETED) and f"{key} {how}" not in source.status.drift:
+        if how and f"{key} {how}" not in source.status.drift:
             return True
         await turn.rest()
     return False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any, NoReturn
 
 from attrs import Factory, define
@@ -15,6 +16,7 @@ from edgek.projects.compose.reading.keys import Unused
 # Variables, port ranges and env files can each multiply a small file, so a project has one budget.
 BYTES_MAX = 16 << 20
 VALUE_BYTES = 100  # what a value counts, beside its text
+_QUOTED = re.compile(r"""(?<!\w)(['"]).*\1""")
 
 
 @define
@@ -98,9 +100,7 @@ def merge(into: dict[str, Value], key: str, later: Value) -> None:
 def _without(password: Password, message: str) -> str:
     """Name a password's variable in a message that quotes its value, or a part of that."""
     variable = f"${{{password.variable}}}"
-    expected, got, _ = message.partition(", got ")
-    if got:
-        return f"{expected}, got a value with {variable}"
+    message = _QUOTED.sub(lambda _: f"<a value with {variable}>", message)
     return message.replace(password.value, variable)
 
 
