@@ -12,7 +12,7 @@ from edgek.api.kinds.gitsource import READY, SYNC
 from edgek.api.kinds.node import MANIFEST_HELD
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.cluster.cache.cache import Cache
-from edgek.cluster.store.api import Delete, Replace
+from edgek.cluster.store.api import Delete, PutStatus, Replace
 from edgek.config import Config
 from edgek.host.facts.health import HealthRegistry
 from edgek.sources.cluster import Cluster
@@ -293,3 +293,16 @@ async def test_an_unchanged_project_in_git_is_not_held(tmp_path, trees):
     revision = host.store.revision()
     async with host.agent():
         assert host.store.revision() == revision
+
+
+async def test_changes_by_hand_from_before_the_upgrade_hold_nothing(tmp_path, trees):
+    host = Upgraded(tmp_path, trees, release.LAST, "git", blog=SAME)
+    web, service = (ObjectKey(kind, "blog", "web") for kind in ("Deployment", "Service"))
+    doc = host.store.get(web)
+    edited = {**doc, "spec": {**doc["spec"], "strategy": {"type": "RollingUpdate"}}}
+    reported = {**host.store.get(SITE)["status"], "drift": [f"{web} differs in spec.strategy.type"]}
+    await host.store.commit([Replace(web, edited), Delete(service), PutStatus(SITE, reported)])
+    async with host.agent():
+        assert host.ready().reason == "Applied"
+        assert host.store.get(service)
+        assert host.store.get(web)["spec"] == doc["spec"]
