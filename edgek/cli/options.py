@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
 import click
@@ -180,3 +180,33 @@ def _choose_destination(ctx: click.Context, param: click.Parameter, value: str |
         raise click.UsageError(f"--socket and {min(others)} cannot be used together")
     os.environ.pop(destination.SOCKET, None)
     os.environ[destination.FLAGS[flag]] = value
+
+
+ACCEPTED_DAMAGE = "edgek.accepted-damage"  # the key of that option's values in click's `meta`
+
+
+def _note_damage(context: click.Context, _option: click.Parameter, names: tuple[str, ...]) -> None:
+    context.meta[ACCEPTED_DAMAGE] = names
+
+
+accept_damage_option = click.option(
+    "--accept-damage",
+    metavar="ID",
+    multiple=True,
+    expose_value=False,
+    callback=_note_damage,
+    help="Go on with the damaged copy for which a refusal has printed this.",
+)
+
+
+def points_by_project(
+    _context: click.Context, _option: click.Parameter, words: Iterable[str]
+) -> dict[str, str]:
+    """Parse the values of an option that is repeated as PROJECT=POINT."""
+    points = dict[str, str]()
+    for word in words:
+        project, _, point = word.partition("=")
+        if not (project and point) or project in points:
+            raise click.BadParameter(f"expected PROJECT=POINT, once for each project, got {word!r}")
+        points[project] = point
+    return points

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Sequence
 import click
 
 from edgek.client import destination
+from edgek.client.caller import ARGUMENTS
 
 # The values of these are NAME=VALUE, and may be passwords. What is printed may reach a log.
 _HIDDEN = frozenset({"--env", "--set", "--build-arg"})
@@ -69,7 +70,8 @@ def _arguments(command: click.Command, rest: list[str], without: Collection[str]
         name = word.partition("=")[0] if word.startswith("--") else word[:2]
         option = options.get(name)
         if option is None:
-            yield word
+            if ARGUMENTS not in without or (word.startswith("-") and word != "-"):
+                yield word
             if not command.allow_interspersed_args:
                 break  # The rest belongs to the program that the verb runs.
             continue
@@ -82,4 +84,5 @@ def _arguments(command: click.Command, rest: list[str], without: Collection[str]
             words = [name, f"{key}=VALUE" if equals else key]
         if set(without).isdisjoint(option.opts):
             yield from words
-    yield from rest
+    if ARGUMENTS not in without:
+        yield from rest

@@ -161,13 +161,21 @@ class _CommandLine(caller.Caller):
     def again(self, *added: str, without: Collection[str] = ()) -> str:
         from edgek.cli import retyping
 
-        context = click.get_current_context()
+        context = click.get_current_context(silent=True)
+        if context is None:
+            return super().again(*added)
         return retyping.line(context, context.meta[_TYPED], added, without)
 
     def other(self, *words: str) -> str:
         from edgek.cli import retyping
 
         return retyping.other(click.get_current_context(), words)
+
+    def has_yes(self) -> bool:
+        return bool(click.get_current_context().params.get("yes"))
+
+    def accepted_damage(self) -> Collection[str]:
+        return tuple(click.get_current_context().meta.get(options.ACCEPTED_DAMAGE, ()))
 
     def warn(self, text: str) -> None:
         from edgek.cli.output import formats

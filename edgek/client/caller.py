@@ -5,6 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Collection
 
+ARGUMENTS = "ARGUMENTS"  # Among the options to leave out, it means all words that are no option.
+
 
 class Caller:
     def name(self) -> str:
@@ -18,6 +20,14 @@ class Caller:
     def other(self, *words: str) -> str:
         """Return the line of another edgek command, for the same user and the same cluster."""
         return shlex.join(["edgek", *words])
+
+    def has_yes(self) -> bool:
+        """Return whether the running command has --yes."""
+        return False
+
+    def accepted_damage(self) -> Collection[str]:
+        """Return the values of the running command's --accept-damage."""
+        return ()
 
     def warn(self, text: str) -> None:
         """Pass on a warning that came with an answer."""

@@ -15,6 +15,12 @@ from edgek.client import caller
         ("project restore shop --yes", [], "project restore --x 'a b' shop --yes"),
         ("project restore shop --at now -y", ["--at"], "project restore --x 'a b' shop -y"),
         ("project restore --at=now shop -y", ["--at", "--yes"], "project restore --x 'a b' shop"),
+        (
+            "project restore shop -y --at now",
+            [caller.ARGUMENTS],
+            "project restore --x 'a b' -y --at now",
+        ),
+        ("join --import -- secret", [caller.ARGUMENTS], "join --x 'a b' --import"),
         ("-n lab volume recover db", [], "-n lab volume recover --x 'a b' db"),
         ("compose -p up up -d", [], "compose -p up up --x 'a b' -d"),
         (
