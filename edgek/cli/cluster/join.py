@@ -7,6 +7,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from typing import Any
 
 import click
@@ -16,11 +17,12 @@ from edgek.cli.cluster import stranded
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
-from edgek.client import cluster
+from edgek.client import caller, cluster
 from edgek.client.console import say_lines
 from edgek.client.failure import UNREACHABLE, Failure, tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures.hosts import lost_points
 from edgek.util.humanize import counted
 from edgek.util.inotify import IN_CREATE, IN_MOVED_TO, BlockingInotify
 
@@ -28,6 +30,14 @@ TOKEN_CHARS_MAX = 4096  # of standard input; a token has a few hundred
 ASK_S_MAX = 20.0  # The longest wait for one response before the progress line is updated.
 RETRY_S = 5.0  # inotify misses a socket whose folder was created again.
 STARTS = "the agent is restarting"
+
+discard_points_option = click.option(
+    lost_points.FLAG,
+    "without_points",
+    metavar="PROJECT",
+    multiple=True,
+    help="With --import: join although this project loses its restore points.",
+)
 
 
 @click.command(
@@ -43,8 +53,16 @@ edgek join - --name attic        join under another name
 @click.option("--import", "take", is_flag=True, help="Copy this host's objects into the cluster.")
 @click.option("--discard", is_flag=True, help="Discard this host's objects.")
 @click.option("--name", default="", help="The node name to use, if this host's name is taken.")
+@discard_points_option
 @options.timeout_option("2m")
-def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> None:
+def join(
+    token: str,
+    take: bool,
+    discard: bool,
+    name: str,
+    without_points: tuple[str, ...],
+    timeout_s: float,
+) -> None:
     """Add this host to the cluster that created the token.
 
     The agent restarts as a member of that cluster, and keeps its old store as store.before-join. If
@@ -54,6 +72,7 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
 
     if take and discard:
         raise click.UsageError("--import and --discard cannot be used together")
+    again = partial(_again, token=token)
     if token == "-":
         token = sys.stdin.read(TOKEN_CHARS_MAX).strip()
     mode = "import" if take else "discard" if discard else ""
@@ -61,7 +80,8 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
     client.require_socket("join", "run it on the host that joins")
     dropped = stranded.of_this_host() if discard else []
     if take:
-        _warn_of_restore_points(client)
+        points = cluster.get(client, "restorepoints")["items"]
+        lost_points.require_accepted(points, without_points, again, Terminal())
     live = Live()
     live.show(["contacting the host that created the token"])
     try:
@@ -88,19 +108,10 @@ def join(token: str, take: bool, discard: bool, name: str, timeout_s: float) -> 
         say_lines(Terminal(), backup_warnings(client))
 
 
-def _warn_of_restore_points(client: Client) -> None:
-    """Say which projects lose their restore points by an import, and ask at a terminal."""
-    if not client.exists(f"{cluster.BASE}/restorepoints"):  # An older agent has none.
-        return
-    points = cluster.get(client, "restorepoints")["items"]
-    projects = ", ".join(sorted({point["metadata"]["namespace"] for point in points}))
-    if projects:
-        sys.stderr.write(
-            f"Warning: the present data of {projects} is imported, but no restore point is. To "
-            "keep the points, let the other hosts join this one instead.\n"
-        )
-        if (terminal := Terminal()).can_ask:
-            terminal.confirm_or_abort("Go on?")
+def _again(*added: str, token: str) -> str:
+    """Return the running command's line, but not its token, which must not reach a log."""
+    shown = "-" if token == "-" else "TOKEN"
+    return caller.current.again(shown, *added, without=[caller.ARGUMENTS])
 
 
 def _wait(

@@ -7,9 +7,11 @@ from contextlib import ExitStack
 from typing import Any
 
 from edgek.api import released_texts
+from edgek.client import caller
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures.hosts import lost_points
 from edgek.procedures.hosts.builds import Builds, number
 from edgek.procedures.hosts.ssh import EDGEK, Cluster, Host, step
 
@@ -38,7 +40,7 @@ def add(destination: str, builds: Builds, name: str, flags: list[str], console: 
                     f"add --name NAME; or, if it replaces that member, add --replace {name}",
                 )
             check_ports(host)
-            join(cluster, host, [f"--name={name}", *flags])
+            join(cluster, host, [f"--name={name}", *past_points(host, flags, console)])
     wait_until_ready(cluster, name, console)
     return name
 
@@ -84,6 +86,22 @@ def check_ports(host: Host) -> None:
     for finding in host.ask("doctor").get("findings", ()):
         if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding):
             raise Failure(f"edgek is installed on {host.name}, but cannot join", finding["message"])
+
+
+def past_points(
+    host: Host, flags: list[str], console: Console, *, dry_run: bool = False
+) -> list[str]:
+    """Return the flags with the answer to the question that `edgek join` has about restore points,
+    since it gets no terminal. Raises Undecided."""
+    if "--import" not in flags:
+        return flags
+    prefix = f"{lost_points.FLAG}="
+    stated = [flag.removeprefix(prefix) for flag in flags if flag.startswith(prefix)]
+    points = host.ask("get", "restorepoints", "--all-namespaces").get("items", ())
+    projects = lost_points.require_accepted(
+        points, stated, caller.current.again, console, yes=caller.current.has_yes(), dry_run=dry_run
+    )
+    return [*flags, *(prefix + project for project in projects if project not in stated)]
 
 
 def join(cluster: Cluster, host: Host, flags: list[str]) -> None:

@@ -148,9 +148,10 @@ class Host:
             raise Failure(f"the connection to {self.name} was lost", "run the command again")
         return done.stdout.decode(errors="replace")
 
-    def ask(self, verb: str) -> Any:
+    def ask(self, *argv: str) -> Any:
         """The answer of the edgek that is installed there, or an empty one."""
-        _, brace, rest = self.output(EDGEK, verb, "-o", "json").partition("{\n")  # after a greeting
+        said = self.output(EDGEK, *argv, "-o", "json")
+        _, brace, rest = said.partition("{\n")  # after a greeting
         return json.loads(brace + rest or "{}")
 
     def call(self, *argv: str, data: bytes) -> dict[str, Any]:
