@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any, cast
 from urllib.parse import quote, urlencode
 
-from edgek.api.answers.failovers import Failover, Inventory
+from edgek.api.answers.failovers import Failover, Inventory, ProjectFailover
 from edgek.client import damage
 from edgek.client.cluster import BASE
-from edgek.client.console import Console
+from edgek.client.console import Choice, Console
 from edgek.client.failure import Failure, explaining_older_agent
 from edgek.client.http import Client
 
@@ -24,18 +24,30 @@ def plan(client: Client, node: str, keep: Sequence[str] = ()) -> Failover:
     return cast("Failover", _call(client, "POST", node, dryRun="All", keep=",".join(keep)))
 
 
-def plan_asking(client: Client, node: str, console: Console) -> Failover:
-    """As `plan`, once a person at a terminal has decided about each damaged replica."""
-    asked = list[dict[str, str]]()
-    while True:
-        planned = plan(client, node)
-        new = [item for item in planned["projects"] if item.get("damage") not in (None, *asked)]
-        if not (new and console.can_ask):
-            return planned
-        for item in new:
-            asked.append(item["damage"])
-            problem = f"{item['project']}: {item['problem']}"
-            damage.accept(client, console, problem, item["damage"], _DAMAGE_STAYS)
+def past_damage(
+    client: Client,
+    node: str,
+    item: ProjectFailover,
+    console: Console,
+    others: Sequence[Choice] = (),
+    *,
+    stating: Sequence[str] = (),
+    dry_run: bool,
+) -> ProjectFailover | None:
+    """Return a project's item in the plan once each of its damaged replicas is accepted, or None
+    if one of the `others` is chosen. Raises Undecided."""
+    project = item["project"]
+    while facts := item.get("damage"):
+        problem = item["problem"]
+        if not damage.accept(
+            client, console, problem, facts, _DAMAGE_STAYS, others, stating=stating, dry_run=dry_run
+        ):
+            return None
+        planned = {each["project"]: each for each in plan(client, node)["projects"]}
+        if project not in planned:
+            raise Failure(f"nothing was changed: {project} has just changed", "repeat this command")
+        item = planned[project]
+    return item
 
 
 def start(client: Client, node: str, keep: Sequence[str], homes: Sequence[str]) -> Failover:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from typing import NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import NotRequired, TypedDict, TypeVar
 
 from edgek.api.answers.projects import Standing
-from edgek.client.console import Console, Noting, say_lines
+from edgek.client import caller
+from edgek.client.console import Choice, Question, Undecided
+from edgek.client.failure import Failure
 from edgek.procedures import local_time
 from edgek.procedures.points import STANDINGS
 from edgek.util.humanize import ago, binary_size
@@ -28,29 +31,7 @@ class Copy(TypedDict):
 
 C = TypeVar("C", bound=Copy)
 F = TypeVar("F")
-
-
-class Asker(NamedTuple):
-    """A script or a dry run is not asked. It gets a warning with the `command` for another copy."""
-
-    console: Console
-    may_ask: bool
-    command: str = "run afterwards: edgek project restore {project} {name}"
-
-    def asks(self) -> bool:
-        return self.may_ask and self.console.can_ask
-
-    def offer(self, project: str, usual: C, other: C, why: str) -> C:
-        """Return the copy that a person chooses, or else the usual one."""
-        lines = [f"  1  {_described(usual)}", f"  2  {_described(other)}"]
-        if self.asks():
-            say_lines(Noting(self.console), [why, *lines])
-            return other if self.console.prompt("Which one?", choices=("1", "2")) == "2" else usual
-        name = other["name"]
-        command = self.command.format(project=project, name=name, id=name.partition("-")[2])
-        advice = f"The first is taken. For the other, {command}"
-        say_lines(Noting(self.console), [f"Warning: {why}", *lines, advice])
-        return usual
+Decide = Callable[[Question], Choice]  # `console.decide`, with the command's console and flags
 
 
 def is_good(copy: Copy) -> bool:
@@ -77,15 +58,67 @@ def newest(copies: Iterable[C]) -> C:
     return max(copies, key=lambda copy: (copy.get("standing") != "TakenBack", time_of(copy)))
 
 
-def choose(project: str, copies: Sequence[C], asker: Asker, *, prefers_good: bool = False) -> C:
-    """Choose the copy for lost data. If the newest is in doubt, a person decides, since an emptying
-    may have been meant, and the last good copy may be months old."""
+def choose(
+    project: str,
+    copies: Sequence[C],
+    decide: Decide,
+    command: Callable[[C], str],
+    *,
+    prefers_good: bool = False,
+) -> C:
+    """Choose the copy for lost data. If the newest is in doubt, that is a question, since an
+    emptying may have been meant, and the last good copy may be months old. Raises Undecided."""
     latest, good = newest(copies), best(copies, is_lost=True)
-    if is_good(latest) or not is_good(good):
+    if is_good(latest):
         return good if prefers_good else latest
-    usual, other = (good, latest) if prefers_good else (latest, good)
+    offered = {"the newest copy": latest}
+    if is_good(good):
+        offered["the last good copy"] = good
     why = f"The newest copy of {project} is in doubt: {STANDINGS[latest['standing']].meaning}."
-    return asker.offer(project, usual, other, why)
+    return offer([why], offered, decide, command)
+
+
+def offer(
+    facts: Sequence[str], copies: Mapping[str, C], decide: Decide, command: Callable[[C], str]
+) -> C:
+    """Return the chosen one of the copies, which are given by their titles. `command` returns the
+    line that states one. Raises Undecided."""
+    offered = {
+        Choice(str(number), f"take {title}, {described(copy)}", command(copy)): copy
+        for number, (title, copy) in enumerate(copies.items(), 1)
+    }
+    return offered[decide(Question(facts, list(offered)))]
+
+
+def with_point(project: str, name: str) -> str:
+    """Return the running command, which is about several projects, with the copy for one."""
+    return caller.current.again("--point", f"{project}={name}")
+
+
+def require_known(stated: Iterable[str], projects: Iterable[str], where: str) -> None:
+    """Raise Failure if --point names another project than these, which have data `where`."""
+    known = sorted(projects)
+    if unknown := sorted(set(stated).difference(known)):
+        message = f"nothing was changed: --point names {unknown[0]}, which has no data {where}"
+        raise Failure(message, f"these have: {', '.join(known) or 'none'}")
+
+
+@contextmanager
+def refusing(refusals: Mapping[str, Undecided]) -> Iterator[None]:
+    """Go on with the other projects in the block, and then raise the refusals of these."""
+    try:
+        yield
+    except Failure as failure:
+        if not refusals or failure.code != 1:
+            raise
+        raise Failure(f"{failure}\n{refused(refusals)}") from None
+    if refusals:
+        raise refused(refusals)
+
+
+def refused(refusals: Mapping[str, Undecided]) -> Undecided:
+    """Return one error with the refusal of each project."""
+    return Undecided("\n".join(f"for {name}, {each}" for name, each in sorted(refusals.items())))
 
 
 def surviving(whole: list[F], newer: list[F], is_read_only: Callable[[F], bool]) -> list[F]:
@@ -103,7 +136,7 @@ def time_of(copy: Copy) -> float:
     return datetime.fromisoformat(copy["takenAt"]).timestamp()
 
 
-def _described(copy: Copy) -> str:
+def described(copy: Copy) -> str:
     span = max(timedelta(0), datetime.now(UTC) - datetime.fromisoformat(copy["takenAt"]))
     age = f"{span.days} days" if span.days > 1 else ago(span.total_seconds())
     size = "" if copy["sizeBytes"] is None else f", {binary_size(copy['sizeBytes'])}"

@@ -208,7 +208,7 @@ def test_a_backup_is_recovered_without_room_in_the_default_class(host):
     host.run(f"echo damaged > {FOLDER}/data/xba")
     copies = json.loads(host.run(f"edgek volume recover {CLAIM} -o json"))["items"]
     backup = next(copy["id"] for copy in copies if copy["kind"] == "backup")
-    host.run(f"edgek volume recover {CLAIM} --from {backup}")
+    host.run(f"edgek volume recover {CLAIM} --from {backup} --yes")
     until(lambda: host.attempt(CONTENT).stdout == before, "the recovery", PATIENCE_S)
     assert host.run(f"cat {SNAPSHOTS}/.edgek/trash/*/xba") == "damaged\n"
 

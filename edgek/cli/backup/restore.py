@@ -15,7 +15,9 @@ from edgek.cli.backup import consent
 from edgek.cli.backup import options as shared
 from edgek.cli.console import Terminal
 from edgek.client.backups import Access
+from edgek.client.console import require_consent, say_lines
 from edgek.client.http import Client
+from edgek.procedures import chooser
 from edgek.procedures.backups import archive
 from edgek.procedures.backups import restore as restoring
 from edgek.procedures.backups.archive import BackupFile
@@ -29,6 +31,15 @@ def _moves(_context: click.Context, _option: click.Parameter, words: list[str]) 
     if not all(old.startswith("/") and sign for old, sign, _ in pairs):
         raise click.BadParameter("expected OLD=NEW with two absolute paths")
     return {os.path.normpath(old): os.path.normpath(f"/{new}") for old, _, new in pairs}
+
+
+def _points(
+    context: click.Context, option: click.Parameter, words: list[str]
+) -> tuple[str | None, dict[str, str]]:
+    """Return the point of all projects, or else those of single ones."""
+    if len(words) == 1 and "=" not in words[0]:
+        return words[0], {}
+    return None, options.points_by_project(context, option, words)
 
 
 @click.command(
@@ -51,7 +62,14 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @shared.passphrase_option
 @shared.source_options
-@click.option("--point", metavar="ID", help="The repository's point in time, if not the newest.")
+@click.option(
+    "--point",
+    "named",
+    metavar="[PROJECT=]ID",
+    multiple=True,
+    callback=_points,
+    help="The repository's point in time, if not the newest. Repeat it for single projects.",
+)
 @click.option("-n", "--namespace", metavar="NAME", help="Restore only this namespace.")
 @click.option("--claim", metavar="NAME", help="Restore only this claim of the namespace.")
 @click.option(
@@ -76,7 +94,7 @@ def restore(
     surviving: str | None,
     yes: bool,
     passphrase_file: str | None,
-    point: str | None,
+    named: tuple[str | None, dict[str, str]],
     namespace: str | None,
     claim: str | None,
     moves: dict[str, str],
@@ -90,6 +108,9 @@ def restore(
     The restored volumes are on this host, and other hosts then join it. With --namespace, that
     namespace's missing objects and volumes are added to a running cluster, and nothing is replaced.
     """
+    point, points = named
+    if points and (path is not None or namespace is not None):
+        raise click.UsageError("--point PROJECT=ID is for the restore of a whole repository")
     if kit is not None:
         from edgek.procedures.kit import kits  # These are slow to import.
         from edgek.procedures.kit import restore as from_kit
@@ -97,7 +118,7 @@ def restore(
         if (path, passphrase_file, namespace, claim, source["schedule"]) != (None,) * 5:
             raise click.UsageError("--kit restores the whole site, and names the repository")
         given = kit, kits.read(Path(kit)), source["repository"], source["credentials"]
-        whole_site = from_kit.Options(*given, point, moves, surviving, partial, bytes_per_s)
+        whole_site = from_kit.Options(*given, point, moves, surviving, partial, bytes_per_s, points)
         _from_kit(whole_site, yes=yes, dry_run=dry_run)
         return
     if surviving:
@@ -111,7 +132,7 @@ def restore(
     is_off_site = partial or any(value is not None for value in (point, *source.values()))
     if is_off_site == (path is not None) or (is_off_site and passphrase_file):
         raise click.UsageError("expected either FILE, or a --schedule or --repository")
-    client, console = Client(), Terminal()
+    client = Client()
     with ExitStack() as stack:
         origin: Access | BackupFile
         if path is None:
@@ -120,12 +141,20 @@ def restore(
             passphrase = shared.passphrase(passphrase_file)
             file = stack.enter_context(archive.opened(path))
             origin = BackupFile(file, path, passphrase, bytes_per_s)
-        wanted = restoring.Options(origin, point, namespace, claim, moves, partial)
-        plan = restoring.plan(client, wanted, console, may_ask=not (yes or dry_run))
+        wanted = restoring.Options(origin, point, namespace, claim, moves, partial, points=points)
+        _from_backup(client, wanted, yes=yes, dry_run=dry_run)
+
+
+def _from_backup(client: Client, wanted: restoring.Options, *, yes: bool, dry_run: bool) -> None:
+    console = Terminal()
+    plan = restoring.plan(client, wanted, console, yes=yes, dry_run=dry_run)
+    with chooser.refusing(plan.refusals):
         if dry_run:
             restoring.show(plan, console)
-        elif restoring.run(client, plan, console):
-            raise SystemExit(shared.PARTIAL)
+            return
+        unread = restoring.run(client, plan, console)
+    if unread:
+        raise SystemExit(shared.PARTIAL)
 
 
 def _from_kit(wanted: KitOptions, *, yes: bool, dry_run: bool) -> None:
@@ -134,7 +163,13 @@ def _from_kit(wanted: KitOptions, *, yes: bool, dry_run: bool) -> None:
     client, console = Client(), Terminal()
     agree = functools.partial(consent.agree, console, yes=yes, dry_run=dry_run)
     from_kit.require_access(client, wanted, console, agree)
-    plan = from_kit.plan(client, wanted, console, may_ask=not (yes or dry_run))
-    agree(plan.lines())
-    if from_kit.run(client, plan, console):
+    plan = from_kit.plan(client, wanted, console, yes=yes, dry_run=dry_run)
+    with chooser.refusing(plan.refusals):
+        say_lines(console, plan.lines())
+        if dry_run:
+            console.say(consent.DRY_RUN)
+            return
+        require_consent(console, yes=yes)
+        unread = from_kit.run(client, plan, console)
+    if unread:
         raise SystemExit(shared.PARTIAL)

@@ -13,10 +13,11 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import complete, options
 from edgek.cli.cluster import stranded
+from edgek.cli.cluster.join import discard_points_option
 from edgek.cli.console import Terminal
 from edgek.cli.output import reports
 from edgek.client import cluster
-from edgek.client.console import say_lines
+from edgek.client.console import require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -35,8 +36,7 @@ edgek node add pi@new --replace cellar take the place of a dead host
 edgek node upgrade pi@attic --file ~/Downloads
 edgek node reboot --all                reboot every host, one at a time
 edgek node failover cellar             go on without a host that has died
-edgek node remove attic                on a terminal, it asks first
-edgek node remove attic --yes
+edgek node remove attic                it asks first, and a script needs --yes
 """)
 )
 def node() -> None:
@@ -51,6 +51,14 @@ _file_option = click.option(
     type=click.Path(exists=True, path_type=Path),
     help="The file edgek-VERSION-ARCH to install, or a folder of such files.",
 )
+_point_option = click.option(
+    "--point",
+    "points",
+    metavar="PROJECT=POINT",
+    multiple=True,
+    callback=options.points_by_project,
+    help="The copy of a dead host's project to go on from, if the newest is doubtful or damaged.",
+)
 _allow_unsettled_option = click.option(
     "--allow-unsettled", is_flag=True, help="Accept what is not Settled at the start."
 )
@@ -61,6 +69,7 @@ _allow_unsettled_option = click.option(
 @click.option("--name", default="", help="The node name to use, if the host's name is taken.")
 @click.option("--import", "take", is_flag=True, help="Copy the host's objects into the cluster.")
 @click.option("--discard", is_flag=True, help="Discard the host's objects.")
+@discard_points_option
 @click.option(
     "--replace",
     "old",
@@ -75,6 +84,8 @@ _allow_unsettled_option = click.option(
     help="Go on under an enforcing SELinux. With --replace: the dead host is off for good.",
 )
 @click.option("--dry-run", is_flag=True, help="With --replace: only show the plan.")
+@_point_option
+@options.accept_damage_option
 @_file_option
 @reports.form_option
 def add(
@@ -83,9 +94,11 @@ def add(
     name: str,
     take: bool,
     discard: bool,
+    without_points: tuple[str, ...],
     old: str | None,
     yes: bool,
     dry_run: bool,
+    points: dict[str, str],
     file: Path | None,
     form: str,
 ) -> None:
@@ -96,18 +109,19 @@ def add(
     With --replace, it shows a plan and asks. Then it removes the dead node, and brings that node's
     projects to the new host. Mount the dead host's data disk there first, if that has survived.
     """
-    from edgek.procedures.hosts import builds, node_add
+    from edgek.procedures.hosts import builds, lost_points, node_add
 
     if take and discard:
         raise click.UsageError("--import and --discard cannot be used together")
     flags = ["--import"] * take + ["--discard"] * discard
-    if old == "" or (old is None and (dry_run or form != "text")):
-        raise click.UsageError("--dry-run and --output need --replace with the name of a node")
+    flags += (f"{lost_points.FLAG}={project}" for project in without_points)
+    if old == "" or (old is None and (dry_run or points or form != "text")):
+        raise click.UsageError("--dry-run, --point and --output need --replace with a node's name")
     found = builds.Builds(file, despite_selinux=yes)
     if old is not None:
         from edgek.procedures.replace.new_host import Options
 
-        _replace(Options(destination, found, old, name, flags, dry_run, yes), form)
+        _replace(Options(destination, found, old, name, flags, dry_run, yes, points), form)
         return
     console = Terminal()
     name = node_add.add(destination, found, name, flags, console)
@@ -118,23 +132,25 @@ def add(
 
 
 def _replace(chosen: Options, form: str) -> None:
+    from edgek.procedures import chooser
     from edgek.procedures.replace import new_host, planning, procedure
 
     client, console = Client(), Terminal(is_document=form != "text")
     with ExitStack() as stack:
         new = new_host.reach(stack, client, chosen, console)
-        document: Doc = {"node": new.name, "replaces": chosen.old, "projects": []}
-        if new.stage != "Done":
-            plan = planning.plan(client, new, console)
-            document = plan.document()
+        if new.stage == "Done":
+            reports.show({"node": new.name, "replaces": chosen.old, "projects": []}, form)
+            return
+        plan = planning.plan(client, new, console)
+        with chooser.refusing(plan.refusals):
             say_lines(console, plan.lines)
             if chosen.dry_run:
                 console.say("Nothing was changed (dry run).")
             else:
-                yes = chosen.yes or new.stage != "New"
-                procedure.require_switched_off(chosen.old, console, yes=yes)
+                question = f"Is {chosen.old} switched off for good?"
+                require_consent(console, question, yes=chosen.yes or new.stage != "New")
                 procedure.run(client, plan, console)
-    reports.show(document, form)
+            reports.show(plan.document(), form)
 
 
 @node.command(short_help="Upgrade the members over SSH, one at a time.")
@@ -203,19 +219,25 @@ def reboot(
 @click.argument("name", metavar="NAME", shell_complete=complete.nodes)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask: the host is switched off.")
 @click.option("--dry-run", is_flag=True, help="Only say what would happen.")
+@_point_option
+@options.accept_damage_option
 @options.timeout_option("0")
 @reports.form_option
-def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -> None:
+def failover(
+    name: str, yes: bool, dry_run: bool, points: dict[str, str], timeout_s: float, form: str
+) -> None:
     """Run a dead host's projects from their replicas, and take over its backups and other duties.
 
     It shows what would be lost, and asks whether the host is switched off. That host may return
     later, and starts nothing on its old data. After an interruption, run it again.
     """
+    from edgek.procedures import chooser
     from edgek.procedures.failover import procedure, report
 
     client, console = Client(), Terminal(is_document=form != "text")
     with ExitStack() as stack:
-        plan = procedure.plan(stack, client, name, console, dry_run=dry_run)
+        plan = procedure.plan(stack, client, procedure.Options(name, points, yes, dry_run), console)
+        stack.enter_context(chooser.refusing(plan.refusals))
         say_lines(console, plan.lines())
         if dry_run:
             console.say("Nothing was changed (dry run).")
@@ -223,9 +245,9 @@ def failover(name: str, yes: bool, dry_run: bool, timeout_s: float, form: str) -
             return
         procedure.require_switched_off(name, console, yes=yes)
         result = procedure.run(client, plan, console, Deadline(timeout_s))
-    say_lines(console, report.result_lines(result))
-    reports.show(result, form)
-    report.require_done(result)
+        say_lines(console, report.result_lines(result))
+        reports.show(result, form)
+        report.require_done(result)
 
 
 @node.command(short_help="Remove a host from the cluster permanently.")
@@ -250,8 +272,9 @@ def remove(name: str, force: bool, yes: bool, form: str) -> None:
     """
     client, console = Client(), Terminal()
     found = stranded.ask(client, name)
-    if not yes and console.can_ask and console.is_live:
-        _confirm(name, found, console)
+    if not yes:
+        _show_losses(name, found, console)
+    require_consent(console, f"Remove node {name} permanently?", yes=yes)
     result = found | cluster.post(client, f"removals/{quote(name, safe='')}", {"force": force})
     if form != "text":
         reports.show(result, form)
@@ -260,7 +283,7 @@ def remove(name: str, force: bool, yes: bool, form: str) -> None:
     console.say("  it still has the gossip key; if you do not trust it, run: edgek keys rotate")
 
 
-def _confirm(name: str, found: Doc, console: Terminal) -> None:
+def _show_losses(name: str, found: Doc, console: Terminal) -> None:
     if lines := list(stranded.lines(found)):
         console.note("\n  ".join([f"If node {name} is removed:", *lines]))
     if any(volume["claim"] for volume in found.get("volumes", ())):
@@ -268,8 +291,6 @@ def _confirm(name: str, found: Doc, console: Terminal) -> None:
         if found.get("hasFailingDisk"):  # A move has to write to the volume's own disk.
             save = "edgek volume cp PROJECT/VOLUME:/ FOLDER"
         console.note(f"If the host still runs, first save its volumes: {save}")
-    if not console.confirm(f"Remove node {name} permanently?"):
-        raise Failure("Nothing was removed.")
 
 
 def _pods(result: Doc) -> list[str]:

@@ -217,6 +217,7 @@ edgek rollout undo sts/db --with-data
 @click.option("--to-revision", type=int, default=0, metavar="N", help="[default: the previous one]")
 @click.option("--with-data", is_flag=True, help="Rewind the data too, as described above.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@options.accept_damage_option
 @options.namespace_option
 def undo(
     args: tuple[str, ...], to_revision: int, with_data: bool, yes: bool, namespace: str

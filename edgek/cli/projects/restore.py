@@ -53,6 +53,13 @@ edgek project restore blog POINT --file db:dump.sql --to /tmp
     is_flag=True,
     help="Restore even if an image of that point is gone. Its service then stays down.",
 )
+@click.option(
+    "--surviving",
+    type=click.Choice(["keep", "replace"]),
+    help="With a backup's name: go on from the newer data that a deleted project has left in the "
+    "trash or its folder, or take the backup's.",
+)
+@options.accept_damage_option
 @click.option("--cancel", is_flag=True, help="Give up a restore that has not replaced data yet.")
 @naming.namespace_option
 @common.yes_option
@@ -69,6 +76,7 @@ def restore(
     force: bool,
     discard_present: bool,
     ignores_images: bool,
+    surviving: str | None,
     cancel: bool,
     namespace: str | None,
     yes: bool,
@@ -98,6 +106,8 @@ def restore(
     if len(names) + flags.count(True) != 1 or "" in names:
         hint = f"`edgek project history {project}` lists the points"
         raise Failure("give exactly one of POINT, --before-update and --at TIME", hint)
+    if surviving and (path is not None or not names):
+        raise Failure("--surviving needs the name of a backup, and does not go with --file")
     if cancel:
         answer = rewind.cancel(client, project, dry_run=dry_run)
         console.say(f"The restore of {project} {'would be' if dry_run else 'is'} cancelled.")
@@ -105,7 +115,7 @@ def restore(
         return
     point = names[0] if names else ""
     wanted = RestoreOptions(
-        project, point, at, to, force, discard_present, ignores_images, yes, dry_run
+        project, point, at, to, force, discard_present, ignores_images, yes, dry_run, surviving
     )
     if path is None:
         _whole_project(client, wanted, console, timeout_s, form)
@@ -120,6 +130,10 @@ def _whole_project(
         plan = planning.plan(stack, client, wanted, console)
         common.show_plan(plan, form, dry_run=wanted.dry_run)
         if wanted.dry_run:
+            if not isinstance(plan, move_planning.Plan | rewind.Plan):
+                from edgek.procedures.restore import bring_back
+
+                bring_back.asks_whether_off(plan, console)
             return
         if isinstance(plan, move_planning.Plan):
             move.carry_out(client, plan, timeout_s, form, yes=wanted.yes)

@@ -28,6 +28,7 @@ edgek volume promote data --force    you have made sure that the old host is off
 @click.argument("claim", shell_complete=places.claims)
 @click.option("--force", is_flag=True, help="Promote although the old host may still be running.")
 @click.option("--node", metavar="NODE", default="", help="Use this node's copy, not the newest.")
+@options.accept_damage_option
 @options.namespace_option
 def promote(claim: str, force: bool, node: str, namespace: str) -> None:
     """Go on from a replica when a host or its disk is lost.

@@ -14,6 +14,8 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import warn_of_silent
+from edgek.client import caller
+from edgek.client.console import Choice, Question, decide, require_consent
 from edgek.client.failure import Failure, escaped, explaining_older_agent
 from edgek.client.http import Client
 from edgek.client.volumes import Place, url
@@ -47,9 +49,13 @@ edgek volume recover data --from empty             start again without data
 )
 @click.option("--node", metavar="NODE", default="", help="The copy's node, or the new volume's.")
 @click.option("--force", is_flag=True, help="Go on although the old host may still be running.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask before an intact volume is replaced.")
+@options.accept_damage_option
 @options.namespace_option
 @reports.form_option
-def recover(claim: str, source: str, node: str, force: bool, namespace: str, form: str) -> None:
+def recover(
+    claim: str, source: str, node: str, force: bool, yes: bool, namespace: str, form: str
+) -> None:
     """List a claim's copies, and go on from one of them.
 
     The claim's pods are replaced on the copy's host. The volume that it had is kept, so you can
@@ -62,8 +68,8 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     for problem in listing.get("unread", ()):
         sys.stderr.write(f"Warning: {escaped(problem)}\n")
     warn_of_silent(listing)
-    terminal = Terminal(asks_on_stdout=True)
-    asks = form == "text" and terminal.can_ask and options.on_terminal()
+    terminal = Terminal(is_document=form != "text")
+    asks = not yes and terminal.can_ask and options.on_terminal()
     if not source and form != "text":
         reports.show(listing, form)
         return
@@ -75,13 +81,15 @@ def recover(claim: str, source: str, node: str, force: bool, namespace: str, for
     chosen = {"id": EMPTY, "node": node} if source == EMPTY else _choose(listing, source, node)
     if chosen.get("failedUpdate"):
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
-        if asks:
-            terminal.confirm_or_abort("Go on?")
-    elif asks and is_named and not (force or listing["risk"]) and _replaces_live(chosen, listing):
-        question = f"Stop the pods, and replace the intact volume with {chosen['id']}?"
-        terminal.confirm_or_abort(question)
-    if listing["risk"] and chosen.get("losesSince", True) and asks and not force:
-        terminal.confirm_or_abort(f"Warning: {listing['risk']}.\nIs that host switched off?")
+        require_consent(terminal, yes=yes)
+    elif is_named and not (force or listing["risk"]) and _replaces_live(chosen, listing):
+        terminal.note(f"This stops the pods, and replaces the intact volume with {chosen['id']}.")
+        require_consent(terminal, yes=yes)
+    if listing["risk"] and chosen.get("losesSince", True) and not force:
+        named = () if is_named else ("--from", source)
+        command = caller.current.again(*named, "--force")
+        go_on = Choice("1", "go on, because that host is switched off", command)
+        decide(terminal, Question([f"{listing['risk']}."], [go_on]), yes=yes, dry_run=False)
         force = True
     query = {
         "from": _released_id(chosen),

@@ -112,6 +112,7 @@ def delete_snapshot(claim: str, names: tuple[str, ...], namespace: str) -> None:
 @click.command(epilog=options.examples("edgek volume restore data before-upgrade"))
 @claim_argument
 @click.argument("name", metavar="SNAPSHOT")
+@options.accept_damage_option
 @options.namespace_option
 def restore(claim: str, name: str, namespace: str) -> None:
     """Put a claim back to a snapshot.
@@ -140,6 +141,7 @@ edgek volume clone data staging/data --snapshot before-upgrade
 @click.argument("new", metavar="NEW_CLAIM")
 @snapshot_option
 @class_option
+@options.accept_damage_option
 @freeze_option
 @options.namespace_option
 def clone(claim: str, new: str, name: str, storage_class: str, freeze: int, namespace: str) -> None:

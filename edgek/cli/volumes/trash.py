@@ -14,7 +14,8 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.volumes import places, snapshots
-from edgek.client import damage
+from edgek.client import caller, damage
+from edgek.client.console import Choice, Question, decide
 from edgek.client.failure import Failure, escaped, tolerating
 from edgek.client.http import Client
 from edgek.client.volumes import BASE
@@ -62,13 +63,13 @@ edgek volume undelete data --entry pvc-1f   an older one, from `edgek volume tra
 @click.option("--entry", metavar="NAME", default="", help="The entry, or the start of its name.")
 @_as_option
 @_node_option
+@options.accept_damage_option
 @options.namespace_option
 def undelete(claim: str, entry: str, name: str, node: str, namespace: str) -> None:
     """Bring a deleted volume back as a bound claim.
 
-    If a claim of that name exists and has no volume yet, it gets this one. A replica or a snapshot
-    is taken only if the trash has no volume that is as new. If the command is interrupted, run it
-    again.
+    If a claim of that name exists and has no volume yet, it gets this one. It asks before it takes
+    a replica or a snapshot. If the command is interrupted, run it again.
     """
     client, place = Client(), places.parse(claim, namespace)
     found = [
@@ -91,16 +92,28 @@ def undelete(claim: str, entry: str, name: str, node: str, namespace: str) -> No
             f"the trash has only {_described(chosen)}, and pv/{chosen['intactVolume']} exists",
             f"`edgek volume status` shows that volume; --entry {chosen['name']} takes the copy",
         )
+    if not (entry or _is_volume(chosen)):
+        _require_wanted(chosen, volumes)
     if not name:
         with tolerating("AlreadyExists", "Forbidden"):  # Its project may have been removed.
             meta = {"name": place.namespace}
             doc = {"apiVersion": "v1", "kind": "Namespace", "metadata": meta}
             client.post("/api/v1/namespaces", doc)
     _restore(client, chosen, name or place.name, place.namespace)
-    if not _is_volume(chosen):
+    if entry and not _is_volume(chosen):
         sys.stderr.write(f"Warning: this is {_described(chosen)}, without any later writes.\n")
     if len(found) > 1:
         sys.stderr.write("It was the newest of several; `edgek volume trash` lists the others.\n")
+
+
+def _require_wanted(copy: Entry, volumes: list[Entry]) -> None:
+    """Raise Undecided unless a person takes a replica or a snapshot in place of the volume."""
+    has = "only older volumes" if volumes else "no volume"
+    why = f"The trash has {has} of that claim, and its newest copy lacks any later writes."
+    named = "--entry", copy["name"], "--node", copy["node"]
+    take = Choice("1", f"take {_described(copy)}", caller.current.again(*named, without=["--node"]))
+    otherwise = "name another entry of `edgek volume trash` with --entry"
+    decide(Terminal(), Question([why], [take], otherwise), yes=False, dry_run=False)
 
 
 @click.command(
@@ -112,6 +125,7 @@ edgek volume adopt pvc-1f3a --as shop/data   as the claim data in the namespace 
 @click.argument("entry")
 @_as_option
 @_node_option
+@options.accept_damage_option
 @options.namespace_option
 @click.pass_context
 def adopt(ctx: click.Context, /, entry: str, name: str, node: str, namespace: str) -> None:

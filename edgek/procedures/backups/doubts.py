@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.answers.projects import Standing
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.client.failure import Failure
 from edgek.controllers.storage import emptied, losses
 from edgek.procedures import chooser
 from edgek.procedures.backups.archive import Backup
@@ -21,23 +22,48 @@ def earlier_point(
     project: str,
     points: Sequence[RepositoryPoint],
     newest: Backup,
-    asker: chooser.Asker,
+    decide: chooser.Decide,
+    command: Callable[[str], str],
     claim: str | None = None,
 ) -> RepositoryPoint | None:
     """Return the point that a person takes for a project, or for its `claim`, instead of the last
-    of the `points`. That one has the contents `newest`."""
+    of the `points`. That one has the contents `newest`. `command` returns the line that states a
+    point's id. Raises Undecided."""
+    found = copies(project, points, newest, claim)
+    if not found:
+        return None
+    by_name = {_name(point): point for point in points}
+    chosen = chooser.choose(project, found, decide, lambda it: command(by_name[it["name"]]["id"]))
+    return None if chosen is chooser.newest(found) else by_name[chosen["name"]]
+
+
+def stated_point(project: str, points: Sequence[RepositoryPoint], name: str) -> RepositoryPoint:
+    """Return the point that --point names for a project. Raises Failure."""
+    having = [p for p in points if any(claim.startswith(f"{project}/") for claim in _sizes(p))]
+    for point in having:
+        if name in (point["id"], _name(point)):
+            return point
+    hint = f"the last ones are: {', '.join(point['id'] for point in having[-10:])}"
+    raise Failure(f"nothing was changed: no backup {name} has data of {project}", hint)
+
+
+def copies(
+    project: str, points: Sequence[RepositoryPoint], newest: Backup, claim: str | None = None
+) -> list[chooser.Copy]:
+    """Return the last of the points and the earlier whole ones, or nothing if there are none."""
     prefix = f"{project}/"
     every = {part["claim"] for part in points[-1]["claims"] if part["claim"].startswith(prefix)}
     claims = {claim} if claim else every
     having = [point for point in points if claims & _sizes(point).keys()]
     whole = [p for p in having[:-1] if claim or p["complete"] or project in p.get("projects", ())]
     if not whole:
-        return None
+        return []
     since = min(_emptyings(claims, whole[-1], points[-1], newest), default=math.inf)
-    by_name = {f"backup-{point['id']}": point for point in (points[-1], *whole)}
-    copies = [_copy(name, point, claims, since) for name, point in by_name.items()]
-    chosen = chooser.choose(project, copies, asker)
-    return None if chosen is chooser.newest(copies) else by_name[chosen["name"]]
+    return [_copy(point, claims, since) for point in (points[-1], *whole)]
+
+
+def _name(point: RepositoryPoint) -> str:
+    return f"backup-{point['id']}"
 
 
 def _emptyings(
@@ -62,11 +88,11 @@ def _emptyings(
             yield _time(last)
 
 
-def _copy(name: str, point: RepositoryPoint, claims: set[str], since: float) -> chooser.Copy:
+def _copy(point: RepositoryPoint, claims: set[str], since: float) -> chooser.Copy:
     standing: Standing = "Future" if _time(point) > time.time() else "Good"
     known = [size.used_bytes for claim, size in _sizes(point).items() if claim in claims and size]
     return {
-        "name": name,
+        "name": _name(point),
         "store": "backup",
         "takenAt": point["time"],
         "claims": sorted(claims),

@@ -33,6 +33,12 @@ def with_moved_records(found: Backup, moves: Mapping[str, str]) -> Backup:
     )
 
 
+def data_moves(found: Backup, moves: Mapping[str, str]) -> dict[str, str]:
+    """Return the moves that concern a data folder of the backup. The agent refuses any other."""
+    folders = [Path(each.folder) for each in new_host.data_of(found.objects, found.volumes, {})]
+    return {old: new for old, new in moves.items() if any(f.is_relative_to(old) for f in folders)}
+
+
 def on_surviving_folders(found: Backup, kept: Sequence[Data], node: str) -> Backup:
     """Leave these volumes out, so that their claims go on from the files that are on `node`."""
     docs = found.objects

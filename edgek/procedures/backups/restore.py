@@ -7,19 +7,21 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
+from edgek.client import caller
 from edgek.client.backups import Access
-from edgek.client.console import Console, Noting, say_lines
+from edgek.client.console import Console, Noting, Undecided, decide, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.procedures import chooser
 from edgek.procedures.backups import sending
 from edgek.procedures.backups.archive import Backup, BackupFile
 from edgek.procedures.backups.repository import Repository
-from edgek.procedures.chooser import Asker
 
 CLAIM = "PersistentVolumeClaim"
 
@@ -34,6 +36,7 @@ class Options:
     partial: bool = False  # It goes on without what the repository cannot give.
     kept: Sequence[str] = ()  # the namespace's claims that go on from their folders on `node`
     node: str = ""
+    points: Mapping[str, str] = field(default_factory=dict)  # for single projects, by their names
 
 
 @dataclass(frozen=True)
@@ -42,22 +45,30 @@ class Plan:
     source: Repository | BackupFile
     backup: Backup  # as it is to be sent
     expected: Restoration
+    refusals: Mapping[str, Undecided] = field(default_factory=dict)  # of the projects left out
 
     def lines(self) -> list[str]:
         namespace = self.options.namespace
         return sending.result_lines(self.backup, self.expected, namespace, dry_run=True)
 
 
-def plan(client: Client, options: Options, console: Console, *, may_ask: bool = False) -> Plan:
+def plan(
+    client: Client, options: Options, console: Console, *, yes: bool = False, dry_run: bool = False
+) -> Plan:
     """Read the backup, and ask the agent what it would restore. Raises Failure."""
     from edgek.procedures.backups import homes  # These are slow to import.
     from edgek.storage.backup import new_host
 
     claim = options.claim and f"{options.namespace}/{options.claim}"
     source: Repository | BackupFile
+    refusals = dict[str, Undecided]()
     if isinstance(options.source, Access):
         source = Repository(client, options.source, console)
-        found = _read(source, options, claim, Asker(console, may_ask))
+        ask = partial(decide, console, yes=yes, dry_run=dry_run)
+        if options.namespace or options.point:
+            found = _read(source, options, claim, ask)
+        else:
+            found, refusals = _read_all(source, options, ask, dry_run=dry_run)
     else:
         source = options.source
         found = source.verified(console)
@@ -67,6 +78,8 @@ def plan(client: Client, options: Options, console: Console, *, may_ask: bool = 
     if not claim:
         say_lines(Noting(console), homes.move_warnings(found, options.moves, options.namespace))
     found = _only_claim(found, claim) if claim else homes.with_moved_records(found, options.moves)
+    if refusals:
+        options = replace(options, moves=homes.data_moves(found, options.moves))
     if options.kept:
         data = new_host.data_of(found.objects, found.volumes, {})
         kept = [it for it in data if it.project == options.namespace and it.claim in options.kept]
@@ -77,30 +90,60 @@ def plan(client: Client, options: Options, console: Console, *, may_ask: bool = 
     if claim and f"{CLAIM} {claim}" in expected["kept"]:
         hint = f"`edgek volume recover {claim}` gives it the data of a copy"
         raise Failure(f"the claim {claim} exists, and is left as it is", hint)
-    return Plan(options, source, found, expected)
+    return Plan(options, source, found, expected, refusals)
 
 
-def _read(source: Repository, options: Options, claim: str | None, asker: Asker) -> Backup:
-    """Return the named point or the newest, or an earlier one that a person chooses."""
-    from edgek.procedures.backups import doubts, saved_projects  # These are slow to import.
+def _read(source: Repository, options: Options, claim: str | None, ask: chooser.Decide) -> Backup:
+    """Return the named point or the newest, or an earlier one that a person chooses for the
+    namespace. Raises Undecided."""
+    from edgek.procedures.backups import doubts  # It is slow to import.
 
     points = source.up_to(options.point, claim)
     found = source.contents(points[-1]["id"])
-    if options.point:
+    if options.point or not options.namespace:
         return found
-    if options.namespace and isinstance(options.source, Access) and options.source.address:
-        asker = asker._replace(command="restore with --point {id} instead")
-    elif claim:
-        asker = asker._replace(
-            command=f"run afterwards: edgek volume recover {claim} --from {{name}}"
-        )
-    for project in [options.namespace] if options.namespace else saved_projects.with_data(found):
-        if point := doubts.earlier_point(project, points, found, asker, claim):
-            older = source.contents(point["id"])
-            found = (
-                older if options.namespace else saved_projects.with_project(found, older, project)
-            )
-    return found
+    command = partial(caller.current.again, "--point")
+    point = doubts.earlier_point(options.namespace, points, found, ask, command, claim)
+    return source.contents(point["id"]) if point else found
+
+
+def _read_all(
+    source: Repository, options: Options, ask: chooser.Decide, *, dry_run: bool
+) -> tuple[Backup, dict[str, Undecided]]:
+    """Return the newest point with each project from its chosen one, and the refusals of the
+    projects that it goes without."""
+    from edgek.procedures.backups import doubts, saved_projects  # These are slow to import.
+
+    points = source.up_to(None, None)
+    found = newest = source.contents(points[-1]["id"])
+    projects = saved_projects.with_data(newest)
+    chooser.require_known(options.points, projects, "in the backup")
+    refusals = {}
+    for project in projects:
+        command = partial(chooser.with_point, project)
+        if not dry_run:
+            command = partial(_afterwards, saved_projects.only(newest, project), project, options)
+        try:
+            if project in options.points:
+                point = doubts.stated_point(project, points, options.points[project])
+            else:
+                point = doubts.earlier_point(project, points, newest, ask, command) or points[-1]
+        except Undecided as refusal:
+            refusals[project] = refusal
+            continue
+        if point is not points[-1]:
+            found = saved_projects.with_project(found, source.contents(point["id"]), project)
+    return saved_projects.without(found, refusals), refusals
+
+
+def _afterwards(own: Backup, project: str, options: Options, point: str) -> str:
+    """Return the command that adds a project, once the host is no longer empty."""
+    from edgek.procedures.backups import homes  # It is slow to import.
+
+    words = ["--namespace", project, "--point", point]
+    for old, new in homes.data_moves(own, options.moves).items():
+        words += ["--folder", f"{old}={new}"]
+    return caller.current.again(*words, without=["--point", "--folder"])
 
 
 def show(plan: Plan, console: Console) -> None:

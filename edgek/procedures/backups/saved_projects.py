@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from edgek.api.answers.backups import RepositoryPoint
@@ -74,6 +74,23 @@ def with_project(found: Backup, older: Backup, project: str) -> Backup:
     by_digest = {i["name"] for i in older.images if i["name"].startswith(image_names.BY_DIGEST)}
     names = (_image_names(own) | by_digest) - shared
     return _with_images(mixed, older, names.intersection(item["name"] for item in older.images))
+
+
+def without(found: Backup, projects: Collection[str]) -> Backup:
+    """Return the backup without these projects, and without the images that only they name."""
+    gone = [doc for doc in found.objects if _project_of(doc) in projects]
+    objects = [doc for doc in found.objects if _project_of(doc) not in projects]
+    volumes = [item for item in found.volumes if item["namespace"] not in projects]
+    missing = [t for t in found.missing if not any(concerns(found, t, p, ()) for p in projects)]
+    names = _image_names(gone) - _image_names(doc for doc in objects if _project_of(doc))
+    rest = replace(found, objects=objects, volumes=volumes, missing=missing)
+    return _with_images(rest, replace(found, objects=[], images=[]), names)
+
+
+def only(found: Backup, project: str) -> Backup:
+    """Return the backup without the other projects."""
+    others = {_project_of(doc) for doc in found.objects} - {"", project}
+    return without(found, others)
 
 
 def _project_of(doc: Doc) -> str:

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack
 from typing import NamedTuple
 
-from edgek.api.answers.failovers import Failover
+from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.answers.moves import AddressChange
-from edgek.client import failovers
-from edgek.client.console import Console
+from edgek.api.answers.projects import History
+from edgek.client import failovers, projects
+from edgek.client.console import Choice, Console, Question, Undecided, decide, require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
+from edgek.procedures import chooser
+from edgek.procedures.chooser import Copy
 from edgek.procedures.failover import homes, report, switching
 from edgek.procedures.failover.homes import Home
+from edgek.procedures.points import STANDINGS
 
 
 class Plan(NamedTuple):
@@ -22,43 +26,97 @@ class Plan(NamedTuple):
 
     document: Failover
     homes: dict[str, Home]  # by project
+    refusals: dict[str, Undecided]  # of the projects whose replica nobody has chosen
+    keep: list[str]  # their claims, as NAMESPACE/NAME
 
     def lines(self) -> Iterator[str]:
         return report.plan_lines(self.document)
 
 
-def plan(
-    stack: ExitStack, client: Client, node: str, console: Console, *, dry_run: bool = False
-) -> Plan:
+class Options(NamedTuple):
+    node: str
+    points: Mapping[str, str] = {}  # the doubtful replicas to take, by project
+    yes: bool = False
+    dry_run: bool = False
+
+
+def plan(stack: ExitStack, client: Client, options: Options, console: Console) -> Plan:
     """Log in to the projects' new hosts until `stack` ends. Raises Failure, and changes nothing."""
-    document = (
-        failovers.plan(client, node) if dry_run else failovers.plan_asking(client, node, console)
-    )
+    document = failovers.plan(client, options.node)
+    items = document["projects"]
+    chooser.require_known(options.points, (i["project"] for i in items), f"on {options.node}")
+    due = [item for item in items if item["state"] == "Planned" or "damage" in item]
+    refusals, keep = {}, list[str]()
+    for item in due:
+        try:
+            _require_chosen(client, item, options, console)
+            failovers.past_damage(client, options.node, item, console, dry_run=options.dry_run)
+        except Undecided as refusal:
+            refusals[item["project"]] = refusal
+            keep += (f"{item['project']}/{claim['name']}" for claim in item["claims"])
+    if keep or any("damage" in item for item in due):
+        document = _marked(failovers.plan(client, options.node, keep), refusals)
     planned = homes.plan(stack, client, document, console)
     for item in document["projects"]:
         if home := planned.get(item["project"]):
             item["lines"] += home.lines()
             item["home"] = home.root.document() if home.root else None
-    return Plan(document, planned)
+    return Plan(document, planned, refusals, keep)
+
+
+def _require_chosen(
+    client: Client, item: ProjectFailover, options: Options, console: Console
+) -> None:
+    """Raise Undecided if the project's replica is doubtful, unless a person chooses it."""
+    project = item["project"]
+    replica = replica_copy(item, projects.history(client, project, "replica"))
+    stated = options.points.get(project)
+    if stated not in (None, replica["name"]):
+        message = f"nothing was changed: {project} can fail over only to {replica['name']}"
+        raise Failure(message, f"for a backup, run: edgek project restore {project} POINT")
+    if stated or replica.get("standing") != "Doubtful":
+        return
+    why = f"The replica of {project} is in doubt: {STANDINGS['Doubtful'].meaning}."
+    command = chooser.with_point(project, replica["name"])
+    take = Choice("1", f"take the replica, {chooser.described(replica)}", command)
+    otherwise = f"restore a good backup that `edgek project history {project}` lists"
+    decide(console, Question([why], [take], otherwise), yes=options.yes, dry_run=options.dry_run)
+
+
+def replica_copy(item: ProjectFailover, history: History) -> Copy:
+    """Return a failover's replica, with the name and the standing that it has in the history."""
+    name, claims = f"replica-{item['node']}", [claim["name"] for claim in item["claims"]]
+    assert item["takenAt"] is not None
+    copy = Copy(name=name, store="replica", takenAt=item["takenAt"], claims=claims, sizeBytes=None)
+    for point in history["otherItems"]:
+        if point["name"] == name:
+            copy |= {"sizeBytes": point["sizeBytes"], "standing": point.get("standing", "Good")}
+    return copy
+
+
+def _marked(document: Failover, refused: Collection[str]) -> Failover:
+    """Let the refusals alone say why their projects stay, and how those go on."""
+    for item in document["projects"]:
+        if item["project"] in refused:
+            item.update({"lines": ["nobody has chosen its copy"], "command": ""})
+    return document
 
 
 def require_switched_off(node: str, console: Console, *, yes: bool) -> None:
     """Have the person say that the host is off. Raises Failure otherwise."""
-    if yes:
-        return
-    if not console.can_ask:
-        hint = f"make sure that {node} is switched off, and say so with --yes"
-        raise Failure("nothing was changed: there is no terminal to ask", hint)
-    console.note(f"If {node} is only cut off, it goes on running whatever it has.")
-    if not console.confirm(f"Is {node} switched off?"):
-        raise Failure("nothing was changed")
+    if not yes:
+        console.note(f"If {node} is only cut off, it goes on running whatever it has.")
+    require_consent(console, f"Is {node} switched off?", yes=yes)
 
 
 def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Failover:
     """Raises Failure if it stops waiting. `report.require_done` judges the result."""
     prepared = homes.prepare(client, plan.homes)
     node = plan.document["node"]
-    result = switching.switch(client, node, console, deadline, homes=tuple(prepared))
+    result = switching.switch(
+        client, node, console, deadline, keep=plan.keep, homes=tuple(prepared)
+    )
+    result = _marked(result, plan.refusals)
     for item in result["projects"]:
         if item["project"] in prepared and item["state"] != "Stays" and not item["command"]:
             item["home"], item["notes"] = prepared[item["project"]]

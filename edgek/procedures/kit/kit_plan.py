@@ -39,6 +39,7 @@ class Steps:
     homes: list[home.Plan] = field(repr=False)  # They have the projects' env files.
     aside: list[Survivor]
     lines: list[str]
+    project: str | None = None  # the only one, which is added to a site that is restored already
 
 
 def make(
@@ -47,6 +48,7 @@ def make(
     choice: Choice,
     moves: Mapping[str, str],
     surviving: str | None,
+    project: str | None = None,
 ) -> Steps:
     found = homes.with_moved_records(choice.backup, moves)
     data = with_saved_sizes(new_host.data_of(found.objects, found.volumes, moves), choice)
@@ -60,8 +62,8 @@ def make(
     reasons = {name: _why_stopped(found, name, kept, times[name]) for name in sorted(alive)}
     stopped = {name: reason for name, reason in reasons.items() if reason}
     sent = _for_this_host(found, target.node, data, kept, stopped)
-    used_moves = _used(moves, choice.backup, sent)
-    answer = sending.send_objects(client, sent, None, used_moves, None)
+    used_moves = homes.data_moves(sent, moves)
+    answer = sending.send_objects(client, sent, project, used_moves, None)
     plans, unwritten = homes.plan_all(target, sent, data, alive)
     _check_room([each for each in data if each.volume in answer["volumes"]], answer)
     lines = [
@@ -78,7 +80,7 @@ def make(
     warnings += (*omissions.gaps(found).values(), *omissions.lacks(found, None))
     lines += (f"Warning: {warning}" for warning in warnings)
     lines += homes.move_warnings(choice.backup, moves)
-    return Steps(sent, used_moves, plans, aside, lines)
+    return Steps(sent, used_moves, plans, aside, lines, project)
 
 
 def kept_folders(
@@ -179,19 +181,15 @@ def _for_this_host(
     return homes.on_surviving_folders(pinned, [survivor.data for survivor in kept], node)
 
 
-def _used(moves: Mapping[str, str], found: Backup, sent: Backup) -> dict[str, str]:
-    """Return the moves that the agent needs. Raises Failure for one that concerns nothing."""
-
-    def paths(backup: Backup) -> list[str]:
-        return [each.folder for each in new_host.data_of(backup.objects, backup.volumes, {})]
-
-    def holds(old: str, folders: Sequence[str]) -> bool:
-        return any(Path(folder).is_relative_to(old) for folder in folders)
-
-    every = sorted({*paths(found), *(each.folder for each in homes.records(found).values())} - {""})
-    for old in (old for old in moves if not holds(old, every)):
-        raise Failure(f"the backup has no folder in {old}", f"it has: {', '.join(every) or 'none'}")
-    return {old: new for old, new in moves.items() if holds(old, paths(sent))}
+def require_folders(moves: Mapping[str, str], found: Backup) -> None:
+    """Raise Failure for a move that concerns nothing."""
+    data = new_host.data_of(found.objects, found.volumes, {})
+    recorded = {record.folder for record in homes.records(found).values()}
+    every = sorted({each.folder for each in data if each.folder} | recorded)
+    for old in moves:
+        if not any(Path(folder).is_relative_to(old) for folder in every):
+            hint = f"it has: {', '.join(every) or 'none'}"
+            raise Failure(f"the backup has no folder in {old}", hint)
 
 
 def _check_room(data: Sequence[Data], answer: Restoration) -> None:
@@ -272,12 +270,13 @@ def _aside_line(survivor: Survivor) -> str:
 def _older_lines(choice: Choice) -> Iterator[str]:
     for name, older in sorted(choice.older.items()):
         taken_at = oldest_time(older.backup.header)
+        why = "As chosen," if older.is_chosen else f"That backup lacks data of {name}. So"
         yield (
-            f"That backup lacks data of {name}. So {name} comes from the backup "
+            f"{why} {name} comes from the backup "
             f"{older.point['id']} of {_time_and_age(taken_at)}, with its versions "
             "and settings of that time, and without what was written since."
         )
-    if choice.older:
+    if not all(older.is_chosen for older in choice.older.values()):
         yield f"To take only what the newest backup has instead, add --point {choice.point['id']}."
 
 

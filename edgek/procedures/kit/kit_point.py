@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from functools import cache
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache, partial
 from typing import NamedTuple
 
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.client import backups
-from edgek.client.console import Console, say_lines
+from edgek.client.console import Console, Undecided, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.cluster.security.authority import fingerprint
@@ -29,6 +29,7 @@ class Choice(NamedTuple):
     warnings: list[str]
     older: Mapping[str, Choice] = {}  # the origin of each project that is not of that point
     history: _History | None = None  # It is None if a person has named the point.
+    is_chosen: bool = False  # A person has chosen this origin of one project.
 
 
 def require_access(
@@ -110,19 +111,33 @@ def _completed(history: _History, newest: RepositoryPoint) -> Choice:
     return Choice(newest, backup, _rivals(history, newest), older, history)
 
 
-def past_doubts(choice: Choice, asker: chooser.Asker) -> Choice:
-    """Take a project from its last good point if its newest is in doubt, and a person wants it."""
+def past_doubts(
+    choice: Choice, projects: Iterable[str], stated: Mapping[str, str], decide: chooser.Decide
+) -> tuple[Choice, dict[str, Undecided]]:
+    """Take each project from its `stated` point, or from the one that a person chooses if its
+    newest is in doubt. Also return the refusal of each project without a choice."""
+    refusals = dict[str, Undecided]()
     if (history := choice.history) is None:
-        return choice
+        return choice, refusals
     backup, older = choice.backup, dict(choice.older)
     points = list(filter(history.is_of_site, history.points))
-    for project in saved_projects.with_data(backup):
+    for project in projects:
         origin = older.get(project, choice)
         earlier = points[: points.index(origin.point) + 1]
-        if point := doubts.earlier_point(project, earlier, origin.backup, asker):
-            older[project] = Choice(point, history.contents(point["id"]), [])
+        command = partial(chooser.with_point, project)
+        point: RepositoryPoint | None
+        try:
+            if project in stated:
+                point = doubts.stated_point(project, points, stated[project])
+            else:
+                point = doubts.earlier_point(project, earlier, origin.backup, decide, command)
+        except Undecided as refusal:
+            refusals[project] = refusal
+            continue
+        if point and point is not origin.point:
+            older[project] = Choice(point, history.contents(point["id"]), [], is_chosen=True)
             backup = saved_projects.with_project(backup, older[project].backup, project)
-    return choice._replace(backup=backup, older=older)
+    return choice._replace(backup=backup, older=older), refusals
 
 
 def _newest_whole(history: _History, project: str, newest: Backup) -> Choice | None:

@@ -3,41 +3,46 @@
 Up to the objects, which are created at once, a second run repeats or continues each step. After
 them, it only finishes: the projects' homes, the wait for the services, and the BackupSchedules.
 From the first change to the last, `edgek status` names the command (`unfinished.py`).
+
+A project whose backup nobody has chosen is left out, and the restore stays unfinished until a later
+run adds it. Its backups are of the old cluster, so the new one removes none of them.
 """
 
 from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
+from edgek.api.stored import project_record
 from edgek.client import cluster, projects
 from edgek.client.backups import Access
-from edgek.client.console import Console, say_lines
+from edgek.client.console import Console, Undecided, decide, say_lines
 from edgek.client.failure import Failure
 from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
-from edgek.procedures.backups import homes, repository, sending, survivors
+from edgek.procedures import chooser
+from edgek.procedures.backups import homes, repository, saved_projects, sending, survivors
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
-from edgek.procedures.chooser import Asker
 from edgek.procedures.homes import home
 from edgek.procedures.kit import kit_plan, kit_point, site, unfinished
 from edgek.procedures.kit.kits import Kit
 from edgek.procedures.kit.probing import Agree
 from edgek.storage.backup import new_host
 
+CLAIM = "PersistentVolumeClaim"
 POLL_S = 0.5
 FAILING_S = 120.0  # A service may fail for a while, until the database beside it has started.
 _AWAITED = {
-    "PersistentVolumeClaim": "persistentvolumeclaims",
+    CLAIM: "persistentvolumeclaims",
     "Deployment": "deployments",
     "StatefulSet": "statefulsets",
 }
@@ -54,6 +59,7 @@ class Options:
     surviving: str | None = None  # "keep" or "replace"
     partial: bool = False
     bytes_per_s: int = 0
+    points: Mapping[str, str] = field(default_factory=dict)  # for single projects, by their names
 
     @cached_property
     def kit(self) -> Kit:
@@ -77,6 +83,8 @@ class Options:
         words = [word for flag, value in options.items() if value for word in (flag, str(value))]
         for old, new in self.moves.items():
             words += ("--folder", f"{old}={new}")
+        for project, point in self.points.items():
+            words += ("--point", f"{project}={point}")
         return [*words, "--partial"] if self.partial else words
 
 
@@ -88,9 +96,12 @@ class Plan:
     backup: Backup  # as the repository has it
     is_begun: bool  # An earlier run has created the objects.
     steps: kit_plan.Steps
+    added: Sequence[kit_plan.Steps] = ()  # for each project that an earlier run has left out
+    refusals: Mapping[str, Undecided] = field(default_factory=dict)  # of those that this one does
 
     def lines(self) -> list[str]:
-        return self.steps.lines
+        lines = [line for steps in self.added or [self.steps] for line in steps.lines]
+        return lines + [f"{name} is left out until its backup is chosen." for name in self.refusals]
 
 
 def require_access(client: Client, options: Options, console: Console, agree: Agree) -> None:
@@ -98,40 +109,74 @@ def require_access(client: Client, options: Options, console: Console, agree: Ag
     kit_point.require_access(client, options.kit, _this_agent(client)["node"], console, agree)
 
 
-def plan(client: Client, options: Options, console: Console, *, may_ask: bool = False) -> Plan:
+def plan(client: Client, options: Options, console: Console, *, yes: bool, dry_run: bool) -> Plan:
     """Raises Failure."""
     kit, here = options.kit, _this_agent(client)
     access = Access(address=kit.repository, secret=kit.secret, bytes_per_s=options.bytes_per_s)
     source = Repository(client, access, console)
     # A run that was killed at its very end has already started this cluster's backups.
-    ignored_cluster = here["cluster"] if unfinished.is_marked(client) else ""
+    is_unfinished = unfinished.is_marked(client)
+    ignored_cluster = here["cluster"] if is_unfinished else ""
     choice = kit_point.choose(kit, source, options.point, ignored_cluster)
     if choice.point["cluster"] == here["cluster"]:
         hint = "`edgek project restore PROJECT` puts a project back, and `edgek status` helps"
         raise Failure("nothing was changed: this host is in the cluster that made the backup", hint)
     with ExitStack() as stack:  # This host needs no login that would have to stay open.
         target = home.this_host(stack, here["node"], console)
+    due = saved_projects.with_data(choice.backup)
+    chooser.require_known(options.points, due, "in the backup")
     if is_begun := _has_objects_of(client, choice.backup, here):
-        steps = _remaining_steps(client, target, choice.backup, options.moves)
-    else:
-        choice = kit_point.past_doubts(choice, Asker(console, may_ask))
-        steps = kit_plan.make(client, target, choice, options.moves, options.surviving)
-    return Plan(options, source, target, choice.backup, is_begun, steps)
+        due = [name for name in due if is_unfinished and not site.every(client, CLAIM, name)]
+    ask = partial(decide, console, yes=yes, dry_run=dry_run)
+    choice, refusals = kit_point.past_doubts(choice, due, options.points, ask)
+    kit_plan.require_folders(options.moves, choice.backup)
+    make = partial(kit_plan.make, client, target, moves=options.moves, surviving=options.surviving)
+    rest = _part(choice, saved_projects.without(choice.backup, refusals))
+    if not is_begun:
+        if refusals and not _has_projects(rest.backup):
+            raise chooser.refused(refusals)
+        return Plan(options, source, target, rest.backup, False, make(rest), (), refusals)
+    steps = _remaining_steps(client, target, rest.backup, options.moves)
+    added = [
+        make(_part(choice, saved_projects.only(choice.backup, name)), project=name)
+        for name in due
+        if name not in refusals
+    ]
+    return Plan(options, source, target, rest.backup, True, steps, added, refusals)
+
+
+def _part(choice: kit_point.Choice, part: Backup) -> kit_point.Choice:
+    """Return the choice with only those projects that this part of its backup has."""
+    names = saved_projects.with_data(part)
+    older = {name: origin for name, origin in choice.older.items() if name in names}
+    return choice._replace(backup=part, older=older)
+
+
+def _has_projects(found: Backup) -> bool:
+    namespaces = {
+        doc["metadata"]["namespace"] for doc in found.objects if doc["kind"] in home.KINDS
+    }
+    return bool(namespaces - {project_record.NAMESPACE})
 
 
 def run(client: Client, plan: Plan, console: Console) -> list[str]:
-    """Return a sentence for each part that a partial restore has gone without. Raises Failure."""
+    """Return a sentence for each part that a partial restore has gone without. Raises Failure,
+    but leaves it to the caller to raise the plan's refusals."""
     options, unread = plan.options, list[str]()
     if plan.is_begun:
         homes.prepare_all(client, plan.target, _due(plan.steps.homes), console)
     else:
         unfinished.mark(client, plan.target.node, options.arguments())
-        unread = _carry_out(client, plan, console)
+        sending.send_authority(client, plan.steps.backup)
+    for steps in plan.added if plan.is_begun else [plan.steps]:
+        unread += _carry_out(client, plan, steps, console)
     problems = _await_projects(client, console)
     is_changed = options.kit != options.saved_kit
     say_lines(console, resume_backups(client, plan.backup, options.kit, is_changed=is_changed))
-    unfinished.clear(client)
-    say_lines(console, _last_lines(client, plan.steps.homes))
+    if not plan.refusals:
+        unfinished.clear(client)
+    plans = [each for steps in (plan.steps, *plan.added) for each in steps.homes]
+    say_lines(console, _last_lines(client, plans))
     if problems:
         message = "\n  ".join(["the restore has ended, but these are not ready", *problems])
         raise Failure(message, "`edgek status` says what each needs")
@@ -162,18 +207,17 @@ def _has_objects_of(client: Client, found: Backup, here: Doc) -> bool:
     return has_secret and here["caFingerprint"] == kit_point.site_of(found)
 
 
-def _carry_out(client: Client, plan: Plan, console: Console) -> list[str]:
+def _carry_out(client: Client, plan: Plan, steps: kit_plan.Steps, console: Console) -> list[str]:
     """The grants come before the data, which is then fetched to its folders' own disks."""
-    found, moves, partial = plan.steps.backup, plan.steps.moves, plan.options.partial
-    sending.send_authority(client, found)
-    for survivor in plan.steps.aside:
+    found, project, is_partial = steps.backup, steps.project, plan.options.partial
+    for survivor in steps.aside:
         survivors.set_aside(survivor)
-    homes.prepare_all(client, plan.target, plan.steps.homes, console)
-    expected = sending.send_objects(client, found, None, moves, None)
-    sent = sending.fetch_data(client, found, expected, plan.source, console, partial=partial)
-    done = sending.send_objects(client, found, None, moves, sent)
+    homes.prepare_all(client, plan.target, steps.homes, console)
+    expected = sending.send_objects(client, found, project, steps.moves, None)
+    sent = sending.fetch_data(client, found, expected, plan.source, console, partial=is_partial)
+    done = sending.send_objects(client, found, project, steps.moves, sent)
     say_lines(console, (f"Warning: {warning}" for warning in sent.unread))
-    say_lines(console, sending.result_lines(found, done, None, dry_run=False))
+    say_lines(console, sending.result_lines(found, done, project, dry_run=False))
     return sent.unread
 
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.answers.failovers import Examined, LeftVolume
 from edgek.api.answers.projects import Point
+from edgek.client.failure import Failure
 from edgek.procedures import chooser, local_time
 from edgek.procedures.chooser import C, Copy, is_much_smaller, time_of
 from edgek.util.humanize import binary_size
@@ -26,7 +27,11 @@ class Choice(NamedTuple):
     replicated: list[Volume]
     lost: list[Volume]  # from a backup, if there is one
     points: dict[str, Copy]  # the newest replica or backup of each claim that has one
-    is_last_good: bool = False  # A person has passed over newer copies that are in doubt.
+    name: str = ""  # of the copy that a person has chosen
+
+    def backup(self) -> str:
+        """Return the name of the chosen copy if that is a backup, or else ""."""
+        return self.name if self.name.startswith(BACKUP) else ""
 
 
 def newest(points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
@@ -55,16 +60,37 @@ def choose(
 
 
 def choose_asking(
-    project: str, volumes: Sequence[Volume], points: Sequence[Copy], asker: chooser.Asker
+    project: str, volumes: Sequence[Volume], points: Sequence[Copy], decide: chooser.Decide
 ) -> Choice:
-    """As `choose`, but a person decides if a claim would go on from a copy that is in doubt."""
+    """As `choose`, but it is a question if a claim would go on from a copy that is in doubt.
+    Raises Undecided."""
     choice = choose(volumes, points)
     needed = {volume["claim"] for volume in (*choice.replicated, *choice.lost)}
     having = [point for point in points if needed.intersection(point["claims"])]
-    if not having or chooser.choose(project, having, asker) is chooser.newest(having):
+    if not having or chooser.is_good(chooser.newest(having)):
         return choice
-    good = newest(list(filter(chooser.is_good, points)), needed)
-    return choose(volumes, points, good)._replace(is_last_good=True)
+    chosen = chooser.choose(
+        project, having, decide, lambda point: chooser.with_point(project, point["name"])
+    )
+    return choose_named(project, volumes, points, chosen["name"])
+
+
+def choose_named(
+    project: str, volumes: Sequence[Volume], points: Sequence[Copy], name: str
+) -> Choice:
+    """As `choose`, with the copy that a person has chosen. Raises Failure."""
+    preferred = named(project, points, [volume["claim"] for volume in volumes], name)
+    return choose(volumes, points, preferred)._replace(name=name)
+
+
+def named(project: str, points: Sequence[C], claims: Collection[str], name: str) -> dict[str, C]:
+    """Return the named point for each claim that it has, and the last good one for the others.
+    Raises Failure."""
+    own = [point for point in points if point["name"] == name]
+    if not own:
+        hint = f"it has: {', '.join(point['name'] for point in points[-10:]) or 'none'}"
+        raise Failure(f"{project} has no usable copy {name}", hint)
+    return newest(list(filter(chooser.is_good, points)), claims) | newest(own, claims)
 
 
 def _is_whole(volume: Volume) -> bool:

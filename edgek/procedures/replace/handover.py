@@ -24,8 +24,10 @@ class Handover(NamedTuple):
     volumes: list[str]  # those that go on from their files on the new host
     snapshots: list[str]  # the volumes whose snapshots are on the new host
     lost: dict[str, list[str]]  # by project, the volumes that go on from a backup, if there is one
-    from_good: Sequence[str] = ()  # the projects for which a person has chosen the last good backup
+    from_good: Sequence[str] = ()  # the projects for which 2026.12.6 has noted the last good backup
     annotations: Mapping[str, str] = {}
+    backups: Mapping[str, str] = {}  # by project, the backup that a person has chosen
+    undecided: Sequence[str] = ()  # the projects whose lost volumes wait for a choice of their copy
 
 
 def name_for(old: str) -> str:

@@ -5,6 +5,7 @@ This comes before the plan, for which edgek must look at the host's disks. It ch
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import ExitStack
 from typing import Literal, NamedTuple
 
@@ -28,6 +29,7 @@ class Options(NamedTuple):
     join_flags: list[str]  # for `edgek join`
     dry_run: bool
     yes: bool = False  # No question is asked.
+    points: Mapping[str, str] = {}  # the copies to take, by project
 
 
 class NewHost(NamedTuple):
@@ -71,7 +73,8 @@ def reach(stack: ExitStack, client: Client, options: Options, console: Console) 
     if name != old and members.get(name, {}).get("state", "unheard") != "unheard":
         message = f"{host.name} cannot join as {name}, because a member has that name"
         raise Failure(message, f"add --name {old}, or another name")
-    return new._replace(name=name)
+    flags = node_add.past_points(host, options.join_flags, console, dry_run=options.dry_run)
+    return new._replace(name=name, options=options._replace(join_flags=flags))
 
 
 def _has_left_something(client: Client, old: str) -> bool:

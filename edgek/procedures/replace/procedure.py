@@ -25,17 +25,6 @@ from edgek.procedures.replace.succession import Succession
 WAIT_S = 60.0  # for a removed member's objects to go
 
 
-def require_switched_off(old: str, console: Console, *, yes: bool) -> None:
-    """Have the person say that the old host is off for good. Raises Failure otherwise."""
-    if yes:
-        return
-    if not console.can_ask:
-        hint = f"make sure that {old} is switched off, and say so with --yes"
-        raise Failure("the cluster was not changed: there is no terminal to ask", hint)
-    if not console.confirm(f"Is {old} switched off for good?"):
-        raise Failure("the cluster was not changed")
-
-
 def run(client: Client, plan: Plan, console: Console) -> None:
     """Raises Failure if a part is left. The command can then be repeated."""
     new, old = plan.new, plan.new.options.old

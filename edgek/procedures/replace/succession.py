@@ -6,7 +6,7 @@ from functools import partial
 
 from edgek.api.answers.failovers import LeftVolume
 from edgek.api.document import Doc
-from edgek.client import cluster, failovers, following, kinds
+from edgek.client import cluster, damage, failovers, following, kinds, volumes
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -26,6 +26,7 @@ class Succession:
         self._client, self._console, self._handover = client, console, plan.handover
         self._old, self._name = plan.new.options.old, plan.new.name
         self._node = kinds.find("Node").path("", self._name)
+        self._refusals, self._late = plan.refusals, plan.late
         self._restored = set[str]()  # the projects that go on from a backup
 
     def take_over(self, with_losses: set[str]) -> None:
@@ -49,10 +50,11 @@ class Succession:
 
     def _finish(self, failures: dict[str, Failure]) -> None:
         """Keep the note only if a repetition has something left to do. Raises Failure if any
-        project has failed."""
+        project has failed, but leaves it to the caller to raise the plan's refusals."""
         client, old, name = self._client, self._old, self._name
         lacking = {p: f.claims for p, f in failures.items() if isinstance(f, backups.NoCopy)}
         is_finished = all(p in lacking and p not in self._handover.homes for p in failures)
+        is_finished = is_finished and not self._refusals
         if is_finished:
             client.request("DELETE", path_for(old))
         else:
@@ -88,8 +90,8 @@ class Succession:
                 return
 
     def _still_lost(self) -> list[LeftVolume]:
-        volumes = failovers.inventory(self._client, self._old)["volumes"]
-        bound = (volume for volume in volumes if volume["isBound"])
+        left = failovers.inventory(self._client, self._old)["volumes"]
+        bound = (volume for volume in left if volume["isBound"])
         return [v for v in bound if v["name"] in self._handover.lost.get(v["project"], ())]
 
     def _bring_projects(self) -> dict[str, Failure]:
@@ -98,7 +100,7 @@ class Succession:
         The restores come first, because those projects are down and the others run already."""
         handover, failed = self._handover, dict[str, Failure]()
         for action, projects in ((self._restore, handover.lost), (self._move, handover.homes)):
-            for project in sorted(projects.keys() - failed.keys()):
+            for project in sorted(projects.keys() - failed.keys() - self._refusals.keys()):
                 try:
                     action(project)
                 except Failure as failure:
@@ -116,15 +118,35 @@ class Succession:
 
         if lost := lost_claims():
             path = self._handover.homes.get(project, "")
-            good = project in self._handover.from_good
-            backups.restore(
-                self._client, project, lost, self._name, path, self._console, only_good=good
-            )
+            chosen = self._handover.backups.get(project, "")
+            if late := self._late.get(project):
+                chosen, lost = late.backup(), [volume["claim"] for volume in late.lost]
+                for volume in late.replicated:
+                    self._recover(volume, late.points[volume["claim"]]["name"])
+            if lost:
+                good = project in self._handover.from_good
+                where = self._name, path, self._console
+                backups.restore(self._client, project, lost, *where, only_good=good, chosen=chosen)
             self._restored.add(project)
             for lost in following.poll(lost_claims, Deadline(WAIT_S)):
                 if not lost:
                     break
             readiness.await_data(self._client, project)
+
+    def _recover(self, volume: LeftVolume, replica: str) -> None:
+        """Give a claim its replica's data. A failover would name the old host, whose name may now
+        be the new one's."""
+        place = volumes.Place("claim", volume["project"], volume["claim"], "")
+        node = replica.removeprefix("replica-")
+        listed = self._client.get(volumes.url("recover", place, backups="false"))["items"]
+        ids = [it["id"] for it in listed if (it["kind"], it["node"]) == ("replica", node)]
+        if not ids:
+            raise Failure(f"{node} no longer has a replica of {place.name}", "see: edgek status")
+        url = volumes.url("recover", place, **{"from": ids[0]}, node=node, force="true")
+        step(self._console, f"Recovering {place.namespace}/{place.name} from its replica")
+        damage.asking(
+            self._client, self._console, lambda: list(volumes.records("POST", url, lambda *_: None))
+        )
 
     def _move(self, project: str) -> None:
         """Advise no removal of a folder from an earlier failover, which may have lost writes."""

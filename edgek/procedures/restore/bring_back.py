@@ -14,16 +14,15 @@ from edgek.api.answers.projects import BringBackPlan, Point
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.client import projects
+from edgek.client import caller, projects
 from edgek.client.backups import Access
-from edgek.client.console import Console, Noting, require_consent, say_lines
+from edgek.client.console import Choice, Console, Noting, Question, require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures import local_time, points, readiness
 from edgek.procedures.backups import restore
 from edgek.procedures.backups.repository import Repository
-from edgek.procedures.chooser import Asker
 from edgek.procedures.homes import home
 from edgek.procedures.move import planning, report, running
 from edgek.procedures.restore import newer_data
@@ -57,20 +56,30 @@ def plan(
     console: Console,
 ) -> Plan:
     """Add the project's folder, and any newer data, to the agent's plan. Raises Failure."""
-    asker = Asker(console, not (options.yes or options.dry_run))
-    planned = _with_home(stack, client, answer, options, asker)
-    found = list(newer_data.in_trash(client, planned.answer)) if answer["isDeleted"] else []
-    # The trash is of the same moment as the folders that a person has chosen.
-    is_wanted = found and (planned.answer["intactClaims"] or newer_data.offer(answer, found, asker))
-    return planned._replace(trashed=found) if is_wanted else planned
+    planned = _with_home(stack, client, answer, options, console)
+    if not answer["isDeleted"]:
+        return planned
+    found = list(newer_data.in_trash(client, planned.answer))
+    if planned.answer["intactClaims"]:  # The trash is of the same moment as the chosen folders.
+        return planned._replace(trashed=found)
+    if not found and options.surviving == newer_data.KEEP:
+        message = f"nothing was changed: {options.project} has left no newer data within reach"
+        raise Failure(message, "see `edgek volume trash`; to take the backup, omit --surviving")
+    if found and newer_data.wants_trash(answer, found, options, console):
+        return planned._replace(trashed=found)
+    return planned
 
 
 def _with_home(
-    stack: ExitStack, client: Client, answer: BringBackPlan, options: RestoreOptions, asker: Asker
+    stack: ExitStack,
+    client: Client,
+    answer: BringBackPlan,
+    options: RestoreOptions,
+    console: Console,
 ) -> Plan:
     from edgek.procedures.homes import portability
 
-    project, console = answer["project"], asker.console
+    project = answer["project"]
     if answer["isDeleted"]:
         record, docs = _saved(client, answer, console)
     else:
@@ -89,8 +98,7 @@ def _with_home(
         writes=lambda _name, _state: False,  # The files follow the data, which may have them.
     )
     if root.changed_at() and answer["isDeleted"]:
-        if options.to or not newer_data.offer_folders(answer, record, target, root, asker):
-            raise newer_data.folder_in_the_way(client, answer, root)
+        newer_data.require_folders(client, answer, record, target, root, options, console)
         intact = [it["metadata"]["name"] for it in docs if home.data_path(it) in root.changed_at()]
         lost = [claim for claim in answer["claims"] if claim["name"] not in intact]
         answer = {**answer, "claims": lost, "intactClaims": intact}
@@ -147,17 +155,25 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> repor
 
 
 def _confirm(plan: Plan, console: Console) -> None:
-    """Ask whether to go on. --yes alone never says that a host is off. Raises Failure."""
+    """Ask whether to go on. Raises Failure."""
+    if not asks_whether_off(plan, console):
+        require_consent(console, yes=plan.options.yes)
+
+
+def asks_whether_off(plan: Plan, console: Console) -> bool:
+    """Have a person say that the lost host is off, which --yes does not. Return False if that is no
+    question. Raises Undecided."""
     options = plan.options
     nodes = " and ".join(plan.answer["mayBeRunning"])
     if options.force or not nodes:
-        require_consent(console, yes=options.yes)
-        return
-    if options.yes or not console.can_ask:
-        hint = "make sure that it is switched off, then repeat this with --force --yes"
-        raise Failure(f"nothing was changed: {nodes} may still run {options.project}", hint)
-    console.note(f"If {nodes} is only cut off, it goes on running its projects.")
-    require_consent(console, f"Is {nodes} switched off?", yes=False)
+        return False
+    facts = [
+        f"{nodes} may still run {options.project}.",
+        "A host that is only cut off goes on running its projects, so make sure that it is off.",
+    ]
+    go_on = Choice("1", f"go on, because {nodes} is switched off", caller.current.again("--force"))
+    options.decide(console, Question(facts, [go_on]))
+    return True
 
 
 def _restore_namespace(client: Client, plan: Plan, console: Console) -> None:

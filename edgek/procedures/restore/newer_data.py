@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
 
 from edgek.api.answers.projects import BringBackPlan
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.client import following, kinds, volumes
+from edgek.client.console import Choice, Console, Question
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures import chooser, local_time
 from edgek.procedures.homes import home
+from edgek.procedures.restore.options import RestoreOptions
+from edgek.util.humanize import binary_size
 
 BINDING_S = 30.0
+KEEP = "keep"  # a value of --surviving
+_AWAY = "move it away, or name another folder with --to"
 VERSIONS = "With either copy, the project gets the backup's versions."
 
 
@@ -43,17 +47,26 @@ def _best_entry(client: Client, project: str, claim: str) -> Trashed | None:
     return None
 
 
-def offer(plan: BringBackPlan, found: Sequence[Trashed], asker: chooser.Asker) -> bool:
-    """Return whether a person wants these entries in place of the backup's data."""
-    project, claims = plan["project"], [each.claim for each in found]
-    steps = [f"edgek volume recover {project}/{each.claim} --from {each.id}" for each in found]
-    if any(each.node != plan["node"] for each in found):
-        steps.append(f"edgek project move {project} {plan['node']} --yes")
-    time = max(each.time for each in found)
-    trash = chooser.Copy(name="the trash", store="", takenAt=time, claims=claims, sizeBytes=None)
-    why = f"The trash has newer data of {', '.join(claims)}, for a day after the removal."
-    asker = asker._replace(command=f"run afterwards: {' && '.join(steps)}")
-    return asker.offer(project, plan["point"], trash, f"{why} {VERSIONS}") is trash
+def wants_trash(
+    plan: BringBackPlan, found: Sequence[Trashed], options: RestoreOptions, console: Console
+) -> bool:
+    """Return whether these entries take the place of the backup's data. Raises Undecided."""
+    if options.surviving:
+        return options.surviving == KEEP
+    claims, point = ", ".join(each.claim for each in found), plan["point"]
+    time = local_time.show(max(each.time for each in found))
+    backup = Choice(
+        "1",
+        f"take the backup, {chooser.described(point)}",
+        options.with_point(point["name"], "--surviving", "replace"),
+    )
+    trash = Choice("2", f"take the newer data of {time} from the trash", _keeping(plan, options))
+    why = f"The trash has newer data of {claims} than the backup, for a day after the removal."
+    return options.decide(console, Question([why, VERSIONS], [backup, trash])) is trash
+
+
+def _keeping(plan: BringBackPlan, options: RestoreOptions) -> str:
+    return options.with_point(plan["point"]["name"], "--surviving", KEEP)
 
 
 def recover(client: Client, project: str, found: Sequence[Trashed]) -> None:
@@ -69,27 +82,34 @@ def recover(client: Client, project: str, found: Sequence[Trashed]) -> None:
             raise Failure(message, hint) from None
 
 
-def offer_folders(
+def require_folders(
+    client: Client,
     plan: BringBackPlan,
     record: ProjectRecord,
     target: home.Target,
     root: home.Plan,
-    asker: chooser.Asker,
-) -> bool:
-    """Return whether a person wants to go on from the folders, if those are newer. With edited
-    Compose files they may be of newer versions too, which only `compose up` would run."""
+    options: RestoreOptions,
+    console: Console,
+) -> None:
+    """Raise Failure unless the project goes on from the folders that still hold files, which must
+    be newer. With edited Compose files they may be of newer versions too, which only `compose up`
+    would run."""
     changed, point = root.changed_at(), plan["point"]
-    if not asker.asks() or max(changed.values()) <= chooser.time_of(point):
-        return False
+    is_newer = max(changed.values()) > chooser.time_of(point)
+    if options.to or options.surviving == "replace" or not is_newer:
+        raise _folder_in_the_way(client, plan, root)
     states = home.ask(target, "survey", root.request._replace(files=record.files))["files"]
     if "differs" in states.values():
-        return False
+        raise _folder_in_the_way(client, plan, root)
+    if options.surviving == KEEP:
+        return
     sizes = [found["foundBytes"] for found in home.examine(target, list(changed)).values()]
-    size = None if None in sizes else sum(filter(None, sizes))
-    time = datetime.fromtimestamp(max(changed.values()), UTC).isoformat()
-    folder = chooser.Copy(name="the folder", store="", takenAt=time, claims=[], sizeBytes=size)
-    why = f"{root.path} still has newer data, which you must move away to take the backup."
-    return asker.offer(plan["project"], point, folder, f"{why} {VERSIONS}") is folder
+    size = "" if None in sizes else f" ({binary_size(sum(filter(None, sizes)))})"
+    written = local_time.show(max(changed.values()))
+    why = f"{root.path} still holds files that are newer than {chooser.described(point)}."
+    keep = Choice("1", f"go on from its files of {written}{size}", _keeping(plan, options))
+    otherwise = f"to take the backup, {_AWAY}"
+    options.decide(console, Question([why, VERSIONS], [keep], otherwise))
 
 
 def await_folders(client: Client, plan: BringBackPlan) -> None:
@@ -101,15 +121,14 @@ def await_folders(client: Client, plan: BringBackPlan) -> None:
                 break
 
 
-def folder_in_the_way(client: Client, plan: BringBackPlan, root: home.Plan) -> Failure:
+def _folder_in_the_way(client: Client, plan: BringBackPlan, root: home.Plan) -> Failure:
     """Return the refusal to restore over a folder, with the command that goes on from its files."""
     project, point, changed = plan["project"], plan["point"], root.changed_at()
     path = max(changed, key=lambda each: changed[each])
     message = f"nothing was changed: {path} still holds files"
-    away = "move it away, or name another folder with --to"
     if changed[path] <= chooser.time_of(point):
         keep = f"run `{root.command}` and repeat this, which then saves those files as a point"
-        return Failure(message, f"{away}; or {keep}")
+        return Failure(message, f"{_AWAY}; or {keep}")
     before, after = [], []
     for name in (claim["name"] for claim in plan["claims"] if not claim["folder"]):
         if _best_entry(client, project, name):
@@ -118,5 +137,5 @@ def folder_in_the_way(client: Client, plan: BringBackPlan, root: home.Plan) -> F
             after.append(f"edgek volume recover {project}/{name} --from {point['name']}")
     written = local_time.show(changed[path])
     command = " && ".join([*before, root.command, *after])
-    hint = f"to lose what was written since the backup, {away}; to go on from them, run: {command}"
+    hint = f"to lose what was written since the backup, {_AWAY}; to go on from them, run: {command}"
     return Failure(f"{message}, which are of {written} and newer than the backup", hint)

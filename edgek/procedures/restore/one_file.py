@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
-from edgek.api.answers.projects import PointClaim, PointContents
+from edgek.api.answers.projects import Point, PointClaim, PointContents
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.client import damage, projects
@@ -152,11 +152,15 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
         try:
             found = plan_from(client, point["name"], path, options, console)
         except Failure as failure:
-            is_away = point["problem"] and failure.reason in ("NotFound", "ServiceUnavailable")
-            if not (is_away or isinstance(failure, NotInPoint)):
+            if not _is_passed_over(point, failure):
                 raise
             say_lines(console, [f"{point['name']} is passed over: {failure.message}."])
         else:
+            others = planning.instead_of_replica(point, fitting, options.at)
+            if other := _first_having(client, others, path, options, console):
+                point = planning.past_replica(point, other, options, console)
+            if point is other:
+                found = plan_from(client, point["name"], path, options, console)
             incidental = [it for it in fitting if "startedByRestoreOf" in it and it not in flawed]
             passed = flawed if point in incidental else [*flawed, *incidental]
             say_lines(console, choice.passed_over_lines(passed, point))
@@ -166,6 +170,25 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
     say_lines(console, choice.passed_over_lines(flawed, None))
     hint = f"check the path, or name a point from `edgek project history {options.project}`"
     raise Failure(f"no good restore point up to that time has {path}", hint)
+
+
+def _first_having(
+    client: Client, points: list[Point], path: str, options: RestoreOptions, console: Console
+) -> Point | None:
+    """Return the best of the points that has the path, be it damaged there."""
+    for point in sorted(points, key=lambda it: "startedByRestoreOf" in it):
+        try:
+            plan_from(client, point["name"], path, options._replace(dry_run=True), console)
+        except Failure as failure:
+            if _is_passed_over(point, failure):
+                continue
+        return point
+    return None
+
+
+def _is_passed_over(point: Point, failure: Failure) -> bool:
+    is_away = point["problem"] and failure.reason in ("NotFound", "ServiceUnavailable")
+    return bool(is_away) or isinstance(failure, NotInPoint)
 
 
 def plan_from(
@@ -252,7 +275,7 @@ def _plan_data(
     client: Client, source: Source, taken_at: str, options: RestoreOptions, console: Console
 ) -> Plan:
     find = partial(_find_in_point, client, source)
-    found = find() if options.dry_run else damage.asking(client, console, find)
+    found = damage.asking(client, console, find, dry_run=options.dry_run)
     step: PutBack | CopyOut
     if options.to is None:
         # A link may lead elsewhere by now, and the files there are not the ones of the point.

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from edgek.client import caller
+from edgek.client.console import Choice, Console, Question, decide
+
 
 class RestoreOptions(NamedTuple):
     """Without `point` and `at`, it goes to the point before the last update."""
@@ -17,3 +20,12 @@ class RestoreOptions(NamedTuple):
     ignores_images: bool = False
     yes: bool = False
     dry_run: bool = False
+    surviving: str | None = None  # "keep" or "replace" what a deleted project has left
+
+    def decide(self, console: Console, question: Question) -> Choice:
+        return decide(console, question, yes=self.yes, dry_run=self.dry_run)
+
+    def with_point(self, name: str, *flags: str) -> str:
+        """Return the running command with a point's name in place of a time."""
+        without = [caller.ARGUMENTS, "--at", "--namespace"]
+        return caller.current.again(self.project, name, *flags, without=without)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from edgek.api.answers.projects import History, Point, RestorePlan
 from edgek.client import projects
+from edgek.client.backups import Access
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
@@ -32,23 +34,64 @@ def point_name(client: Client, options: RestoreOptions, console: Console) -> str
 
 def _plan_at(client: Client, options: RestoreOptions, at: str, console: Console) -> RestorePlan:
     """Plan the restore to a time. Only the agent's plan tells whether the data is lost."""
-    project, now = options.project, datetime.now(UTC)
-    fitting = points_up_to(client, project, at, console)
-    chosen = usual = chooser.best(fitting)
+    fitting = points_up_to(client, options.project, at, console)
+    usual = chooser.best(fitting)
     answer = _plan_to(client, options, usual["name"])
-    asker = chooser.Asker(console, not (options.yes or options.dry_run))
-    others = [point for point in fitting if chooser.is_good(point) and not _follows_data(point)]
-    others = [point for point in others if not _repeats_replica(point, fitting)] or others
     if "lostNodes" in answer:
         backups = [p for p in fitting if p["store"] == "backup" and not p["foreign"]]
-        chosen = chooser.choose(project, backups, asker, prefers_good=True)
-    elif _follows_data(usual) and others and local_time.parse(at, now) == now:
-        why = f"The replica of {project} follows its data, so it may have your mistake too."
-        chosen = asker.offer(project, usual, chooser.best(others), why)
-    if chosen is usual:
+        if answer["isDeleted"]:
+            backups = _with_doubts(client, options.project, backups, console)
+        chosen = chooser.choose(
+            options.project,
+            backups,
+            partial(options.decide, console),
+            lambda point: options.with_point(point["name"]),
+            prefers_good=True,
+        )
+    elif others := instead_of_replica(usual, fitting, at):
+        chosen = past_replica(usual, chooser.best(others), options, console)
+    else:
+        chosen = usual
+    if chosen["name"] == usual["name"]:
         say_lines(console, choice.passed_over_lines(fitting, usual))
         return answer
     return _plan_to(client, options, chosen["name"])
+
+
+def _with_doubts(
+    client: Client, project: str, backups: list[Point], console: Console
+) -> list[Point]:
+    """Mark the doubtful backups of a deleted project, whose claims took their notes with them."""
+    from edgek.procedures.backups import doubts  # These are slow to import.
+    from edgek.procedures.backups.repository import Repository
+
+    last = chooser.newest(backups)
+    source = Repository(client, Access(last["schedule"]), console)
+    saved = source.up_to(last["name"].removeprefix("backup-"), None)
+    copies = doubts.copies(project, saved, source.contents(saved[-1]["id"]))
+    names = {copy["name"] for copy in copies if copy["standing"] == "Doubtful"}
+    return [{**it, "standing": "Doubtful"} if it["name"] in names else it for it in backups]
+
+
+def instead_of_replica(point: Point, fitting: list[Point], at: str) -> list[Point]:
+    """Return the other good points if this is a replica that may have followed a mistake, which
+    it has not if the person names a time before that."""
+    now = datetime.now(UTC)
+    if not _follows_data(point) or local_time.parse(at, now) < now:
+        return []
+    others = [each for each in fitting if chooser.is_good(each) and not _follows_data(each)]
+    return [each for each in others if not _repeats_replica(each, fitting)] or others
+
+
+def past_replica(replica: Point, other: Point, options: RestoreOptions, console: Console) -> Point:
+    """Return the chosen one of the two. Raises Undecided."""
+    why = f"The replica of {options.project} follows its data, so it may have your mistake too."
+    return chooser.offer(
+        [why],
+        {"the replica": replica, "the older copy": other},
+        partial(options.decide, console),
+        lambda point: options.with_point(point["name"]),
+    )
 
 
 def _plan_to(client: Client, options: RestoreOptions, point: str) -> RestorePlan:
@@ -108,6 +151,9 @@ def plan(
         answer = _plan_to(client, options, point_name(client, options, console))
     else:
         answer = _plan_at(client, options, options.at, console)
+    if options.surviving == "keep" and not answer.get("isDeleted"):
+        message = f"nothing was changed: {project} is not deleted, which --surviving keep is for"
+        raise Failure(message, f"`edgek volume recover {project}/CLAIM` lists the trash's copies")
     if "doneRequest" in answer:
         if options.to is not None:
             hint = f"to move the project, run: edgek project move {project} NODE:PATH"

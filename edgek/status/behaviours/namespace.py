@@ -20,7 +20,7 @@ def _settled(namespace: Namespace, snapshot: Snapshot, now: float) -> Settled:
     mark = namespace.metadata.annotations.get(RESTORING)
     if mark and namespace.key.name == project_record.NAMESPACE:
         node, _, arguments = mark.partition(" ")
-        reason = "the restore from a recovery kit has not finished, and no backups are made"
+        reason = "the restore from a recovery kit has not finished: projects or backups are missing"
         remedy = f"if it no longer runs on {node}, run there: sudo edgek restore {arguments}"
         return Settled(UNSETTLED, reason, remedy=remedy)
     if not (words := namespace.metadata.annotations.get(MOVING, "").split()):

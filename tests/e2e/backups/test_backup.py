@@ -128,7 +128,7 @@ def test_backup_and_restore(apart) -> None:
     until_equal(lambda: "dead" in bare.edgek("members"), True)
     file = (str(folder / "host-down.age"), *file[1:])
     assert gap in bare.run("edgek", "backup", *file, "--volumes").stderr
-    removed = bare.edgek("node", "remove", second.name)
+    removed = bare.edgek("node", "remove", second.name, "--yes")
     assert f"left: the replica spare on node {bare.name}, with the data of 20" in removed
     assert "edgek volume recover default/db" in removed
     bare.edgek("delete", "pvc", "db")  # The removal deletes the pod.

@@ -144,6 +144,35 @@ def test_an_unplugged_disk_and_an_editor_affect_no_other_project():
             assert "toy" in (node.projects_dir / "toy/compose.yaml").read_text()
 
 
+def test_a_project_with_an_emptied_backup_waits_for_a_choice_and_the_other_goes_on():
+    with elsewhere() as safe:
+        with hosts(1, NAME) as (node,):
+            blog, photos = up(node, "blog", "old"), up(node, "photos", "old")
+            protect(node, safe)
+            (photos / "data/text").unlink()
+            (blog / "data/text").write_text("new")
+            node.edgek("annotate", "backupschedule/offsite", "edgek.dev/run=2", "--overwrite")
+            until(lambda: len(points(node)) == 2, "the emptied folder is saved", 200)
+        with hosts(1, NAME) as (node,):
+            kit = f"--kit={safe}/kit.txt"
+            assert (restore(node, kit, "--dry-run").returncode, has_objects(node)) == (1, False)
+
+            done = restore(node, kit)
+
+            assert (done.returncode, "for photos, nothing was changed" in done.stderr) == (1, True)
+            assert text_in(node, "blog") == "new"
+            assert not node.json("get", "deploy,pvc", "-n", "photos")["items"]
+            until(lambda: len(points(node)) == 3, "the new site has a backup", 200)
+            assert restore(node, *advised(node)).returncode == 1
+            printed = re.search(r"last good copy.*\n.*edgek restore (.*)", done.stderr)[1]
+
+            assert restore(node, *shlex.split(printed)).returncode == 0
+
+            assert [text_in(node, name) for name in ("blog", "photos")] == ["new", "old"]
+            assert (photos / "compose.yaml").exists()
+            assert not advised(node)
+
+
 def test_status_names_the_command_that_finishes_a_killed_restore():
     with elsewhere() as safe:
         with hosts(1, NAME) as (node,):

@@ -219,7 +219,9 @@ def restore_from_the_repository(node: Node, source: tuple, bucket: Path, pairs: 
 def go_back_to_parts_of_it(node: Node, address: str) -> None:
     node.edgek("patch", "backupschedule/offsite", "-p", f'{{"spec":{{"repository":"{address}"}}}}')
     bound, _, older, *_ = node.json("volume", "recover", CLAIM)["items"]
-    said = node.edgek("volume", "recover", CLAIM, "--from", older["id"], timeout=2 * SLOW_S)
+    said = node.edgek(
+        "volume", "recover", CLAIM, "--from", older["id"], "--yes", timeout=2 * SLOW_S
+    )
     assert f"pv/{bound['name']} on node {node.name} is kept" in said
     assert node.json("volume", "recover", CLAIM)["items"][0]["epoch"] == bound["epoch"] + 1
     until(lambda: ready_on(node, "postgres") == [node.name], "it runs on the backup", SLOW_S)

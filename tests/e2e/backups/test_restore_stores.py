@@ -201,7 +201,7 @@ def test_a_replica_gives_back_a_file_and_the_project(pair, outside: Path, tmp_pa
 
     diary.restore(f"replica-{second.name}", "--file", "data/page", "--to", str(outside))
     assert (outside / "page").read_text() == "monday\n"
-    assert "as a replica" in diary.restore("--at", "now", "--yes")
+    assert "as a replica" in diary.restore(f"replica-{second.name}", "--yes")
     assert diary.state() == ["1", "secret-1", "monday", "monday"]
 
 
@@ -270,7 +270,7 @@ def test_a_lost_and_a_deleted_project_come_back(pair, outside: Path, tmp_path: P
     second.edgek("delete", "namespace", "diary", timeout=300)
     assert "still holds files" in diary.restore(backup, "--yes", check=False)
     shutil.rmtree(diary.folder)
-    diary.restore("--at", "now", "--yes")
+    diary.restore(backup, "--surviving", "replace", "--yes")
     assert diary.state() == ["1", "secret-1", "wednesday", "wednesday"]
     assert (diary.folder / "compose.yaml").exists()
 

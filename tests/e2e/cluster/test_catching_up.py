@@ -52,7 +52,7 @@ def test_a_replacement_does_not_run_a_deleted_pod(two: tuple[Node, ...]) -> None
         first.apply(config(f"filler-{number}", secrets.token_hex(32_000)))
     first.edgek("delete", "pod", "deleted", "--force", "--grace-period=0")
     until(lambda: not files.exists(), "the pod is gone")
-    first.edgek("node", "remove", second.name)
+    first.edgek("node", "remove", second.name, "--yes")
     until(lambda: "was removed" in second.edgek("status", check=False), "it learns of its removal")
     subprocess.run(["ip", "netns", "exec", first.netns, *SLOW.split()], check=True)
     second.take_away()
@@ -94,7 +94,7 @@ def test_a_host_goes_on_when_its_only_peer_dies_in_mid_backlog(two: tuple[Node, 
     cluster("kill", first.name, name=NAME)
     create_pod(second, "wanted", second)
     second.edgek("wait", "pod/wanted", "--for=condition=Ready", "--timeout=110s")
-    second.edgek("node", "remove", first.name, "--force")
+    second.edgek("node", "remove", first.name, "--force", "--yes")
     assert "undone" not in second.edgek("get", "pods")
     assert not files.exists()
 
@@ -162,10 +162,10 @@ def test_two_hosts_with_half_a_backlog_wait_until_its_source_is_removed() -> Non
 
         removal = ("node", "remove", source.name, "--force")
         assert f"`edgek {' '.join(removal)}`" in status
-        refusal = first.run("edgek", *removal, check=False).stderr
+        refusal = first.run("edgek", *removal, "--yes", check=False).stderr
         for command in refusal.split("`")[1].split(" && "):
             first.edgek(*shlex.split(command)[1:])
-        first.edgek(*removal)
+        first.edgek(*removal, "--yes")
         until(lambda: not is_waiting(third), "the other host goes on too")
         first.apply(logging_app("again", first))
         first.edgek("start", "--all", "-n", "default")

@@ -270,7 +270,7 @@ def test_two_restored_hosts_that_worked_on_together_agree_with_the_third(three: 
 
 def test_a_removed_host_is_spoken_to_no_more_and_may_join_again(three: Trio) -> None:
     first, second, third = three
-    first.edgek("node", "remove", third.name)
+    first.edgek("node", "remove", third.name, "--yes")
     for node in (first, second):  # what it writes before they hear of it counts
         until(lambda node=node: third.name not in members(node), f"{node.name} forgets it")
     until(lambda: len(containers_or_none(first)) == 3, "its pods run elsewhere")

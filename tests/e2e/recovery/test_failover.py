@@ -143,4 +143,4 @@ def test_the_survivor_takes_over_the_projects_and_all_that_the_dead_host_led() -
         compose(two, top / "apps/wiki", "up", "-d")
         mark = "exec", "-n", "wiki", "deploy/web", "--", "sh", "-c", "echo $MARK"
         until_equal(lambda: two.edgek(*mark, check=False), "2\n", 120)
-        two.edgek("node", "remove", one.name)
+        two.edgek("node", "remove", one.name, "--yes")

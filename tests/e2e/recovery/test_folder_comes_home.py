@@ -65,12 +65,12 @@ def test_a_repository_comes_home_whole_and_is_restored_whole() -> None:
 
         copies = one.json("volume", "recover", SETTINGS)["items"]
         (edited,) = (copy["id"] for copy in copies if copy["lostWrites"])
-        one.edgek("volume", "recover", SETTINGS, "--from", edited)
+        one.edgek("volume", "recover", SETTINGS, "--from", edited, "--yes")
         pod_reads("away", "edited")
 
         said = one.edgek("volume", "restore", DATA, "before")
         assert history() == ["home"]
-        one.run(*re.findall(r"edgek volume recover .*", said)[0].split())
+        one.run(*re.findall(r"edgek volume recover .*", said)[0].split(), "--yes")
         pod_reads("away", "edited")
         assert history() == ["away", "home"]
 

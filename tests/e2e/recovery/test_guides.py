@@ -142,7 +142,7 @@ class Owner:
                         os.write(ours, b"y\n")
                     if screen.endswith(b"Enter for none): "):
                         os.write(ours, b"\n")
-                    if re.search(rb"Which one\?[^\n]*: \Z", screen):  # The replica was the newest.
+                    if re.search(rb"Which\?[^\n]*: \Z", screen):  # The replica was the newest.
                         os.write(ours, b"2\n")
         os.close(ours)
         lines = left_on_screen(screen.decode())

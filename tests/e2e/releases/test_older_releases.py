@@ -296,7 +296,7 @@ def test_then_level_1_neither_opens_the_store_nor_joins(three: Trio, released):
     )  # fmt: skip
     assert done.returncode == 1
     assert "it was written by a newer edgek" in done.stderr
-    first.edgek("node", "remove", old.name, "--force")
+    first.edgek("node", "remove", old.name, "--force", "--yes")
     shutil.rmtree(old.state_dir / "store")
     shutil.rmtree(old.state_dir / "cluster")
     (old.state_dir / "identity.json").unlink()

@@ -77,7 +77,7 @@ def test_one_message_each_way_although_the_sender_dies(tmp_path):
         survivor = next(node for node in nodes if node is not sender)
         cluster("kill", sender.name, name=NAME)
         survivor.edgek("delete", "pod", "stuck", "--force", "--grace-period=0")
-        survivor.edgek("node", "remove", sender.name, "--force")
+        survivor.edgek("node", "remove", sender.name, "--force", "--yes")
         until(lambda: delivered(survivor) == "Resolved", "the end is reported", 90)
 
         messages = received()

@@ -149,7 +149,7 @@ spec:
 
 def test_two_of_six_replicas_move_to_a_host_that_joins_and_no_request_is_lost(three: Trio) -> None:
     first, second, third = three
-    first.edgek("node", "remove", third.name)
+    first.edgek("node", "remove", third.name, "--yes")
     everywhere((first, second), lambda node: third.name not in members(node))
     until(lambda: "this host was removed" in third.edgek("status", check=False), "it has left")
     first.apply(HELLO.replace("replicas: 2", "replicas: 6") + f"---\n{SPREADING}")

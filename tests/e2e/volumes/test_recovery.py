@@ -204,7 +204,7 @@ def delete_the_claim(database: Database, home: Node, path: Path) -> None:
     rows = set(database.acknowledged)
     until(lambda: servers(database.three), "the StatefulSet has made the claim again")
     other = next(node for node in database.three if node is not home)
-    assert "is kept" in database.page(other, "--from trash").stdout
+    assert "is kept" in database.page(other, "--from trash --yes").stdout
     assert not database.missing(home) & rows
     database.accept(home)
 
@@ -212,7 +212,7 @@ def delete_the_claim(database: Database, home: Node, path: Path) -> None:
 def go_back_to_a_snapshot(database: Database, home: Node, path: Path) -> None:
     home.edgek("volume", "snapshot", CLAIM, "before")
     database.runs_on(home)
-    database.page(home, "--from snapshot")
+    database.page(home, "--from snapshot --yes")
     assert_reported(database, home, path.name)
     database.accept(home)
     home.apply(REPLICA)
@@ -262,7 +262,7 @@ def empty_the_volume(database: Database, home: Node, path: Path) -> None:
 
     until(kept, "the replica's previous generation is in the trash")
     os.kill(server, signal.SIGCONT)
-    home.edgek("volume", "recover", CLAIM, "--from", kept()[0]["id"], timeout=SLOW_S)
+    home.edgek("volume", "recover", CLAIM, "--from", kept()[0]["id"], "--yes", timeout=SLOW_S)
     assert_reported(database, spare, path.name)
     database.accept(spare)
 
@@ -348,7 +348,7 @@ def back_up_and_remove_a_dead_host(database: Database, home: Node, path: Path) -
     said = spare.run("edgek", "backup", *file, "--volumes", timeout=SLOW_S).stderr
     assert f"the backup has its replica from node {spare.name}" in said
 
-    removed = spare.edgek("node", "remove", home.name)
+    removed = spare.edgek("node", "remove", home.name, "--yes")
     assert f"left: the replica postgres on node {spare.name}" in removed
     assert ADVICE in removed
     spare.edgek(*ADVICE.split()[1:], "--from", "replica", timeout=SLOW_S)
@@ -381,7 +381,7 @@ def assert_kept(database: Database, home: Node, other: Node, volume: str) -> set
     missing = database.missing(home)
     assert f"pv/{volume} on node {other.name}" in status(home)
     if missing:
-        database.page(home, "--from released")
+        database.page(home, "--from released --yes")
         assert not missing & database.missing(other)
     database.accept(other if missing else home)
     return missing

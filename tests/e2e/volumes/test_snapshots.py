@@ -115,7 +115,7 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
         (loss,) = (json.loads(text) for key, text in marks.items() if "/loss-" in key)
         assert loss["since"] >= int(taken)
 
-        assert "is now stale" in node.edgek("volume", "recover", "wiki", "--from", "empty")
+        assert "is now stale" in node.edgek("volume", "recover", "wiki", "--from", "empty", "-y")
         until_equal(lambda: inside(node, "wiki", "echo new | tee /data/page /data/more"), "new\n")
         node.edgek("volume", "move", "wiki", node.name)
         assert (folder / "more").exists()

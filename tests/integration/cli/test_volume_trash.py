@@ -119,7 +119,9 @@ async def test_the_newest_data_counts_and_not_the_last_deletion(edgek, volumes):
     assert volumes.moves[0][0] == "pvc-last"
     assert volume_of(edgek, "data")["metadata"]["annotations"]["edgek.dev/epoch"] == "3"
     del volumes.entries[-1]
-    assert "this is a snapshot" in await edgek("volume", "undelete", "data", "--as", "data-old")
+    refusal = await edgek("volume", "undelete", "data", "--as", "data-old", code=1)
+    printed = refusal.partition("To take a snapshot")[2].splitlines()[1]
+    assert "this is a snapshot" in await edgek(*printed.split()[1:])
     volumes.damage.check.assert_awaited_once()  # Only a copy has a listing.
     said = await edgek("volume", "undelete", "data", "--entry", "pvc-before-move", code=1)
     assert "--as data-old-2" in said

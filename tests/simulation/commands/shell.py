@@ -14,7 +14,6 @@ from contextlib import chdir
 from functools import partial
 from types import SimpleNamespace
 
-from edgek.cli.console import Terminal
 from edgek.client import file_sessions
 from edgek.client.failure import Failure
 from edgek.host.install import project_home, project_rename
@@ -90,7 +89,6 @@ def run(machine: Machine, command: str, stdin: io.StringIO | None = None) -> ter
         (survey, "_gives_grants", lambda: False), (trust, "GRANTS_FILE", f"{home}/grants.json"),
         (compose, "_DOCKER", f"{home}/docker.sock"),
         (file_sessions, "select", SimpleNamespace(select=_select)),
-        (Terminal, "is_live", Terminal.can_ask),
     ))  # fmt: skip
     compose.local_node.cache_clear()
     try:

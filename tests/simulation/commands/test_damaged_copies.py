@@ -1,12 +1,13 @@
-"""No command uses a damaged copy unless a person at a terminal agrees."""
+"""No command uses a damaged copy unless a person agrees, or a flag names its damage."""
 
-from pathlib import Path
+import re
 
 import pytest
 
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import losses
 from edgek.status.behaviours import registry
+from tests.simulation.commands.accidents import damage
 from tests.simulation.commands.site import FILES
 from tests.simulation.storage import drive
 
@@ -18,23 +19,9 @@ def host_of_other():
     return "n2"
 
 
-def damage(site, part, claim="db"):
-    """Make the file longer in each of the claim's copies that has `part` in its path."""
-    uid = site.shop.claim(claim).metadata.uid
-    own = site.shop.data(claim)
-    found = [
-        Path(path)
-        for path, writes in drive.contents(site.world.directory)
-        if part in path and writes & own and (uid in path or "snapshot-" not in path)
-    ]
-    assert found
-    for path in found:
-        drive.fill(str(path), sorted(drive.read(path))[:-1], drive.modified_at(path))
-
-
 def refuses_without_a_person(site, command, flag=""):
     site.refuses(f"{command} {flag}", NAMED)
-    site.refuses(f"{command} {flag}", "nothing was changed", answer=lambda: "n")
+    site.refuses(command, "nothing was changed", answer=lambda: "n")
     site.refuses(f"{command} {flag}", NAMED)
 
 
@@ -49,14 +36,26 @@ def test_a_damaged_snapshot_replaces_no_live_file(site, command):
     site.shop.write()
     live = site.shop.data("db")
     damage(site, "monday")
-    refuses_without_a_person(site, command)
+    flag = "--yes" if "recover" in command else ""
+    refuses_without_a_person(site, command, flag)
 
     result = site.attempt(command, on="n3", answer=lambda: "y")
 
     assert not result.failure
     assert NAMED in result.notes
     assert live <= site.shop.data("db")
-    site.refuses(command, NAMED)
+    site.refuses(f"{command} {flag}", NAMED)
+
+
+def test_a_flag_accepts_only_the_damage_that_it_names_and_only_once(site):
+    command = f"edgek project restore shop {site.point} --yes"
+    damage(site, site.point)
+    site.refuses(f"{command} --accept-damage 0", NAMED)
+    printed = re.search(r"damaged copy:\n +(.*)", site.attempt(command).failure)[1]
+
+    assert f"were not restored: '{drive.CONTENT}'" in site.run(printed)
+
+    site.refuses(printed, NAMED)
 
 
 def test_a_damaged_snapshot_is_cloned_only_for_a_person(site):
@@ -81,9 +80,10 @@ def test_a_project_is_restored_without_its_damaged_files(site, store):
     db = shop.data("db")
     command = f"edgek project restore shop {point}"
     refuses_without_a_person(site, command, "--yes")
+    site.refuses(f"{command} --yes", NAMED, answer=lambda: "y")
     site.refuses(f"{command} --file db:{drive.CONTENT} --yes", NAMED)
 
-    output = site.run(f"{command} --yes", on="n3", answer=lambda: "y")
+    output = site.run(command, on="n3", answer=lambda: "y")
 
     assert f"were not restored: '{drive.CONTENT}'" in output
     assert db <= shop.data("db")
@@ -103,7 +103,7 @@ def test_a_folder_is_put_back_without_its_damaged_file(site):
 
 
 @pytest.mark.parametrize(
-    "command", ["edgek node failover n1 --yes", "edgek volume promote db -n shop --force"]
+    "command", ["edgek node failover n1", "edgek volume promote db -n shop --force"]
 )
 def test_a_damaged_replica_is_promoted_only_for_a_person(site, command):
     site.switch_off("n1")

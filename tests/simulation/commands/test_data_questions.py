@@ -2,6 +2,7 @@
 
 A script, --yes, a dry run and a person's no change nothing. A person's choice and the command that
 a refusal prints for it give the same data. A source's change waits for such a command.
+A command that only needs consent to its plan refuses a script without --yes.
 """
 
 import json
@@ -15,15 +16,42 @@ from edgek.cli.root import edgek
 from edgek.client import console
 from tests.simulation.commands.data_cases import copies, mounts, versions  # noqa: F401
 from tests.simulation.commands.data_cases.case import CASES
+from tests.simulation.commands.data_commands import SIMULATED
+from tests.simulation.commands.new_machine import installed_machine
+from tests.simulation.commands.site import COMPOSE_FILE
 from tests.simulation.storage import drive
 
 CHOICES = [(name, words) for name, case in CASES.items() for words in case.choices]
 WITH_SOURCE = [name for name, case in CASES.items() if case.has_source]
 
+# The commands of SIMULATED that have no case, by the reason why they meet no question about data.
+NO_QUESTION = {
+    "It names what it removes or changes.": """
+        compose down, compose rm, delete, node remove, project delete-point, project dismiss,
+        project remove, volume chown, volume cp, volume delete-snapshot, volume purge, volume rm""",
+    "It takes the present data along, and keeps what it leaves.": """
+        drain, project move, volume move""",
+    "It names the only copy that it may take.": "rollout undo, volume adopt, volume import",
+    "It only adds results.": "create job",
+}
+# The commands that ask a terminal whether to go on. Those of a dead host are typed once n1 is off.
+NEED_CONSENT = {
+    "node add": "edgek node add pi@{new} --replace n1",
+    "node failover": "edgek node failover n1",
+    "node remove": "edgek node remove n1",
+    "project delete-point": "edgek project delete-point shop {point}",
+    "project move": "edgek project move shop n3",
+    "project remove": "edgek project remove shop",
+    "project restore": "edgek project restore shop {point}",
+    "rollout undo": "edgek rollout undo deploy/app --with-data -n shop",
+    "volume purge": "edgek volume purge {entry}",
+    "volume recover": "edgek volume recover db --from monday -n shop",
+}
+
 
 @pytest.fixture
 def host_of_other(name):
-    return CASES[name].host_of_other
+    return CASES[name].host_of_other if name in CASES else "n2"
 
 
 class Person:
@@ -144,3 +172,29 @@ def test_the_change_of_a_source_waits_for_the_step_that_status_names(site, name)
     command = next(step["command"] for step in steps if step["command"])
     type_in(site, shlex.join(command), situation.on)
     situation.outcomes[case.choices[0]]()
+
+
+def test_each_command_that_replaces_data_has_a_case_or_a_reason():
+    listed = {name.strip() for names in NO_QUESTION.values() for name in names.split(",")}
+    with_case = {case.verb for case in CASES.values()}
+
+    assert listed == SIMULATED.keys() - with_case
+
+
+@pytest.mark.parametrize("name", NEED_CONSENT)
+def test_a_plan_needs_a_persons_consent_or_yes(site, name, monkeypatch):
+    (entry,) = (e for e in site.read("edgek volume trash")["items"] if e["namespace"] == "shop")
+    new = installed_machine(site, monkeypatch)
+    command = NEED_CONSENT[name].format(new=new.place, point=site.point, entry=entry["name"])
+    if name.startswith("node "):
+        site.switch_off("n1")
+    elif name == "rollout undo":
+        site.up(COMPOSE_FILE.replace("sound:1", "sound:2"), "--wait")
+
+    site.refuses(command, "--yes")
+    site.refuses(command, "nothing was", answer=lambda: "n")
+    before = site.shop.state()
+    site.run(f"{command} --yes")
+
+    with pytest.raises(AssertionError):
+        site.shop.expect_as(before, "with --yes")

@@ -10,41 +10,8 @@ import click
 import pytest
 
 from edgek.cli.root import edgek
+from tests.simulation.commands.data_commands import SIMULATED
 from tests.support.paths import ROOT
-
-# These delete, move or replace data. The named file of this folder runs them.
-SIMULATED = {
-    "apply": "test_delete.py",
-    "compose down": "test_compose_down.py",
-    "compose rm": "test_compose_down.py",
-    "compose up": "test_compose_down.py",
-    "create job": "test_job_results.py",
-    "delete": "test_delete.py",
-    "drain": "test_volume_move.py",
-    "node add": "test_node_replace.py",
-    "node failover": "test_node_failover.py",
-    "node remove": "test_node_replace.py",
-    "project delete-point": "test_project_restore.py",
-    "project dismiss": "test_node_failover.py",
-    "project move": "test_project_move.py",
-    "project remove": "test_project_remove.py",
-    "project restore": "test_project_restore.py",
-    "restore": "test_restore.py",
-    "rollout undo": "test_project_restore.py",
-    "volume adopt": "test_volume_trash.py",
-    "volume chown": "test_volume_files.py",
-    "volume clone": "test_volume_snapshots.py",
-    "volume cp": "test_volume_files.py",
-    "volume delete-snapshot": "test_volume_snapshots.py",
-    "volume import": "test_volume_snapshots.py",
-    "volume move": "test_volume_move.py",
-    "volume promote": "test_node_failover.py",
-    "volume purge": "test_volume_trash.py",
-    "volume recover": "test_volume_snapshots.py",
-    "volume restore": "test_volume_snapshots.py",
-    "volume rm": "test_volume_files.py",
-    "volume undelete": "test_volume_trash.py",
-}
 
 # These touch data too, but need what the simulator lacks. The named file runs them.
 OUTSIDE_THE_SIMULATOR = {

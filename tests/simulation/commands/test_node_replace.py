@@ -43,7 +43,7 @@ def test_a_host_is_replaced_only_if_it_is_dead_and_a_person_says_so(site, monkey
     site.switch_off("n1")
 
     site.refuses(command, "there is no terminal to ask")
-    site.refuses(command, "the cluster was not changed", answer=lambda: "n")
+    site.refuses(command, "nothing was changed", answer=lambda: "n")
     site.refuses(f"{command} --yes --name n2", "a member has that name")
     site.refuses(f"{command}0 --yes", "there is no node n10")
     site.changes_nothing(f"{command} --yes --dry-run")

@@ -155,7 +155,7 @@ def test_a_stopped_workload_gets_its_empty_volume_where_it_can_start(lab):
     lab.run("edgek scale deploy/logger --replicas 0")
     lab.wait(lambda: not lab.logger.names("Pod"))
 
-    lab.run("edgek volume recover readings --from empty", "n2")
+    lab.run("edgek volume recover readings --yes --from empty", "n2")
 
     lab.run("edgek scale deploy/logger --replicas 1")
     lab.expect_logger_on("n1")
@@ -165,7 +165,7 @@ def test_an_empty_volume_stays_with_the_other_volume_of_its_pod(lab):
     lab.start_logger(with_plots=True)
     lab.run("edgek label node n2 sensor=thermal")
 
-    lab.run("edgek volume recover readings --from empty", "n2")
+    lab.run("edgek volume recover readings --yes --from empty", "n2")
 
     assert lab.logger.volume("readings").node() == "n1"
     lab.expect_logger_on("n1")
@@ -175,7 +175,7 @@ def test_an_empty_volume_is_made_on_the_asked_host_if_that_will_do(lab):
     lab.start_logger()
     lab.run("edgek label node n2 n3 sensor=thermal")
 
-    lab.run("edgek volume recover readings --from empty", "n2")
+    lab.run("edgek volume recover readings --yes --from empty", "n2")
 
     lab.expect_logger_on("n2")
 
@@ -183,7 +183,7 @@ def test_an_empty_volume_is_made_on_the_asked_host_if_that_will_do(lab):
 @pytest.mark.parametrize("with_plots", [False, True], ids=["one volume", "volumes on two hosts"])
 def test_a_move_is_advised_for_data_on_a_host_that_cannot_run_its_pod(lab, with_plots):
     lab.start_logger(with_plots=with_plots)
-    lab.run("edgek volume recover readings --from empty --node n2")
+    lab.run("edgek volume recover readings --yes --from empty --node n2")
     lab.run("edgek dismiss pvc/readings")
 
     (step,) = lab.next_steps()

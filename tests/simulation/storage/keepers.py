@@ -117,8 +117,11 @@ class Keepers:
         return commands
 
     def insist(self, agent: Agent, command: str) -> terminal.Result:
-        """Add --force if the refusal advises it, without making sure of anything."""
+        """Add --yes and --force if a refusal advises them, without making sure of anything."""
         result = terminal.run(agent, command)
+        if "add --yes" in result.failure:
+            command = f"{command} --yes"
+            result = terminal.run(agent, command)
         return terminal.run(agent, f"{command} --force") if "--force" in result.failure else result
 
     def recover(self, agent: Agent, command: str) -> None:

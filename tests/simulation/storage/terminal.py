@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import click
 from attrs import frozen
 
+from edgek.cli.console import Terminal
 from edgek.cli.root import edgek
 from edgek.client import destination
 from edgek.client.failure import Failure
@@ -83,7 +84,7 @@ def run(agent: Agent, command: str, stdin: io.StringIO | None = None) -> Result:
         (Client, "_is_readable", lambda client: client._socket.ended or agent.gone),
         (Client, "_await_answer", lambda _: None), (Client, "_warn_if_stuck", lambda _: None),
         (time, "sleep", partial(_wait, agent)), (time, "time", agent.wall),
-        (time, "monotonic", lambda: world.net.now),
+        (time, "monotonic", lambda: world.net.now), (Terminal, "is_live", Terminal.can_ask),
         (sys, "stdin", stdin or io.StringIO()), (sys, "stdout", output), (sys, "stderr", notes),
     ))  # fmt: skip
     failure = ""

@@ -28,7 +28,7 @@ def dead_disk(seed: int) -> None:
 def recovery_from_a_live_host(seed: int) -> None:
     """That host stops the pod, so going back to the replica needs no force."""
     world, source, holder, _ = _replicated(seed)
-    _do(source, "edgek volume recover notes --from replica")
+    _do(source, "edgek volume recover notes --from replica --yes")
     world.calm()
     expect(_volume(holder.agent).node() == holder.name, "the claim is not on the replica's host")
 

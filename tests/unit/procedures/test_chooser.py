@@ -1,8 +1,11 @@
 """One table of cases, against every command that chooses a copy of lost data."""
 
+import re
+
 import pytest
 
 from edgek.client.backups import Access
+from edgek.client.console import Undecided, decide
 from edgek.client.failure import Failure
 from edgek.controllers.claims import known_copies
 from edgek.controllers.storage import losses
@@ -33,6 +36,8 @@ CASES = [
 class Person:
     """Without an answer, it is a script."""
 
+    is_live = True
+
     def __init__(self, answer=""):
         self.answer, self.can_ask, self.text, self.was_asked = answer, bool(answer), "", False
 
@@ -41,10 +46,14 @@ class Person:
 
     note = say
 
-    def prompt(self, _question, choices):
-        """Answer with the number of the line that names the wanted copy."""
+    def prompt(self, _question, default, choices):
+        """Answer with the key of the line that names the wanted copy."""
         self.was_asked = True
-        return next(number for number in choices if f"  {number}  {self.answer} " in self.text)
+        found = re.search(rf"^  (\d)  take [^,]*, {self.answer} ", self.text, re.MULTILINE)
+        return found[1] if found else default
+
+    def decide(self, question):
+        return decide(self, question, yes=False, dry_run=False)
 
 
 def point(index, standing="Good", store="backup", **more):
@@ -69,21 +78,23 @@ def project_restore(points, person, monkeypatch, *, plan=("lostNodes",), at="now
     history = {"project": "blog", "now": "2021-01-01T00:00:00Z", "unread": []}
     history |= {"items": [], "otherItems": points}
     monkeypatch.setattr(planning.projects, "history", lambda *_: history)
-    monkeypatch.setattr(
-        planning.projects, "plan_restore", lambda _c, _p, name, **_: dict.fromkeys(plan, name)
-    )
+
+    def plan_restore(_client, _project, name, **_):
+        return dict.fromkeys(plan, name) | {"isDeleted": False}
+
+    monkeypatch.setattr(planning.projects, "plan_restore", plan_restore)
     return planning._plan_at(None, RestoreOptions("blog", yes=yes), at, person)[plan[0]]
 
 
 def node_replace(points, person, monkeypatch):
     volume = {"claim": "db", "changedAt": None, "foundBytes": None, "sizeBytes": MIB}
-    choice = copies.choose_asking("blog", [volume], points, chooser.Asker(person, True))
+    choice = copies.choose_asking("blog", [volume], points, person.decide)
     begun = []
     monkeypatch.setattr(backups.projects, "history", lambda *_: {"otherItems": points})
     monkeypatch.setattr(backups.projects, "begin_restore", lambda _, n, *a, **k: begun.append(n))
     monkeypatch.setattr(backups, "_plan", lambda _client, _project, name, *_: name)
     monkeypatch.setattr(backups, "_node_of_the_rest", lambda *_: "attic")
-    backups.restore(None, "blog", ["db"], "attic", "", person, only_good=choice.is_last_good)
+    backups.restore(None, "blog", ["db"], "attic", "", person, chosen=choice.backup())
     assert begun == [choice.points["db"]["name"]]
     return begun[0]
 
@@ -115,21 +126,26 @@ def repository(points):
 def kit(points, person, monkeypatch):
     monkeypatch.setattr(kit_point, "site_of", lambda _: "ours")
     choice = kit_point.choose(Kit("/repository", "s", "ours", {}), repository(points), None)
-    return kit_point.past_doubts(choice, chooser.Asker(person, True)).backup.volumes[0]["snapshot"]
+    choice, refusals = kit_point.past_doubts(choice, ["blog"], {}, person.decide)
+    with chooser.refusing(refusals):
+        return choice.backup.volumes[0]["snapshot"]
 
 
-def schedule(points, person, _monkeypatch, namespace=None, claim=None):
-    options = restore.Options(Access("s"), namespace=namespace)
-    found = restore._read(repository(points), options, claim, chooser.Asker(person, True))
-    return found.volumes[0]["snapshot"]
+def schedule(points, person, _monkeypatch):
+    options = restore.Options(Access("s"))
+    found, refusals = restore._read_all(repository(points), options, person.decide, dry_run=False)
+    assert not (refusals and (found.volumes or found.objects))
+    with chooser.refusing(refusals):
+        return found.volumes and found.volumes[0]["snapshot"]
 
 
-def one_namespace(*given):
-    return schedule(*given, "blog")
+def one_namespace(points, person, _monkeypatch, claim=None):
+    options = restore.Options(Access("s"), namespace="blog")
+    return restore._read(repository(points), options, claim, person.decide).volumes[0]["snapshot"]
 
 
 def one_claim(*given):
-    return schedule(*given, "blog", "blog/db")
+    return one_namespace(*given, "blog/db")
 
 
 COMMANDS = [project_restore, node_replace, kit, schedule, one_namespace, one_claim]
@@ -137,7 +153,7 @@ COMMANDS = [project_restore, node_replace, kit, schedule, one_namespace, one_cla
 
 @pytest.mark.parametrize(("standings", "good"), CASES)
 @pytest.mark.parametrize("command", COMMANDS)
-def test_a_person_chooses_and_a_script_is_warned(command, standings, good, monkeypatch):
+def test_a_person_chooses_and_a_script_is_refused(command, standings, good, monkeypatch):
     points = [point(*each) for each in enumerate(standings)]
     newest, script = points[-1]["name"], Person()
     if good is None:
@@ -148,11 +164,17 @@ def test_a_person_chooses_and_a_script_is_warned(command, standings, good, monke
     pair = [newest, points[good]["name"]]
     for name in pair:
         assert command(points, Person(name), monkeypatch) == name
-    usual, other = reversed(pair) if command is project_restore else pair
-    assert command(points, script, monkeypatch) == usual
-    (advice,) = (line for line in script.text.splitlines() if "run afterwards: edgek" in line)
-    assert advice.endswith(other)
-    assert " days old, 1 MiB" in script.text
+    with pytest.raises(Undecided, match=" days old, 1 MiB") as refusal:
+        command(points, script, monkeypatch)
+    lines = re.findall(r"^    edgek .*\b(?:backup-)?(\d)$", str(refusal.value), re.MULTILINE)
+    assert [f"backup-{number}" for number in lines] == pair
+    with pytest.raises(Undecided):
+        command(points, Person("neither"), monkeypatch)
+
+
+def test_a_doubtful_copy_is_a_question_even_without_a_good_one(monkeypatch):
+    with pytest.raises(Undecided, match="--point blog=backup-1"):
+        node_replace([point(0, "Doubtful"), point(1, "Doubtful")], Person(), monkeypatch)
 
 
 @pytest.mark.parametrize(("standings", "good"), [*CASES, (["Good", "TakenBack"], 0)])
@@ -176,9 +198,10 @@ def test_the_replica_of_data_in_use_is_a_question_only_for_now(monkeypatch):
         return project_restore(points, person, monkeypatch, plan=["doneRequest"], **options)
 
     assert chosen(Person("backup-1")) == "backup-1"
-    assert chosen(Person("replica-2")) == chosen(script) == "replica-2"
-    assert "edgek project restore blog backup-1" in script.text
-    assert chosen(Person("backup-1"), yes=True) == "replica-2"
+    assert chosen(Person("replica-2")) == "replica-2"
+    for console, options in ((script, {}), (script, {"at": "today"}), (Person("1"), {"yes": True})):
+        with pytest.raises(Undecided, match="blog backup-1"):
+            chosen(console, **options)
     assert chosen(Person("backup-1"), at="1 hour ago") == "replica-2"
 
 
@@ -264,5 +287,5 @@ def test_holes_do_not_count_as_removed_files(command, before, after, is_in_doubt
         point(index, length=length * MIB, sizeBytes=used * MIB)
         for index, (length, used) in enumerate((before, after))
     ]
-    command(points, script := Person(), monkeypatch)
-    assert ("is in doubt" in script.text) == is_in_doubt
+    command(points, person := Person("backup-1"), monkeypatch)
+    assert person.was_asked == is_in_doubt

@@ -201,13 +201,13 @@ async def test_a_node_is_removed(agents):
         spec = {"containers": [{"name": "c", "image": "x"}]}
         doc = {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
         await store.commit([Create(key, doc), Bind(key, "n2")])
-    said = await first("node", "remove", "n2")
+    said = await first("node", "remove", "n2", "--yes")
     assert "1 pod will be recreated on other nodes" in said
     assert "1 pod without a controller deleted: default/bare" in said
     assert store.get(ObjectKey("Node", "", "n2")) is None
     assert store.get(ObjectKey("Member", "", "n2")) is None
-    assert "no such node" in await first("node", "remove", "n2", code=1)
-    assert "cannot remove itself" in await first("node", "remove", "n1", code=1)
+    assert "no such node" in await first("node", "remove", "n2", "--yes", code=1)
+    assert "cannot remove itself" in await first("node", "remove", "n1", "--yes", code=1)
 
 
 async def test_logs_and_exec_reach_a_pod_of_another_host(agents):
@@ -304,10 +304,10 @@ async def test_an_interrupted_host_removes_its_last_peer_after_the_printed_comma
     first.world.cache.set_behind(Behind.INTERRUPTED)
 
     assert "edgek node remove n2" in await first("delete", "member", "n2", code=1)
-    refusal = await first("node", "remove", "n2", "--force", code=1)
+    refusal = await first("node", "remove", "n2", "--yes", "--force", code=1)
     lines = refusal.split("`")[1].split(" && ")
     assert len(lines) == len(docs)
     for line in lines:
         await first(*shlex.split(line)[1:])
-    assert "node n2 removed" in await first("node", "remove", "n2", "--force")
+    assert "node n2 removed" in await first("node", "remove", "n2", "--yes", "--force")
     assert "db started" in await first("start", "--all", "-n", "default")

@@ -44,20 +44,27 @@ def remove(monkeypatch, capfd):
 
 
 def test_it_names_what_is_stranded_and_what_is_left(remove):
-    assert "no copy on another node is known" in remove("n2")
+    assert "no copy on another node is known" in remove("n2", yes=True)
     copied(remove.bench, "n3")
-    said = remove("n2")
+    said = remove("n2", yes=True)
     assert "claim default/data loses its volume pvc-" in said
     assert "left: the replica spare on node n3, with the data of 20" in said
     assert "edgek volume recover default/data" in said
     assert "claim default/data loses its snapshot monday" in said
     assert "1 pod cannot run again" in said
     assert "recreated" not in said
-    assert "claim default/data loses the copy of its replica spare" in remove("n3")
+    assert "claim default/data loses the copy of its replica spare" in remove("n3", yes=True)
+
+
+def test_a_script_needs_yes(remove, capfd):
+    with pytest.raises(Failure, match="add --yes"):
+        remove("n2")
+    assert "claim default/data loses its volume" in capfd.readouterr().err
+    assert remove.removed == []
 
 
 def test_a_terminal_is_asked(remove, capfd):
-    with pytest.raises(Failure, match="Nothing was removed"):
+    with pytest.raises(Failure, match="nothing was changed"):
         remove("n2", answer=False)
     assert "claim default/data loses its volume" in capfd.readouterr().err
     assert remove.removed == []
@@ -69,6 +76,6 @@ def test_a_terminal_is_asked(remove, capfd):
 @pytest.mark.parametrize(("reason", "advice"), [("DiskFull", "drain"), ("ReadOnly", "volume cp")])
 def test_volumes_are_copied_if_their_disk_allows_no_move(remove, capfd, reason, advice):
     report(remove.bench, "n2", volumes=[{"name": "v", "problem": "no", "problemReason": reason}])
-    with pytest.raises(Failure, match="Nothing was removed"):
+    with pytest.raises(Failure, match="nothing was changed"):
         remove("n2", answer=False)
     assert f"first save its volumes: edgek {advice} " in capfd.readouterr().err

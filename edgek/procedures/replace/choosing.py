@@ -1,0 +1,99 @@
+"""Asks which copy a dead host's project goes on from, if the newest is doubtful or damaged."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from edgek.api.answers.failovers import Examined, LeftVolume, ProjectFailover
+from edgek.api.answers.projects import History
+from edgek.client import failovers
+from edgek.client.console import Choice, Console, decide
+from edgek.client.http import Client
+from edgek.procedures import chooser
+from edgek.procedures.chooser import Copy
+from edgek.procedures.failover.procedure import replica_copy
+from edgek.procedures.replace import backups, copies
+from edgek.procedures.replace.copies import Volume
+from edgek.procedures.replace.new_host import Options
+
+
+def before_removal(
+    client: Client,
+    volumes: Sequence[Volume],
+    history: History,
+    replica: ProjectFailover | None,
+    options: Options,
+    console: Console,
+) -> copies.Choice:
+    """Choose among a project's files, its backups and its item in a failover. Raises Undecided."""
+    project, saved = history["project"], backups.in_history(history)
+    choice = _choose(project, volumes, _points(history, replica), options, console)
+    if replica is None or not choice.replicated:
+        return choice
+    backup = chooser.best(saved, is_lost=True) if saved and not choice.name else None
+    others = [_taking(project, backup)] if backup else []
+    name = replica_copy(replica, history)["name"]
+    stating = () if project in options.points else ("--point", f"{project}={name}")
+    if failovers.past_damage(
+        client, options.old, replica, console, others, stating=stating, dry_run=options.dry_run
+    ):
+        return choice
+    assert backup is not None
+    return copies.choose_named(project, volumes, _points(history, replica), backup["name"])
+
+
+def _taking(project: str, backup: Copy) -> Choice:
+    command = chooser.with_point(project, backup["name"])
+    return Choice("2", f"take the backup, {chooser.described(backup)}", command)
+
+
+def undecided(
+    volumes: Sequence[Volume], history: History, replica: ProjectFailover | None
+) -> copies.Choice:
+    """Return the choice for a project that waits. It keeps only its surviving files."""
+    usual = copies.choose(volumes, _points(history, replica))
+    return copies.Choice(usual.kept, [], [*usual.replicated, *usual.lost], {})
+
+
+def after_join(
+    lost: Sequence[LeftVolume], history: History, options: Options, console: Console
+) -> copies.Choice:
+    """Choose for a project that an earlier run has left waiting. Raises Undecided."""
+    absent = Examined(changedAt=None, foundBytes=None, isKnownDisk=False, snapshots=[])
+    volumes = [Volume(**volume, **absent) for volume in lost]
+    replicas = (p for p in history["otherItems"] if p["store"] == copies.REPLICA)
+    points: list[Copy] = [p for p in replicas if "@" not in p["name"] and not p["problem"]]
+    project, saved = history["project"], backups.in_history(history)
+    points += saved
+    if project in options.points or not points or not chooser.is_good(chooser.newest(points)):
+        return _choose(project, volumes, points, options, console)
+    # The replica may still be damaged, which shows only once some claims have gone on from it.
+    offered = {"the newest copy": chooser.newest(points)}
+    if saved and offered["the newest copy"]["store"] == copies.REPLICA:
+        offered["the backup"] = chooser.best(saved, is_lost=True)
+    chosen = chooser.offer(
+        [f"{project} has waited for the choice of a copy since an earlier run."],
+        offered,
+        partial(decide, console, yes=options.yes, dry_run=options.dry_run),
+        lambda point: chooser.with_point(project, point["name"]),
+    )
+    return copies.choose_named(project, volumes, points, chosen["name"])
+
+
+def _points(history: History, replica: ProjectFailover | None) -> list[Copy]:
+    replicas = [replica_copy(replica, history)] if replica else []
+    return [*replicas, *backups.in_history(history)]
+
+
+def _choose(
+    project: str,
+    volumes: Sequence[Volume],
+    points: Sequence[Copy],
+    options: Options,
+    console: Console,
+) -> copies.Choice:
+    if project in options.points:
+        return copies.choose_named(project, volumes, points, options.points[project])
+    ask = partial(decide, console, yes=options.yes, dry_run=options.dry_run)
+    return copies.choose_asking(project, volumes, points, ask)
