@@ -786,6 +786,9 @@ class ActionRunner:
         state = self._state
         c = state.container(action.id)
         assert c is not None
+        if state.prepared is None:
+            return  # the volumes changed since planning; the next plan will retry
+        mounts = state.prepared.mounts.get(c.name, ())
         if c.started_at:  # it ran before a reboot
             if self._devices.must_be_created_again(c.name):
                 state.replace(adopt.interrupted(c, time.time()))
@@ -795,19 +798,18 @@ class ActionRunner:
         elif options.FILL_VOLUMES in state.pod.metadata.annotations:
             from edgek.pods.options.container import fill_volumes
 
-            if state.prepared is None or (spec := state.spec(c.name)) is None:
-                return  # the volumes changed since planning; the next plan will retry
-            mounts = state.prepared.mounts.get(c.name, ())
+            if (spec := state.spec(c.name)) is None:
+                return
             await fill_volumes(state.pod, spec, c.id, mounts, self._deps)
         if c.name in adopt.run_once(state.pod) or state.pod.spec.results:
             await self._note_start(c)
-        if state.fenced and not self._may_start():
-            return  # the lease was lost since planning; the next plan waits for it
         try:
-            if state.pod.spec.sees_host and (spec := state.spec(c.name)):
-                from edgek.pods.host import monitoring
+            if places := [m.destination for m in mounts if m.read_only and m.may_hold_disks]:
+                from edgek.pods.host import read_only
 
-                await monitoring.make_read_only(c.id, spec, self._deps)
+                await read_only.before_start(c.id, places, self._deps)
+            if state.fenced and not self._may_start():
+                return  # the lease was lost since planning; the next plan waits for it
             if client := state.first_client:
                 await client.connect(await self._deps.runtime.init(action.id))
             if state.awaits_client():

@@ -7,7 +7,7 @@ about an exit.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import trio
@@ -53,23 +53,39 @@ class ExitWatcher:
                 continue
             if c.id not in self._awaited:
                 self._deps.logs.follow(state.files.log(c))
-            self._await_end(c.id, c.pid, partial(self._container_ended, c.id))
+            spec = state.spec(c.name)
+            mounts = spec.volume_mounts if spec else ()
+            followed = [m.mount_path for m in mounts if m.follows_host and m.read_only]
+            self._await_end(c.id, c.pid, partial(self._container_ended, c.id), followed)
             here = c.id not in state.stopping and c.post_start is Hook.DONE
             if c.name not in state.probes and here and not state.quarantined:
                 self._probes.start(c)
 
-    def _await_end(self, id: str, pid: int, ended: Callable[[Exit], None]) -> None:
+    def _await_end(
+        self, id: str, pid: int, ended: Callable[[Exit], None], followed: Sequence[str] = ()
+    ) -> None:
+        """`followed` are the container's read-only mounts in which the host's new disks appear."""
         if id in self._awaited:
             return
         self._awaited.add(id)
+        running = trio.CancelScope()
+
+        async def follow() -> None:
+            from edgek.pods.host import read_only
+
+            with running:
+                await read_only.follow(pid, followed, self._deps, self._context.event)
 
         async def wait() -> None:
             exit = await self._deps.runtime.wait_exit(id, pid)
+            running.cancel()
             self._awaited.discard(id)
             ended(exit)
             self._context.wake()
 
         self._context.background(wait)
+        if followed:
+            self._context.background(follow)
 
     def _sandbox_ended(self, exit: Exit) -> None:
         state = self._state

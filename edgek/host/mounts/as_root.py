@@ -25,8 +25,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
-SYS_OPENAT2, SYS_MOUNT_SETATTR = 437, 442  # the same on every architecture
-AT_RECURSIVE, MOUNT_ATTR_RDONLY = 0x8000, 0x1
+SYS_OPENAT2 = 437  # the same on every architecture
 RESOLVE_NO_MAGICLINKS, RESOLVE_NO_SYMLINKS, RESOLVE_BENEATH = 0x02, 0x04, 0x08
 AT_FDCWD = -100
 MS_NOSUID, MS_NODEV, MS_BIND, MS_REC, MNT_DETACH = 0x2, 0x4, 0x1000, 0x4000, 0x2
@@ -95,20 +94,6 @@ def memory(target: str, size: int, mode: int, gid: int) -> None:
     if os.stat(target).st_dev == os.stat(os.path.dirname(target)).st_dev:
         options = f"size={size},mode={mode:o},gid={gid}"
         _mount("tmpfs", target, "tmpfs", MS_NOSUID | MS_NODEV, options)
-
-
-def read_only(pid: int, paths: list[str], but: list[str]) -> None:
-    """Make the mounts at and below `paths` read-only in a container that has not run yet. Those
-    of `but` stay as they are. This process enters the container, so ask for nothing else."""
-    with open(f"/proc/{pid}/ns/mnt", "rb") as namespace:
-        if _libc.setns(namespace.fileno(), 0) < 0:
-            raise Refused(ctypes.get_errno(), "cannot enter the container")
-    writable = [path for path in but if not os.statvfs(path).f_flag & os.ST_RDONLY]
-    changes = [(path, AT_RECURSIVE, MOUNT_ATTR_RDONLY, 0) for path in paths]
-    for path, flags, add, drop in changes + [(path, 0, 0, MOUNT_ATTR_RDONLY) for path in writable]:
-        how, name = struct.pack("QQQQ", add, drop, 0, 0), os.fsencode(path)
-        if _libc.syscall(SYS_MOUNT_SETATTR, AT_FDCWD, name, flags, how, ctypes.c_size_t(32)) < 0:
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), path)
 
 
 def reach(path: str) -> None:
@@ -207,7 +192,6 @@ VERBS: Mapping[str, Callable[..., Any]] = {
     "memory": memory,
     "own": own,
     "reach": reach,
-    "read_only": read_only,
 }
 
 

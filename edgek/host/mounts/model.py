@@ -40,3 +40,9 @@ class Mount:
     maker: Path | None = None
     follows_host: bool = False  # what the host mounts below the source later appears in it
     own_proc: bool = False  # instead of the source, a proc file system of the container is mounted
+    restrictions: tuple[str, ...] = ()  # mount options such as noexec
+
+    @property
+    def may_hold_disks(self) -> bool:
+        """Return whether it is a host path or a claim, below which a person can mount a disk."""
+        return self.host_path or self.provisioned

@@ -76,6 +76,7 @@ class Source:
     provisioned: bool = False
     remote: bool = False  # it is on a file server, so the agent must not touch it
     own: bool = False
+    restrictions: tuple[str, ...] = ()  # mount options such as noexec
 
 
 def prepare(
@@ -442,6 +443,7 @@ def _mount(spec: VolumeMount, source: Source) -> Mount:
         own=source.own,
         remote=source.remote,
         follows_host=spec.follows_host,
+        restrictions=source.restrictions,
     )
 
 

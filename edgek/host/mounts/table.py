@@ -36,6 +36,10 @@ class Entry(NamedTuple):
         return self.type in _VIRTUAL.split()
 
     @property
+    def is_read_only(self) -> bool:
+        return self.options.partition(",")[0] == "ro"
+
+    @property
     def is_overlay(self) -> bool:
         return self.type in ("overlay", "fuse.fuse-overlayfs")
 

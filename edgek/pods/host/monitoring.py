@@ -7,12 +7,10 @@ from pathlib import Path
 
 from attrs import evolve
 
-from edgek.api.container import Container
 from edgek.api.grant import LOGS
 from edgek.api.pod import Pod
 from edgek.api.volume import Volume
 from edgek.controllers.scheduling.monitoring import DOCKER_LOGS, LOG_FOLDERS, is_for_logs, required
-from edgek.errors import RuntimeFailed
 from edgek.host.mounts.model import Mount
 from edgek.host.runtime.podman.oom import CGROUPS
 from edgek.pods.dependencies import Dependencies
@@ -62,21 +60,3 @@ def cgroup_parent(deps: Dependencies) -> str | None:
     lines = Path("/proc/self/cgroup").read_text().splitlines()
     own = next((line.removeprefix("0::") for line in lines if line.startswith("0::")), "/")
     return own if os.access(f"{CGROUPS}{own}/cgroup.procs", os.W_OK) else None
-
-
-async def make_read_only(id: str, spec: Container, deps: Dependencies) -> None:
-    """Extend `readOnly` of HostToContainer mounts to the mounts below them, before the container
-    runs. Podman has no option for that. Raises RuntimeFailed."""
-    paths = [m.mount_path for m in spec.volume_mounts if m.follows_host and m.read_only]
-    if not paths or deps.root is None:
-        return
-    writable = [
-        m.mount_path
-        for m in spec.volume_mounts
-        if not m.read_only and any(Path(m.mount_path).is_relative_to(path) for path in paths)
-    ]
-    pid = await deps.runtime.init(id)
-    request = {"do": "read_only", "pid": pid, "paths": paths, "but": writable}
-    (answer,) = await deps.root.ask([request])
-    if "error" in answer:
-        raise RuntimeFailed(f"make the host's mounts read-only: {answer['error']}")

@@ -257,7 +257,7 @@ async def test_a_host_pid_pod_stays_in_its_mounts_and_leaves_no_process(host):
         below = [row for row in rows if Path(row[4]).is_relative_to("/host")]
         assert {row[5][:2] for row in below} == {"ro"}
         await trio.run_process([*mount, f"{disk}/late"])
-        assert f" /host{disk}/late " in (root.parent / "mountinfo").read_text()
+        await until(lambda: f" /host{disk}/late ro," in (root.parent / "mountinfo").read_text())
 
         child = os.pidfd_open(int((root / "tmp/child").read_text()))
         await agent.tell(do="delete", name="watch", grace=1)
@@ -265,3 +265,39 @@ async def test_a_host_pid_pod_stays_in_its_mounts_and_leaves_no_process(host):
             await trio.lowlevel.wait_readable(child)
         os.close(child)
         await agent.until_gone("watch")
+
+
+async def mount_disk(host: PodmanHost, place: Path) -> None:
+    """Mount a disk with a file on it, in Podman's mount namespace."""
+    pid = (host.runtime / "libpod/tmp/pause.pid").read_text().strip()
+    mount = 'mount --make-shared -o X-mount.mkdir,mode=777 -t tmpfs x "$0" && touch "$0/photo"'
+    await trio.run_process(["nsenter", "-m", "-t", pid, "sh", "-c", mount, str(place)], umask=0o22)
+
+
+async def test_a_read_only_mount_is_read_only_in_the_disks_below_it(host):
+    top, own = host.home / "media", host.home / "own"
+    for place in (top, top / "usb", top / "usb/inner", top / "cache", own, own / "usb"):
+        await mount_disk(host, place)
+    mounts = [
+        {"name": "top", "mountPath": "/plain", "readOnly": True},
+        {"name": "top", "mountPath": "/part", "readOnly": True, "subPath": "usb"},
+        {"name": "top", "mountPath": "/mixed", "readOnly": True},
+        {"name": "own", "mountPath": "/mixed/cache"},
+        {"name": "top", "mountPath": "/open"},
+    ]
+    volumes = [{"name": n, "hostPath": {"path": str(p)}} for n, p in (("top", top), ("own", own))]
+    closed = "plain plain/usb plain/usb/inner part part/inner mixed mixed/usb mixed/usb/inner"
+    opened = "mixed/cache mixed/cache/usb open open/usb"
+    shell = f"""for at in {closed} {opened}; do touch /$at/new && echo $at; done > /written
+        touch /done"""
+    async with running_agent(host) as agent:
+        container = {"volumeMounts": mounts}
+        root = await run_pod(agent, "reads", shell, volumes=volumes, container=container)
+        await until((root / "done").exists)
+        assert (root / "written").read_text().split() == opened.split()
+
+        await mount_disk(host, top / "late")
+        assert (root / "plain/late").is_dir()
+        assert not (root / "plain/late/photo").exists()
+        await agent.tell(do="delete", name="reads", grace=0)
+        await agent.until_gone("reads")

@@ -259,9 +259,10 @@ def _mount(mount: Mount, host_pid: bool) -> dict[str, Any]:
     # With "z" Podman gives the files the SELinux label that containers share; without SELinux it
     # does nothing. "Z" would let a privileged container take a volume from the rest of its pod.
     label = [] if mount.host_path else ["z"]
+    propagation = "rslave" if mount.follows_host else "rprivate"
     return {
         "type": "bind",
         "source": str(mount.source),
         "destination": mount.destination,
-        "options": ["rbind", "rslave" if mount.follows_host else "rprivate", mode, *label],
+        "options": ["rbind", propagation, mode, *mount.restrictions, *label],
     }
