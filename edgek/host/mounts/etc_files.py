@@ -68,12 +68,13 @@ def kernel_name(pod: Pod, domain: str) -> str:
     return name or hostname(pod)
 
 
-def resolver(pod: Pod, node: Resolv, dns_ip: str, domain: str) -> Resolv:
-    """Return the resolver settings for the pod's dnsPolicy, with its dnsConfig applied."""
+def resolver(pod: Pod, node: Resolv, dns_ip: str | None, domain: str) -> Resolv:
+    """Return the resolver settings for the pod's dnsPolicy, with its dnsConfig applied. A node
+    without a pod network has no `dns_ip`."""
     policy = pod.spec.dns_policy
     if policy == "None":
         base = Resolv()
-    elif pod.spec.host_network and policy != "ClusterFirstWithHostNet":
+    elif dns_ip is None or (pod.spec.host_network and policy != "ClusterFirstWithHostNet"):
         base = node  # a hostNetwork pod can also reach loopback nameservers
     elif policy == "Default":
         base = node_default(node, dns_ip)

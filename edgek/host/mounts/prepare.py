@@ -355,9 +355,7 @@ def _etc_files(
     """Destination -> file on the host, both written."""
     node = _node_resolv(node_resolv)
     domain = config.cluster_domain
-    resolv = node  # without a pod network: the container shares what the node has
-    if config.network:
-        resolv = etc_files.resolver(pod, node, dns_ip(config), domain)
+    resolv = etc_files.resolver(pod, node, dns_ip(config) if config.network else None, domain)
     node_hosts = _read_text(NODE_HOSTS) if pod.spec.host_network else ""
     hosts = etc_files.render_hosts(pod, pod_ips, domain, node_hosts)
     place = pod_dir(config, pod.metadata.uid or "") / "etc"

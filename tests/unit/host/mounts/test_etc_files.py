@@ -174,3 +174,10 @@ def test_stored_text_adds_no_words_or_lines():
     hosts = render_hosts(pod, ("10.42.0.2",), "cluster.local", "")
     assert "injected" not in hosts
     assert hosts.endswith("HostAliases.\n192.0.2.9\tb\n")
+
+
+def test_a_node_without_a_pod_network_still_gives_a_pod_its_own_name_servers():
+    node = Resolv(("192.0.2.1",))
+    own = make_pod(dnsPolicy="None", dnsConfig={"nameservers": ["192.0.2.53"]})
+    assert resolver(own, node, None, "cluster.local").nameservers == ("192.0.2.53",)
+    assert resolver(make_pod(), node, None, "cluster.local") == node
