@@ -99,11 +99,15 @@ class VolumeMount:
     sub_path_expr: str | None = None  # It may use $(NAME) from the container's environment.
     mount_propagation: str | None = None  # None, HostToContainer
 
-    UNSUPPORTED = {"bindMountOptions recursiveReadOnly": "mounts are read-write or readOnly"}
+    UNSUPPORTED = {
+        "bindMountOptions": "mounts are read-write or readOnly",
+        "recursiveReadOnly": "set only `readOnly: true`, which covers the disks below the mount",
+    }
     IGNORED: ClassVar[dict[str, Any]] = {
         "bindMountOptions": ([],),
         "recursiveReadOnly": ("Disabled", "IfPossible"),
     }
+    IGNORED_ONLY_WITH = {("recursiveReadOnly", "IfPossible"): "readOnly"}
 
     @property
     def follows_host(self) -> bool:

@@ -11,6 +11,7 @@ from typing import Any
 
 import attrs
 
+from edgek.api.decoding import unhonoured
 from edgek.api.decoding.decode import examine, tidy
 from edgek.api.files.documents import (
     ERRORS_MAX,
@@ -132,6 +133,18 @@ def _manifest(
             )
         )
     return Manifest(obj, value, place) if obj is not None else None, errors
+
+
+def check_honoured(found: Iterable[tuple[dict[str, Any], Place]], file: str) -> None:
+    """Raises Invalid for the values of valid documents that an agent accepts only in an object
+    that has them already."""
+    errors: list[FieldError] = []
+    for doc, place in found:
+        obj, _ = examine(doc)
+        if obj is not None:
+            errors += [_placed(error, place, "") for error in unhonoured.of(obj)]
+    if errors:
+        raise invalid(errors, file)
 
 
 # --- places -----------------------------------------------------------------------------------

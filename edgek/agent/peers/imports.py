@@ -155,9 +155,8 @@ async def _create_missing(
                 if stored is None and doc["kind"] == ProjectHistory.KIND:
                     writes.append(_history_write(doc, batch, config))
                 elif stored is None:
-                    writes.append(
-                        Create(key_in(doc), _with_records(await batch.admit(doc, None), doc))
-                    )
+                    admitted = await batch.admit(doc, None, was_stored=True)
+                    writes.append(Create(key_in(doc), _with_records(admitted, doc)))
                 elif _portable(stored) != doc:  # If equal, an interrupted import created it.
                     raise AlreadyExists("the cluster has another object of this name")
             except EdgekError as error:

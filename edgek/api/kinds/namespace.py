@@ -8,6 +8,8 @@ from edgek.api.meta import Condition, Object
 from edgek.util.classes import evolve, field, frozen
 
 NAMESPACE_LABEL = "kubernetes.io/metadata.name"
+POD_SECURITY = "pod-security.kubernetes.io/enforce"  # a label, with one of the levels
+POD_SECURITY_LEVELS = ("privileged", "baseline", "restricted")
 
 
 @frozen(kw_only=True)

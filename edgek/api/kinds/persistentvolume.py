@@ -13,6 +13,7 @@ from edgek.api.kinds.storageclass import StorageClass, directory, reclaim_policy
 from edgek.api.machinery import fields
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object, ObjectKey, ObjectReference, StrMap
+from edgek.api.podspec import mount_options
 from edgek.api.podspec import validation_volumes as rules
 from edgek.api.podspec.validation_affinity import node_selector
 from edgek.api.quantity import Resources
@@ -86,6 +87,7 @@ class PersistentVolumeSpec:
     host_path: HostPathVolumeSource | None = None
     local: LocalVolumeSource | None = None
     nfs: NFSVolumeSource | None = None
+    # ro, nodev, noexec and nosuid are applied. Others belong to the host's own mount.
     mount_options: tuple[str, ...] = ()
     node_affinity: VolumeNodeAffinity | None = None
     persistent_volume_reclaim_policy: str | None = None  # Retain, Delete
@@ -131,6 +133,14 @@ class PersistentVolume(Object):
     def is_folder(self) -> bool:
         """Return whether it is a static local volume. edgek never deletes such a directory."""
         return not self.is_provisioned() and not self.is_shared()
+
+    def is_read_only(self) -> bool:
+        """Return whether its spec says that no pod may write to it."""
+        spec = self.spec
+        if spec.nfs is not None and spec.nfs.read_only:
+            return True
+        has_option = mount_options.READ_ONLY in mount_options.applied(spec.mount_options)
+        return has_option or set(spec.access_modes) == {"ReadOnlyMany"}
 
     def has_data(self) -> bool:
         """Return whether its directory was there. That of a static volume counts from the start."""

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
-from edgek.api.document import Document
 from edgek.api.kind import Kind
 from edgek.api.machinery.rules import Findings, subdomain_problem
 from edgek.api.meta import Object, ObjectReference, merged
@@ -25,16 +22,9 @@ def _validate(found: Findings, account: ServiceAccount) -> None:
         found.valid(f"imagePullSecrets[{n}].name", ref.name, subdomain_problem)
 
 
-def _warnings(doc: Document) -> Iterator[str]:
-    annotations = doc["metadata"].get("annotations") or {}
-    if annotations.get("kubernetes.io/enforce-mountable-secrets") == "true":
-        yield "edgek does not enforce mountable secrets: pods can use any Secret of their namespace"
-
-
 KIND = Kind(
     ServiceAccount,
     short=("sa",),
     level=2,
     validate=_validate,
-    warnings=_warnings,
 )

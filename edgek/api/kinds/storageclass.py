@@ -40,6 +40,7 @@ class StorageClass(Object):
     reclaim_policy: str | None = None  # Delete, Retain
     allow_volume_expansion: bool | None = None
     allowed_topologies: tuple[TopologySelectorTerm, ...] = ()
+    # ro, nodev, noexec and nosuid are applied. Others belong to the host's own mount.
     mount_options: tuple[str, ...] = ()
     volume_binding_mode: str | None = None  # WaitForFirstConsumer, Immediate
 

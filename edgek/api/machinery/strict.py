@@ -234,7 +234,7 @@ def class_of(cls: type, hook_of: Callable[[Any], Hook]) -> Hook:
             if row is None:
                 if len(errors) >= FIELD_ERRORS_MAX:
                     break
-                if key in head or unsupported.is_ignored(cls, key, entry):
+                if key in head or unsupported.is_dropped(cls, key, value):
                     continue
                 error, meant = _unknown(cls, key)
                 errors.append(error)

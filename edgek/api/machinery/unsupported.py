@@ -8,7 +8,8 @@ A class declares its own fields in two attributes, which are not inherited:
 
 A value is ignored when it asks only for what edgek does anyway, or when Kubernetes would ignore it
 on a Linux host without SELinux, zones or a cloud. Charts and exported manifests are full of those.
-A type such as `int` stands for all its values.
+A type such as `int` stands for all its values. IGNORED_ONLY_WITH maps a field and such a value to
+another field, which must then be true.
 A test checks that every field and kind in `schema/reference.json` is implemented or has a reason.
 """
 
@@ -137,3 +138,12 @@ def is_ignored(cls: type, field: str, value: Any) -> bool:
     allowed = ignored_values(cls).get(field, ())
     same = (v is type(value) or (type(v) is type(value) and v == value) for v in allowed)
     return field in reasons(cls) and (value is None or any(same))
+
+
+def is_dropped(cls: type, field: str, part: Mapping[str, Any]) -> bool:
+    """Like `is_ignored`, for a field of `part`, whose other fields may matter."""
+    if not is_ignored(cls, field, part[field]):
+        return False
+    needs = vars(cls).get("IGNORED_ONLY_WITH", {})
+    others = (other for pair, other in needs.items() if pair == (field, part[field]))
+    return all(part.get(other) is True for other in others)

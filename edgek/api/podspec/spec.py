@@ -100,7 +100,10 @@ class PodSpec:
     UNSUPPORTED = {
         "evictionResponders": "pods are evicted through their eviction subresource (edgek drain)",
         "hostIPC": "pods cannot share the node's IPC namespace",
-        "hostUsers": "containers always run in a user namespace (rootless)",
+        "hostUsers": (
+            "all pods share one range of ids, in which root is the agent's user; remove it, and "
+            "set securityContext.runAsUser to an id that no other pod has"
+        ),
         "hostnameOverride": "use hostname",
         "os": "nodes run Linux",
         "overhead": "add the overhead to the requests of the pod's containers",
@@ -115,7 +118,7 @@ class PodSpec:
     IGNORED: ClassVar[dict[str, Any]] = {
         "evictionResponders": ([],),
         "hostIPC": (False,),
-        "hostUsers": (False, True),
+        "hostUsers": (True,),
         "os": ({"name": "linux"},),
         "priority": (0,),
         "readinessGates": ([],),

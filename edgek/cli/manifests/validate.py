@@ -46,6 +46,7 @@ def validate(reader: Reader, quiet: bool, strict: bool) -> None:
     Every error of every file is shown as file:line:column, with the path of the field, what was
     expected and the nearest valid name. Exit code 1 if there is one.
     """
+    from edgek.api.manifest import check_honoured
     from edgek.errors import FieldError, Invalid
     from edgek.procedures.manifests import files, finding
 
@@ -56,6 +57,7 @@ def validate(reader: Reader, quiet: bool, strict: bool) -> None:
     for file in finding.expand(reader):
         try:
             found = files.load_one(reader, file, warnings=None if strict else warnings)
+            check_honoured(((each.doc, each.place) for each in found), shown(file))
         except Invalid as invalid:
             wrong = True
             for error in invalid.errors:

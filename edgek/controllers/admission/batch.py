@@ -76,6 +76,7 @@ class Batch:
         apply: bool = False,
         subresource: str = "",
         validated: Object | None = None,
+        was_stored: bool = False,
     ) -> Document:
         """The document to store. `old` is the stored one, if any. Raises as the chain does."""
         request = Request(
@@ -85,6 +86,7 @@ class Batch:
             self._config,
             subresource,
             apply,
+            was_stored=was_stored,
             validated=validated,
             home=self._home,
             rights=self._rights,

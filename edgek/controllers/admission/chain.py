@@ -13,9 +13,9 @@ from typing import Any
 
 from attrs import evolve
 
-from edgek.api.codec import unstructure
+from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.core import Namespace
-from edgek.api.decoding import decode
+from edgek.api.decoding import decode, unhonoured
 from edgek.api.decoding.validation import warnings
 from edgek.api.kinds.limitrange import DEFAULTED, LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
@@ -88,6 +88,19 @@ def _keep_applied_fields(request: Request, old: Mapping[str, Any]) -> Request:
     if decode.oversized(request.doc, old):
         return request
     return evolve(request, doc=with_applied_fields(decode.tidy(request.doc), old), validated=None)
+
+
+def refuse_unhonoured(request: Request) -> Request:
+    """Refuses the values that edgek cannot honour, apart from those that are stored already."""
+    if request.by_controller or request.subresource or request.delete or request.was_stored:
+        return request
+    errors = list(unhonoured.of(request.typed()))
+    if errors and request.old is not None:
+        stored = {error.message for error in unhonoured.of(structure_lenient(request.old))}
+        errors = [error for error in errors if error.message not in stored]
+    if errors:
+        raise decode.invalid(request.doc, errors)
+    return request
 
 
 def limit_privileges(request: Request) -> Request:
@@ -231,6 +244,7 @@ def resource_quota(request: Request) -> Request:
 STEPS: tuple[Step, ...] = (
     validate,
     records.keep,  # Later steps read records, and must not see any that a user wrote.
+    refuse_unhonoured,
     limit_privileges,
     restore_points.protect,
     record_approval,

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable
 
 from edgek.api.container import Container, PodSecurityContext, SeccompProfile, SecurityContext
 from edgek.api.document import Document
+from edgek.api.kinds.namespace import POD_SECURITY, POD_SECURITY_LEVELS
 from edgek.api.meta import ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec
 from edgek.api.podspec import sysctls
@@ -17,9 +18,8 @@ from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capabil
 from edgek.controllers.admission.request import Denied, Request
 from edgek.errors import FieldError
 
-ENFORCE = "pod-security.kubernetes.io/enforce"
+ENFORCE = POD_SECURITY
 VERSION = "pod-security.kubernetes.io/enforce-version"
-LEVELS = ("privileged", "baseline", "restricted")
 _NOBODY = SecurityContext()
 
 
@@ -52,7 +52,7 @@ def label_warnings(doc: Document) -> tuple[str, ...]:
 def violations(labels: StrMap, spec: PodSpec) -> str:
     """Why a namespace with these labels refuses the pod, or "" if it accepts it."""
     level = labels.get(ENFORCE, "privileged")
-    if level == "privileged" or level not in LEVELS:
+    if level == "privileged" or level not in POD_SECURITY_LEVELS:
         return ""
     checks = _RESTRICTED if level == "restricted" else _BASELINE
     found = [f"{reason} ({message})" for reason, check in checks if (message := check(spec))]

@@ -63,6 +63,7 @@ class Request:
     apply: bool = False  # An apply that omits `replicas` leaves the current number alone.
     delete: bool = False
     by_controller: bool = False
+    was_stored: bool = False  # It comes from a backup, the trash or a joining host's store.
     validated: Object | None = None  # `doc` as a typed object, if the writer has validated it
     home: Callable[[], Mapping[str, str]] | None = None  # gives a new object's home annotations
     warnings: tuple[str, ...] = ()

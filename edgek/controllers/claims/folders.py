@@ -69,7 +69,7 @@ def _other_users(volume: PersistentVolume, snapshot: Snapshot) -> Iterator[str]:
 
     for other in snapshot.indexed(PersistentVolume, "node", volume.node()):
         claim = claims.claim_of(other, snapshot) if other.is_folder() else None
-        writes = set(other.spec.access_modes) != {"ReadOnlyMany"}
+        writes = not other.is_read_only()
         is_other = claim and claim.key != volume.claim_key() and overlaps(other.data_path(), writes)
         if claim and is_other and any(_users(claim, snapshot)):
             yield f"the claim {claim.key.namespace}/{claim.key.name}"

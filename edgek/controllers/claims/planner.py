@@ -24,6 +24,7 @@ from edgek.api.kinds.persistentvolumeclaim import (
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
+from edgek.api.podspec import mount_options
 from edgek.api.stored import holds
 from edgek.api.volume import HostPathVolumeSource
 from edgek.api.workload import WORKLOADS
@@ -300,6 +301,7 @@ def _provisioned(
             capacity={"storage": claim.spec.resources.requests["storage"]},
             claim_ref=claim.reference(),
             host_path=HostPathVolumeSource(path=f"{directory.rstrip('/')}/{name}"),
+            mount_options=mount_options.applied(storage_class.mount_options),
             persistent_volume_reclaim_policy=storage_class.reclaim_policy or "Delete",
             storage_class_name=storage_class.metadata.name,
             volume_mode="Filesystem",

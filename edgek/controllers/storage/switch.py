@@ -36,6 +36,7 @@ from edgek.api.kinds.persistentvolumeclaim import (
 from edgek.api.kinds.storageclass import PROVISIONER
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodStatus
+from edgek.api.podspec import mount_options
 from edgek.api.stored.home import HOME_KEYS
 from edgek.api.volume import HostPathVolumeSource
 from edgek.cluster.cache import claims
@@ -112,7 +113,7 @@ def successor(
             spec,
             local=None,
             node_affinity=None,
-            mount_options=(),
+            mount_options=mount_options.applied(spec.mount_options),
             storage_class_name=class_name,
             persistent_volume_reclaim_policy="Retain",
         )

@@ -11,7 +11,9 @@ from functools import cache
 from pkgutil import resolve_name
 from typing import Any, cast
 
+from edgek.api.advice import command
 from edgek.api.core import Event, Service
+from edgek.api.decoding import unhonoured
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ProjectHistory
@@ -27,7 +29,7 @@ from edgek.api.workload import MOVED_FROM, Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import findings
 from edgek.controllers.policies import is_rebalanced
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, Summary, judge
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled, Summary, judge
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
 from edgek.status.explain.causes import summarising
@@ -168,6 +170,8 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         from edgek.status.explain import offers
 
         verdict = offers.settled(obj, snapshot, verdict)
+    if cautions := _unhonoured(obj):
+        verdict = evolve(verdict, warnings=(*verdict.warnings, *cautions))
     if verdict.state == SETTLED and _may_want_protection(obj, snapshot):
         from edgek.status.explain import unprotected
 
@@ -184,6 +188,14 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
             return verdict
         waits |= state == SETTLING
     return evolve(verdict, state=SETTLING, remedy=(), told=None) if waits else verdict
+
+
+def _unhonoured(obj: Object) -> list[Caution]:
+    """Warn of the values that an earlier release accepted, on the object that a person wrote."""
+    if obj.metadata.controller_ref() is not None:
+        return []
+    edit = command("edit", obj.key)
+    return [Caution(error.message, f"{error.hint}: {edit}") for error in unhonoured.of(obj)]
 
 
 def _with_absences(
@@ -209,7 +221,9 @@ def _may_want_protection(obj: Object, snapshot: Snapshot) -> bool:
 
 def can_be_unsettled(obj: Object, snapshot: Snapshot) -> bool:
     is_deleted = obj.metadata.deletion_timestamp is not None
-    return bool(_load(obj.KIND).settled or is_deleted or snapshot.history.of(obj.key).series)
+    if _load(obj.KIND).settled or is_deleted or snapshot.history.of(obj.key).series:
+        return True
+    return bool(_unhonoured(obj))
 
 
 def candidates(snapshot: Snapshot) -> Iterator[Object]:

@@ -53,7 +53,7 @@ async def check(plan: Plan, view: View, config: Config) -> None:
             why = f"it needs feature level {project_record.LEVEL} on every member"
             plan.warnings.append(f"{key} is not restored: {why}; upgrade them, and restore again")
             continue
-        request = Request(doc, None, view, config)
+        request = Request(doc, None, view, config, was_stored=True)
         for step in (step for step in chain.STEPS if step not in _SKIPPED):
             try:
                 request = step(request)

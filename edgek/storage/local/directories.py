@@ -438,12 +438,6 @@ def directory_of(volume: PersistentVolume) -> str:
     return directory if name == volume.metadata.name else ""
 
 
-def is_writable(volume: PersistentVolume) -> bool:
-    """Return whether the volume's access modes and NFS settings allow writes."""
-    read_only = volume.spec.nfs is not None and volume.spec.nfs.read_only
-    return not read_only and set(volume.spec.access_modes) != {"ReadOnlyMany"}
-
-
 def _normalized_path(path: str) -> str:
     return os.path.normpath(f"/{path.lstrip('/')}")
 

@@ -7,8 +7,10 @@ from pathlib import Path
 
 import trio
 
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
+from edgek.api.podspec import mount_options
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import Unavailable
@@ -62,12 +64,13 @@ async def _source(
     """Prepare the volume of the claim `name` for the pod, and return what to mount."""
     claim = snapshot.get(PersistentVolumeClaim, pod.metadata.namespace or "", name)
     volume = claims.volume_of(claim, snapshot) if claim is not None else None
-    if volume is None:
+    if claim is None or volume is None:
         raise Unavailable(f"the claim {name} is not bound")
     path = await volumes.ensure(volume, for_new_pod=first)
     if not directory_of(volume):
         await volumes.host_disks.remember(path)
-    read_only = read_only or (volume.spec.nfs is not None and bool(volume.spec.nfs.read_only))
+    options = mount_options_of(claim, volume, snapshot)
+    read_only = read_only or mount_options.READ_ONLY in options
     is_local_provisioned = bool(directory_of(volume)) and not volume.is_shared()
     # As in Kubernetes, fsGroup does not apply to hostPath and NFS volumes.
     security = pod.spec.security_context
@@ -90,4 +93,16 @@ async def _source(
         provisioned=is_local_provisioned,
         remote=remote,
         own=own,
+        restrictions=tuple(each for each in options if each in mount_options.RESTRICTIONS),
     )
+
+
+def mount_options_of(
+    claim: PersistentVolumeClaim, volume: PersistentVolume, snapshot: Snapshot
+) -> tuple[str, ...]:
+    """Return the options that the claim, its volume or the volume's class asks of every mount."""
+    of_class = claims.storage_class(volume.spec.storage_class_name or "", snapshot)
+    stated = [*volume.spec.mount_options, *(of_class.mount_options if of_class else ())]
+    if volume.is_read_only() or set(claim.spec.access_modes) == {"ReadOnlyMany"}:
+        stated.append(mount_options.READ_ONLY)
+    return mount_options.applied(stated)

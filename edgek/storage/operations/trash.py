@@ -188,7 +188,8 @@ async def admitted(
     if not name:
         name = f"pvc-{uuid.uuid4()}-{me}"[:NAME_CHARS_MAX].rstrip("-.")
     batch = admission(context, rights)
-    claim = await batch.admit({**claim, "spec": {**claim["spec"], "volumeName": name}}, old)
+    bound = {**claim, "spec": {**claim["spec"], "volumeName": name}}
+    claim = await batch.admit(bound, old, was_stored=True)
     node = "" if volumes.directories().get(directory) else me
     existing = lookup.claim_at(context, key)
     before = claims.epoch_of(existing, context.cache.snapshot) if existing is not None else 0

@@ -28,7 +28,7 @@ from edgek.errors import Conflict, EdgekError, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Copy
 from edgek.storage.layout import checks
-from edgek.storage.local.directories import directory_of, is_writable
+from edgek.storage.local.directories import directory_of
 from edgek.storage.replicas.boot import POLL_S, BootGate
 from edgek.storage.replicas.sender import Sender
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -201,7 +201,7 @@ class Stopper:
             return error.message, False
         if directory and name not in inspection.names:
             return checks.missing_volume(f"{directory}/{name}"), inspection.marked
-        if inspection.read_only and is_writable(volume):
+        if inspection.read_only and not volume.is_read_only():
             return checks.writing(inspection), False
         return "", False
 

@@ -48,7 +48,7 @@ from edgek.host.mounts.usage import DiskScan, is_due
 from edgek.storage.context import KINDS, Context
 from edgek.storage.layout import checks, rounding
 from edgek.storage.layout.checks import Inspection
-from edgek.storage.local.directories import directory_of, is_writable
+from edgek.storage.local.directories import directory_of
 from edgek.storage.volumes.volumes import NodeVolumes
 
 log = logging.getLogger(__name__)
@@ -388,7 +388,7 @@ class Monitor:
 
     def _is_reassigned(self, volume: PersistentVolume) -> bool:
         """Return whether pods wrote to this static volume here, and it now has another node."""
-        was_used = volume.metadata.uid in self._volumes.state.static and is_writable(volume)
+        was_used = volume.metadata.uid in self._volumes.state.static and not volume.is_read_only()
         return was_used and volume.node() not in ("", self._context.config.node_name)
 
     async def _report_reassigned(self, name: str) -> None:
@@ -443,7 +443,7 @@ class Monitor:
         if problem:
             volumes.problems[name] = problem
         elif inspection is not None:
-            problem = checks.writing(inspection) if is_writable(volume) else ""
+            problem = "" if volume.is_read_only() else checks.writing(inspection)
             reason = "ReadOnly" if inspection.read_only else "DiskFull"
             exists = name in inspection.names if directory else inspection.mode is not None
             if exists and self._is_scan_due(volume, inspection):

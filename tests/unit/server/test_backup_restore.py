@@ -192,3 +192,12 @@ def test_a_damaged_note_about_a_node_is_dropped(text):
     )
     bench.settle()
     assert bench.node("r").metadata.annotations == {}
+
+
+async def test_a_value_that_is_refused_now_is_restored(docs):
+    profile = {"container.apparmor.security.beta.kubernetes.io/main": "runtime/default"}
+    saved = named(docs, "StatefulSet")
+    saved["spec"]["template"]["metadata"]["annotations"] = profile
+    bench = Bench()
+    await restore(bench, docs, "default")
+    assert bench.snapshot.find(key_in(saved)).template().metadata.annotations == profile

@@ -10,6 +10,7 @@ import pytest
 import trio
 
 from edgek.api.kinds.persistentvolume import CREATED
+from edgek.cluster.store.api import Create, key_in
 from edgek.controllers import start_errors
 from edgek.controllers.claims import folders
 from edgek.errors import StoreUnavailable
@@ -318,3 +319,26 @@ def test_a_mount_that_the_host_and_podman_do_not_share_is_noticed(tmp_path):
     if done.stderr.startswith(("unshare", "mount")):
         pytest.skip("needs a mount namespace")
     assert [each["ok"]["propagated"] for each in json.loads(done.stdout)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("claim", "volume", "of_class", "wanted"),
+    [
+        ("ReadWriteOnce", {"mountOptions": ["noatime"]}, [], {"rw"}),
+        ("ReadWriteOnce", {"mountOptions": ["noatime,ro", "nodev"]}, [], {"ro", "nodev"}),
+        ("ReadWriteOnce", {"mountOptions": ["nosuid"]}, ["noexec"], {"rw", "nosuid", "noexec"}),
+        ("ReadWriteOnce", {}, ["ro"], {"ro"}),
+        ("ReadWriteOnce", {"accessModes": ["ReadOnlyMany"]}, [], {"ro"}),
+        ("ReadOnlyMany", {"accessModes": ["ReadOnlyMany", "ReadWriteOnce"]}, [], {"ro"}),
+    ],
+)
+async def test_a_mount_has_the_restrictions_of_its_claim_its_volume_and_their_class(
+    node, autojump_clock, tmp_path, claim, volume, of_class, wanted
+):
+    (folder := tmp_path / "films").mkdir()
+    head = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "own"}}
+    storage_class = head | {"provisioner": "kubernetes.io/no-provisioner", "mountOptions": of_class}
+    async with node() as rig:
+        rig.store.commit_now([Create(key_in(storage_class), storage_class)])
+        rig.claim(mode=claim, hostPath={"path": str(folder)}, storageClassName="own", **volume)
+        assert set((await rig.use())["options"]) == {"rbind", "rprivate", *wanted}
