@@ -8,8 +8,9 @@ least recently used first, until usage falls to `image_gc_low_percent`. These ar
 - "localhost/" images, which cannot be pulled again, and those in a read-only store;
 - images in `images_pinned`, and imported images, which `gc_task.py` checks before each removal.
 
-In a cluster, a copy of an imported image may go if enough other hosts hold it, and the spare copies
-that this host keeps for others go last.
+Unlike in kubelet, an image that a stored workload needs (`needed.py`) stays until the disk is short
+of room, and even then if it is essential. In a cluster, a copy of an imported image may go if
+enough other hosts hold it, and the spare copies that this host keeps for others go last.
 
 Source: Kubernetes' pkg/kubelet/images/image_gc_manager.go.
 """
@@ -29,6 +30,16 @@ class GcPolicy:
     low_percent: int
     age_min_s: float
     pinned: tuple[str, ...] = ()  # names, as the node's status shows them
+
+
+@frozen
+class Need:
+    """Why an image is kept although no container here uses it."""
+
+    users: tuple[str, ...]  # the workloads
+    # One of them asks for it, and no other host runs it. Otherwise only `rollout undo` needs it, or
+    # it can be copied back.
+    is_essential: bool
 
 
 def used_percent(size: int, free: int) -> float:

@@ -10,7 +10,7 @@ may be old enough.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -19,12 +19,13 @@ import trio
 from edgek.api.core import ContainerImage
 from edgek.config import Config
 from edgek.errors import RuntimeFailed, Unavailable
-from edgek.host.facts.disk import Room, read_room
+from edgek.host.facts.disk import Room, read_room, short_of
 from edgek.host.facts.health import HealthRegistry
 from edgek.host.runtime.interface import Runtime
 from edgek.host.runtime.model import StoredImage
-from edgek.images.gc import GcPolicy, ImageHistory, is_pinned, used_percent
+from edgek.images.gc import GcPolicy, ImageHistory, Need, is_pinned, used_percent
 from edgek.images.imported import Imported
+from edgek.util.humanize import first_few
 
 log = logging.getLogger(__name__)
 
@@ -32,6 +33,7 @@ LOOK_S = 10.0  # minimum time between two checks
 RETRY_S = 300.0  # after a check that could not free enough; kubelet's period
 STATUS_IMAGES_MAX = 50  # in the node's status, the largest first: kubelet's nodeStatusMaxImages
 STATUS_NAMES_MAX = 5  # of one image
+USERS_NAMED_MAX = 3  # in an Event
 
 EmitEvent = Callable[[str, str, str], None]  # type, reason, message of an Event of the Node
 
@@ -57,8 +59,10 @@ class ImageCollector:
         event: EmitEvent,
         read: Callable[[Path], Room] = read_room,
         imported: Imported | None = None,
+        needs: Callable[[Sequence[StoredImage]], Mapping[str, Need]] = lambda _: {},
     ) -> None:
-        """`in_use` returns the ids of the images that this node's pods need."""
+        """`in_use` returns the ids of the images that this node's pods need, and `needs` those
+        among the given images that stored workloads need."""
         self._state_dir = config.state_dir
         self._rules = GcPolicy(
             config.image_gc_high_percent,
@@ -69,6 +73,7 @@ class ImageCollector:
         self._runtime = runtime
         self._health_registry = health_registry
         self._in_use = in_use
+        self._needs = needs
         self._event = event
         self._read = read
         self._imported = imported or Imported(config.state_dir)
@@ -120,7 +125,9 @@ class ImageCollector:
         surplus = {i.id for i in images if sharing and sharing.may_remove(i)}
         spares = sharing.spares() if sharing else set()
         leaving = self._history.leaving(images, self._rules, trio.current_time(), surplus)
-        for image in sorted(leaving, key=lambda image: image.id in spares):
+        needs = {id: need for id, need in self._needs(images).items() if id not in surplus}
+        in_order = sorted(leaving, key=lambda image: image.id in spares)
+        for image in (image for image in in_order if image.id not in needs):
             if self._used() <= self._rules.low_percent:
                 break
             if await self._remove(image):
@@ -131,15 +138,35 @@ class ImageCollector:
             self._event(
                 "Normal", "ImagesRemoved", f"Removed unused images to free disk space: {names}"
             )
+        if self._is_short(was_short=False):
+            await self._free_needed([image for image in in_order if image.id in needs], needs)
         used = self._used()
         if used > self._rules.low_percent:
             message = f"The disk is {used:.0f}% full, and no more images can be removed"
             self._event("Warning", "FreeDiskSpaceFailed", message)
         return used < self._rules.high_percent
 
+    async def _free_needed(self, images: Sequence[StoredImage], needs: Mapping[str, Need]) -> None:
+        """Remove the images that are not essential until the shortage ends, with a warning."""
+        for image in images:
+            need = needs[image.id]
+            if need.is_essential or not self._is_short(was_short=True):
+                continue
+            if await self._remove(image):
+                await self.refresh()
+                users = first_few(need.users[:USERS_NAMED_MAX], len(need.users))
+                message = (
+                    f"The disk is short of room, so the image {_name(image)} was removed. To run "
+                    f"it here again, {users} must get it from another host or its registry"
+                )
+                self._event("Warning", "NeededImageRemoved", message)
+
     async def discard(self, image: StoredImage) -> None:
         """Remove an image that an update has superseded, however much space is free."""
         if image.id in self._refused or image.id in self._in_use():
+            return
+        need = self._needs(self.images or (image,)).get(image.id)
+        if need is not None and need.is_essential:
             return
         if not is_pinned(image, self._rules.pinned) and await self._remove(image):
             await self.refresh()
@@ -188,6 +215,12 @@ class ImageCollector:
         if self._health_registry is not None:
             self._health_registry.report_images(for_status(images))
         return images
+
+    def _is_short(self, *, was_short: bool) -> bool:
+        try:
+            return short_of(self._read(self._state_dir), was_short=was_short)
+        except OSError:
+            return False
 
     def _used(self, more: int = 0) -> float:
         try:

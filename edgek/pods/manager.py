@@ -13,7 +13,7 @@ from __future__ import annotations
 import logging
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
@@ -60,10 +60,11 @@ from edgek.host.mounts.rootwork import MountNamespace, RootWork
 from edgek.host.runtime import image_names
 from edgek.host.runtime.exec.nsexec import Zygote
 from edgek.host.runtime.interface import Listed, Runtime
-from edgek.host.runtime.model import CheckImage, Phase
+from edgek.host.runtime.model import CheckImage, Phase, StoredImage
 from edgek.host.runtime.podman import payload, registry_config
 from edgek.host.runtime.podman.client import Client
 from edgek.host.runtime.podman.service import PodmanService
+from edgek.images.gc import Need
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, Peers
@@ -251,6 +252,7 @@ class _PodManager:
             self._images_in_use,
             self._node_event,
             imported=imported,
+            needs=self._image_needs,
         )
         self._image_peers = peers
         self._node: Node | None = None  # this host's, as of its last change
@@ -681,6 +683,11 @@ class _PodManager:
         yield from (id for id, _ in self._image_users())
         for worker in self._pods.workers.values():
             yield from worker.state.next_images
+
+    def _image_needs(self, stored: Sequence[StoredImage]) -> Mapping[str, Need]:
+        from edgek.images import needed  # Only a full disk or an update needs it.
+
+        return needed.of(self._deps.snapshot, stored, self._deps.config.node_name)
 
     def _image_users(self) -> Iterator[tuple[str, str]]:
         """Yield (image id, pod) for each image that a container uses or is about to use."""

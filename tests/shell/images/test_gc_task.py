@@ -13,6 +13,7 @@ from edgek.config import Config
 from edgek.host.facts.disk import Room
 from edgek.host.facts.health import HealthRegistry
 from edgek.host.runtime.model import Image
+from edgek.images.gc import Need
 from edgek.images.gc_task import LOOK_S, RETRY_S, ImageCollector
 from tests.fakes.podman import FakeRuntime
 
@@ -27,12 +28,21 @@ class ImageDisk:
         self.in_use: set[str] = set()
         self.told: list[tuple[str, str]] = []
         config = Config(node_name="attic", image_age_min_s=0.0)
+        self.needs: dict[str, Need] = {}
+        self.others = 50
         self.care = ImageCollector(
-            config, self.runtime, self.board, lambda: self.in_use, self.tell, self.read
+            config,
+            self.runtime,
+            self.board,
+            lambda: self.in_use,
+            self.tell,
+            self.read,
+            needs=lambda _: self.needs,
         )
 
     def read(self, _: Path) -> Room:
-        return Room(100, 50 - sum(image.size for image in self.runtime.local.values()))
+        images = sum(image.size for image in self.runtime.local.values())
+        return Room(100, 100 - self.others - images)
 
     def tell(self, type_: str, reason: str, message: str) -> None:
         self.told.append((reason, message))
@@ -86,3 +96,38 @@ async def test_a_runtime_that_is_away_is_asked_again(world, nursery, autojump_cl
     world.runtime.recover()
     await trio.sleep(RETRY_S + LOOK_S + 1)
     assert "reg/a:1" not in world.names()
+
+
+async def test_needed_images_stay_until_the_disk_is_short_and_essential_ones_even_then(
+    world, nursery, autojump_clock
+):
+    world.needs = {
+        "id-reg/a:1": Need(("CronJob default/upload",), is_essential=True),
+        "id-reg/b:1": Need(("Deployment default/web",), is_essential=False),
+        "id-reg/c:1": Need(("Deployment default/db",), is_essential=False),
+    }
+    nursery.start_soon(world.care.run)
+    await trio.sleep(3 * RETRY_S)
+    assert len(world.runtime.local) == 4
+
+    world.others = 55
+    await trio.sleep(3 * RETRY_S)
+    assert sorted(world.runtime.local) == ["localhost/own:1", "reg/a:1", "reg/c:1"]
+    (said,) = (message for reason, message in world.told if reason == "NeededImageRemoved")
+    assert "reg/b:1" in said
+    assert "Deployment default/web" in said
+
+    world.others = 86
+    world.care.changed()
+    await trio.sleep(3 * RETRY_S)
+    assert sorted(world.runtime.local) == ["localhost/own:1", "reg/a:1"]
+
+
+async def test_an_image_that_one_workload_has_left_stays_for_another(world):
+    image = next(each for each in await world.care.refresh() if each.id == "id-reg/a:1")
+    world.needs = {image.id: Need(("CronJob default/upload",), is_essential=True)}
+    await world.care.discard(image)
+    assert "reg/a:1" in world.runtime.local
+    world.needs = {}
+    await world.care.discard(image)
+    assert "reg/a:1" not in world.runtime.local

@@ -7,9 +7,11 @@ import io
 import pytest
 import trio
 
+from edgek.api.kinds.cronjob import CronJob
 from edgek.errors import BadRequest, RuntimeUnavailable, Unavailable
 from edgek.host.runtime.model import Image
 from edgek.images.imported import FILE, Imported
+from tests.shell.pods.images import create
 from tests.support.pods import archives
 from tests.support.pods.podman_rig import Rig, pod_document, running_rig
 
@@ -88,3 +90,19 @@ async def test_a_failed_import_changes_nothing(tmp_path):
             await load(rig, "reg.example/c:1")
         assert Imported(rig.config.state_dir).names == ("reg.example/a:1",)
         assert [i.id for n, i in rig.runtime.local.items() if n.startswith("reg.")] == [first]
+
+
+async def test_the_image_of_a_workload_without_a_pod_is_not_collected(tmp_path):
+    pod = pod_document("", container={"image": "reg.example/nightly:1"}, restartPolicy="Never")
+    spec = {"schedule": "@daily", "jobTemplate": {"spec": {"template": {"spec": pod["spec"]}}}}
+    async with running_rig(tmp_path, **ALWAYS_FULL) as rig, trio.open_nursery() as nursery:
+        rig.config.state_dir.mkdir()
+        create(rig, "batch/v1", "CronJob", spec)
+        await rig.until(lambda: rig.cache.snapshot.has(CronJob))
+        rig.stop()
+        rig.runtime.local["reg.example/nightly:1"] = Image("nightly")
+        rig.runtime.local["reg.example/other:1"] = Image("other")
+        await rig.start(nursery)
+        await rig.until(lambda: "reg.example/other:1" not in rig.runtime.local)
+        assert "reg.example/nightly:1" in rig.runtime.local
+        rig.stop()
