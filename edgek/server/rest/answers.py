@@ -8,9 +8,9 @@ from typing import Any
 import orjson
 from attrs import evolve
 
-from edgek.api.presentation import present
 from edgek.server.context import Context
 from edgek.server.http.messages import JSON, Answer, Reply, Request, Send, Stream
+from edgek.server.rest.rollouts import answered
 from edgek.server.routes import Route
 
 VerbOf = Callable[[Route, Request], Callable[[Context, Route, Request], Awaitable[Answer]]]
@@ -22,7 +22,7 @@ def presented(answer: Answer) -> Answer:
     if not isinstance(answer, Reply) or answer.content_type != JSON:
         return answer
     doc = orjson.loads(answer.body)
-    shown = {**doc, "items": list(map(present, doc["items"]))} if "items" in doc else present(doc)
+    shown = {**doc, "items": list(map(answered, doc["items"]))} if "items" in doc else answered(doc)
     return answer if shown is doc else evolve(answer, body=orjson.dumps(shown))
 
 

@@ -18,7 +18,6 @@ from attrs import evolve
 
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
-from edgek.api.presentation import present
 from edgek.api.registry import KINDS, Kind
 from edgek.cluster.store.api import Document, Listing, Revision, Store, key_in
 from edgek.cluster.store.reading import ReadSide
@@ -38,6 +37,7 @@ from edgek.server.moment import moment
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.events.cluster_events import gather, others
 from edgek.server.rest.events.merge_events import EVENTS_MAX, last_seen, newest
+from edgek.server.rest.rollouts import answered
 from edgek.server.rest.selection import Selection, continue_token, read_token
 from edgek.server.rest.sorting import sort_by
 from edgek.server.routes import Route
@@ -57,7 +57,7 @@ async def get(context: Context, route: Route, request: Request) -> Reply:
     (doc,) = await _with_readings(context, route, request, [doc])
     want = wanted(request)
     if want.has_objects:
-        doc = present(doc)
+        doc = answered(doc)
     if want.shape == "Text":
         return await as_text(context, kind, [doc], request.query)
     if want.shape == "Table":
@@ -185,7 +185,7 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
     if kind.name in ("Node", "ClusterRole") or context.cache.presence.away:
         docs = await in_turns(mapping(partial(shown, context), docs))
     if want.has_objects:
-        docs = await in_turns(mapping(present, docs))
+        docs = await in_turns(mapping(answered, docs))
     if path := query.get("sortBy"):
         docs = sort_by(path, docs)
     if want.shape == "Text":

@@ -19,7 +19,6 @@ import trio
 from edgek.api.core import Node
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.presentation import present
 from edgek.api.registry import Kind
 from edgek.cluster.store.api import Document, Event, Revision, Watcher
 from edgek.errors import Compacted
@@ -30,6 +29,7 @@ from edgek.server.http.negotiate import Wanted, wanted
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.events.merge_events import EVENTS_MAX, SeenEvents, newest
 from edgek.server.rest.read import as_metadata, as_row, columns_of, select_all
+from edgek.server.rest.rollouts import answered
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of
@@ -258,7 +258,7 @@ class _Encoder:
 
     def _shaped(self, doc: Document) -> Document:
         if self._want.has_objects:
-            doc = present(doc)
+            doc = answered(doc)
         if self._want.shape == "Table":
             table = as_row(self.context, self._kind, doc, self._want, self._headers)
             self._headers = False

@@ -1,6 +1,7 @@
 """The verbs for DaemonSets and StatefulSets, by edgek and by kubectl, with the real controllers."""
 
 import time
+from functools import partial
 
 import pytest
 import trio
@@ -11,11 +12,12 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.stored.decisions import ACCEPTED, EXTENDED
 from edgek.api.stored.group_record import PASSED, UNDO, Group
 from edgek.api.stored.update_record import OFF, PREFIX, RETRY, ROLLED_BACK, Update, wanted
+from edgek.cli.objects import rollout_progress
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.scheduler import controller as scheduler
-from edgek.controllers.workloads import daemonset, statefulset
+from edgek.controllers.workloads import daemonset, deployment, replicaset, statefulset
 from edgek.projects.updates import history
 from tests.integration.cli.helpers import run_pods
 from tests.support.objects.memberkit import node
@@ -89,6 +91,51 @@ async def test_status_history_undo_and_restart(world, tmp_path, tool, short):
     assert world.store.list("Pod").docs[0]["metadata"]["uid"] != pod["metadata"]["uid"]
     assert "hello" in await run("logs", name)
     assert "1 Running" in await run("describe", name)
+
+
+@pytest.mark.skipif(KUBECTL is None, reason="kubectl is not installed")
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet", "DaemonSet"])
+async def test_kubectl_reports_no_success_while_the_last_good_template_runs(world, tmp_path, kind):
+    controllers = [deployment.CONTROLLER, replicaset.make("n1")]
+    await world.nursery.start(
+        partial(runtime.run, controllers, world.cache, world.store, time.time)
+    )
+    kubectl = Kubectl(world, await world.tcp_proxy(), tmp_path)
+    key = ObjectKey(kind, "default", "app")
+    status = partial(kubectl, "rollout", "status", f"{kind}/app")
+
+    async def apply(version):
+        text = manifest("ds", version).replace(b"DaemonSet", kind.encode())
+        await kubectl("apply", "-f", "-", stdin=text)
+        return structure_lenient(world.store.get(key)).template()
+
+    async def record(**fields):
+        workload = structure_lenient(world.store.get(key))
+        text = Update(number=1, since=0, good=good, **fields).text()
+        await world.store.commit(edit(workload, with_annotations(workload, {f"{PREFIX}n1": text})))
+
+    def is_counted(doc):
+        return rollout_progress.READERS[kind]("", "", doc["spec"], doc["status"])[0]
+
+    async def until_counted(image):
+        with trio.fail_after(60), world.store.watch() as watcher:
+            while images(world) != [image] or not is_counted(world.store.get(key)):
+                await watcher.batch()
+
+    good = await apply(1)
+    bad = await apply(2)
+    await status("--timeout=30s")
+    await record(state=ROLLED_BACK, revision=template_hash(bad))
+    await until_counted("img:1")
+    said = await status("--timeout=2s", code=1)
+    assert ("progress deadline" if kind == "Deployment" else "Waiting for") in said
+
+    await record(state="Probation", group=Group(policy="all"))  # A group's update has not begun.
+    assert "Waiting for" in await status("--timeout=2s", code=1)
+
+    await record(state=ROLLED_BACK, revision=template_hash(bad))
+    await apply(1)
+    await status("--timeout=30s")
 
 
 async def test_status_retry_and_undo_after_a_rollback(world, tmp_path):
