@@ -18,6 +18,7 @@ from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
 from edgek.api.steps import Expanded
+from edgek.api.stored.saved_path import SavedPath
 from edgek.util.classes import evolve, field, frozen
 
 RUN = "edgek.dev/run"  # A new value starts a run.
@@ -36,6 +37,8 @@ REMEDY = "remedy"  # in the status's facts: what to do about a full repository
 # In the status's facts: the time of the last complete point, and then each of its claims' uids and
 # each NODE:QUOTED_PATH, with spaces between them.
 SAVED = "saved"
+# In the status's facts: the time of that point, and then a line with the tags of each of its paths.
+SAVED_PATHS = "savedPaths"
 NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 # It admits no password, no option and no backend that runs a command.
@@ -145,6 +148,14 @@ class BackupScheduleStatus:
         time, *held = self.facts.get(SAVED, "").split(" ")
         last = self.last_success_time
         return held if last and time == str(int(times.to_epoch(last))) else None
+
+    def saved_paths(self) -> list[SavedPath]:
+        """Return the paths of the last complete point. An older member has not checked them."""
+        time, *lines = self.facts.get(SAVED_PATHS, "").split("\n")
+        held = self.saved() or ()
+        if not held or time != self.facts[SAVED].partition(" ")[0]:
+            lines = [f"path={each}" for each in held if ":" in each]
+        return [SavedPath.from_tags(line.split()) for line in lines]
 
     def empty_paths(self) -> list[str]:
         """Return the listed paths that had no files. An older node names them only in warnings."""

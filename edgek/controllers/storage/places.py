@@ -1,7 +1,8 @@
 """Lists every place where a workload's writes should last, and what protects each. It is pure.
 
 `edgek data`, `edgek status` and all that a backup or a restore says it has left out take their
-facts from here. Paths are compared as they are written, so a symbolic link is not followed.
+facts from here. Paths are compared as they are written. Only a backup finds out that a place is
+behind a symbolic link (`api/stored/saved_path.py`).
 """
 
 from __future__ import annotations
@@ -10,7 +11,6 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
-from urllib.parse import unquote
 
 from edgek.api import levels, selectors
 from edgek.api.advice import command
@@ -32,6 +32,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
 from edgek.api.share import nfs_path, normal_path
+from edgek.api.stored.saved_path import SavedPath
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.index import Index
@@ -82,15 +83,19 @@ class Place:
         where = f" on node {self.node}" if self.node and self.kind == FOLDER else ""
         return f"the {self.kind} {self.name}{where} of namespace {self.namespace}"
 
-    def is_within(self, paths: Iterable[BackupPath]) -> bool:
-        """Return whether it is at or below one of the paths. Any node can read a share."""
-        near = (each.path for each in paths if each.node == self.node or self.kind == SHARE)
-        tops = (normal_path(path).rstrip("/") for path in near if self.path)
-        return any(f"{self.path}/".startswith(f"{top}/") for top in tops)
+    def is_below(self, listed: BackupPath | SavedPath) -> bool:
+        """Return whether it is no claim, and at or below the path. Any node can read a share."""
+        is_near = listed.node == self.node or self.kind == SHARE
+        top = normal_path(listed.path).rstrip("/")
+        is_below = bool(self.path) and f"{self.path}/".startswith(f"{top}/")
+        return self.kind != CLAIM and is_near and is_below
+
+    def is_within(self, paths: Iterable[SavedPath]) -> bool:
+        """Return whether the snapshot of one of the paths has it."""
+        return any(self.is_below(each) and each.holds(self.path) for each in paths)
 
     def is_saved_by(self, schedule: BackupSchedule) -> bool:
-        is_listed = self.kind != CLAIM and self.is_within(schedule.spec.paths)
-        return is_listed or self.is_copied_by(schedule)
+        return self.is_within(next_paths(schedule)) or self.is_copied_by(schedule)
 
     def is_in_backup_of(self, schedule: BackupSchedule) -> bool:
         """Return whether the schedule's last complete backup has it. Without that backup's list,
@@ -101,9 +106,7 @@ class Place:
             ends = filter(None, (status.start_time, status.last_success_time))
             made = created_at(self.claim) if self.claim else 0
             return bool(status.last_success_time) and made < times.to_epoch(min(ends))
-        pairs = (each.partition(":") for each in held)
-        paths = [BackupPath(node=node, path=unquote(path)) for node, _, path in pairs if path]
-        is_listed = self.kind != CLAIM and self.is_within(paths)
+        is_listed = self.is_within(status.saved_paths())
         return is_listed or (self.claim is not None and self.claim.metadata.uid in held)
 
     def is_backed_up(self, snapshot: Snapshot) -> bool:
@@ -204,24 +207,29 @@ def selects(schedule: BackupSchedule, namespace: str, labels: StrMap) -> bool:
     return labelled and (not names or namespace in names)
 
 
+def next_paths(schedule: BackupSchedule) -> list[SavedPath]:
+    """Return what the next run should have of the paths: all but what the last one lacked."""
+    lacked = {(each.node, each.path): each.lacks for each in schedule.status.saved_paths()}
+    return [
+        SavedPath(node=each.node, path=each.path, lacks=lacked.get((each.node, each.path), ()))
+        for each in schedule.spec.paths
+    ]
+
+
 def gaps(
-    every: Iterable[Place], volumes: Collection[str], paths: Collection[BackupPath]
+    every: Iterable[Place], volumes: Collection[str], paths: Collection[SavedPath]
 ) -> list[tuple[Place, bool]]:
     """Return the places of which a backup with these volumes and paths has no consistent copy, and
     for each whether it has the files as a path. A claim without a volume has no data yet."""
     filled = (place for place in every if place.volume or place.claim is None)
-    return [
-        (place, place.kind != CLAIM and place.is_within(paths))
-        for place in filled
-        if place.volume not in volumes
-    ]
+    return [(place, place.is_within(paths)) for place in filled if place.volume not in volumes]
 
 
 def gaps_of(schedule: BackupSchedule, snapshot: Snapshot) -> list[tuple[Place, bool]]:
     """Return the `gaps` of a run that would begin now."""
     every = of(snapshot)
     saved = {p.volume for p in every if p.volume and p.is_copied_by(schedule)}
-    return gaps(every, saved, schedule.spec.paths)
+    return gaps(every, saved, next_paths(schedule))
 
 
 def inclusion(place: Place, schedule: BackupSchedule) -> str:

@@ -36,10 +36,13 @@ def concerns(found: archive.Backup, problem: str, namespace: str, images: Collec
 def left_out(found: archive.Backup, namespace: str | None = None) -> list[Doc]:
     """Describe each place of which the backup has no consistent copy. They are derived from its
     objects, so a backup of any version tells them."""
-    from edgek.api.kinds.backupschedule import BackupPath
+    from edgek.api.stored.saved_path import SavedPath
     from edgek.controllers.storage import places
 
-    paths = [BackupPath(node=p["node"], path=p["path"]) for p in found.header.get("paths", ())]
+    paths = [
+        SavedPath(node=each["node"], path=each["path"], lacks=tuple(each.get("lacks", ())))
+        for each in found.header.get("paths", ())
+    ]
     saved = {item["name"] for item in found.volumes}
     return [
         {

@@ -11,17 +11,17 @@ import shlex
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import partial
-from urllib.parse import unquote
 
 import orjson
 import trio
 from attrs import evolve
 
 from edgek.api.answers.data import DataListing, DataPlace, StaleFolder
-from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
+from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.api.stored.saved_path import SavedPath
 from edgek.controllers.claims.folders import target_of
 from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError
@@ -113,6 +113,9 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
     async with trio.open_nursery() as nursery:
         for schedule in schedules:
             nursery.start_soon(read, schedule)
+    # An older snapshot of a path may not have been checked for links, so only the newest counts.
+    newest = {part.get("path"): part for part in sorted(parts, key=lambda part: part.time)}
+    parts = [part for part in parts if not part.get("path") or part is newest[part.get("path")]]
     problems = (f"The backups of backupschedule/{n} are unknown: {e}" for n, e in unread.items())
     return parts, sorted(problems)
 
@@ -123,9 +126,7 @@ def _holds(part: layout.Saved, place: Place) -> bool:
         return True
     if place.claim and part.get("origin").partition(":")[0] == place.claim.metadata.uid:
         return True
-    node, _, path = part.get("path").partition(":")
-    listed = [BackupPath(node=node, path=unquote(path))]
-    return bool(path) and place.kind != CLAIM and place.is_within(listed)
+    return bool(part.get("path")) and place.is_within([SavedPath.from_tags(part.tags)])
 
 
 def _item(

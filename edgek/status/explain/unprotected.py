@@ -110,7 +110,10 @@ def _backups(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack
             for place in own:
                 # Until a pod has a node, it is not known whose folder it would write to.
                 if not place.schedules and (place.node or place.kind != FOLDER):
-                    yield place, "is in no backup", _how_to_save(place, schedule, snapshot)
+                    what = "is in no backup"
+                    if any(map(place.is_below, schedule.spec.paths)):
+                        what += ", because it is behind a symbolic link or in an excluded directory"
+                    yield place, what, _how_to_save(place, schedule, snapshot)
 
 
 def _how_to_save(place: Place, schedule: BackupSchedule, snapshot: Snapshot) -> Steps:

@@ -23,10 +23,12 @@ from edgek.api.kinds.backupschedule import (
     PARTIAL,
     REMEDY,
     SAVED,
+    SAVED_PATHS,
     SUCCEEDED,
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.api.stored.saved_path import SavedPath
 from edgek.controllers.storage import emptied
 from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage.backup import cleanup
@@ -207,10 +209,13 @@ class Attempt:
     async def _write_point(self, run: Run, parts: Parts, saved: Sequence[Saved]) -> None:
         """Write the point in time, unless an earlier attempt has written the same."""
         reporter = self._reporter
-        if run.versions:  # The repository tells the instants, and which volumes are empty.
-            if set(parts.ids.values()) - {each.id for each in saved}:
-                saved = await self._hosts.listing(reporter.schedule)
-            await self._mark_emptied(run.own(saved), set(parts.ids.values()))
+        ids = set(parts.ids.values())
+        # The repository tells the instants, which volumes are empty, and what the paths lack.
+        if (run.versions or reporter.schedule.spec.paths) and ids - {each.id for each in saved}:
+            saved = await self._hosts.listing(reporter.schedule)
+        if run.versions:
+            await self._mark_emptied(run.own(saved), ids)
+        run.note_paths([each for each in saved if each.id in ids])
         facts = run.missing(parts.errors)
         marks = run.marks(parts.ids, facts) + [layout.EXTRA] * bool(reporter.fact(EXTRA))
         marks += (tag for tag in reporter.fact(EXTRA).split() if tag.startswith(layout.RESTORED))
@@ -259,7 +264,11 @@ class Attempt:
             await report()
             return
         held = (part.get("origin").partition(":")[0] or part.get("path") for part in new.parts)
-        await report(
-            {cleanup.INTERRUPTED: "", SAVED: " ".join((str(int(new.saved.time)), *held))},
-            last_success_time=times.from_epoch(int(new.saved.time)),
-        )
+        time = int(new.saved.time)
+        of_paths = (SavedPath.from_tags(part.tags) for part in new.parts if part.get("path"))
+        facts = {
+            cleanup.INTERRUPTED: "",
+            SAVED: " ".join((str(time), *held)),
+            SAVED_PATHS: "\n".join((str(time), *(" ".join(each.tags()) for each in of_paths))),
+        }
+        await report(facts, last_success_time=times.from_epoch(time))

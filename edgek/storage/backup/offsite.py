@@ -13,8 +13,10 @@ from typing import Any
 import trio
 from attrs import evolve
 
-from edgek.api.kinds.backupschedule import BackupSchedule
+from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.share import normal_path
+from edgek.controllers.storage import places
 from edgek.errors import NotFound, Unavailable
 from edgek.host.mounts.protected import Protected
 from edgek.storage.backup import images, projects
@@ -73,6 +75,7 @@ async def send(context: Context, job: Job, show: Show = _no_progress) -> str:
         source, excluded = await _resolve_path(context, job.path, schedule.spec.repository)
         task = {"do": "path", "source": str(source), "excluded": excluded, "had_files": job.filled}
         task["args"] = _args(context, job.tags, job.parent)
+        task["places"] = _places_below(context, job.path)
         start = context.pod_io.start_as_root
         return str((await sender.watch(start, access(context, schedule), task, show))["snapshot"])
     local = await node_volumes(context)
@@ -188,6 +191,13 @@ async def _export(context: Context, image: str, show: Show, send: Send) -> None:
     await images.export(context, image, counted)
 
 
+def _places_below(context: Context, path: str) -> dict[str, str]:
+    """Return the path of each place at or below a listed path, with the way there from that."""
+    listed = BackupPath(node=context.config.node_name, path=path)
+    below = (place.path for place in places.of(context.cache.snapshot) if place.is_below(listed))
+    return {each: os.path.relpath(each, normal_path(path)) for each in below}
+
+
 async def _resolve_path(context: Context, path: str, repository: str) -> tuple[Path, list[str]]:
     """Return the real path of an entry of `spec.paths`, and the paths below it to exclude.
 
@@ -216,15 +226,15 @@ async def _resolve_path(context: Context, path: str, repository: str) -> tuple[P
         real = Path(os.path.realpath(path))
         if protected.holds(real):
             raise Unavailable("it holds files of edgek, Podman or pods", hint="list another path")
-        places = [*protected.masked(), *map(Path, _OF_THE_KERNEL), real / "lost+found"]
+        left_out = [*protected.masked(), *map(Path, _OF_THE_KERNEL), real / "lost+found"]
         if repository.startswith("/"):
-            places.append(Path(os.path.realpath(repository)))
-        if real in places:
+            left_out.append(Path(os.path.realpath(repository)))
+        if real in left_out:
             raise Unavailable("it is always left out of backups", hint="list another path")
         for point in map(Path, sorted(absent)):
             if real in point.parents and not point.is_symlink():
                 raise Unavailable(f"{point} is not mounted", hint="mount it, or list other paths")
         source = Path(local.reach(str(real)))
-        return source, [str(source / p.relative_to(real)) for p in places if real in p.parents]
+        return source, [str(source / p.relative_to(real)) for p in left_out if real in p.parents]
 
     return await trio.to_thread.run_sync(look, abandon_on_cancel=True)

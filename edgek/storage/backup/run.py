@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
-from urllib.parse import quote
 
 from attrs import asdict
 
@@ -13,6 +12,7 @@ from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.api.stored.saved_path import SavedPath
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -55,6 +55,7 @@ class Run:
         self._schedule = schedule
         self._about, self._keys, *self._docs = contents
         self._gaps = places.gaps_of(schedule, snapshot)
+        self._lacks = dict[str, tuple[str, ...]]()  # the places that a path lacks, by its tag
         self._own = f"cluster={self._about['header']['cluster']}", f"schedule={schedule.key.name}"
         self.tags = ("edgek", *self._own, f"run={os.urandom(6).hex()}")
         self.sources = list(_sources(schedule, self._about, self._docs))
@@ -72,6 +73,16 @@ class Run:
     def own(self, saved: Sequence[Saved]) -> list[Saved]:
         """Return the snapshots of this cluster and schedule."""
         return [each for each in saved if set(self._own) <= set(each.tags)]
+
+    def note_paths(self, parts: Sequence[Saved]) -> None:
+        """Correct the gaps by what the new snapshots of the paths say of themselves."""
+        saved = [SavedPath.from_tags(part.tags) for part in parts if part.get("path")]
+        self._lacks = {each.tags()[0]: each.lacks for each in saved}
+        paths = [
+            each._replace(lacks=self._lacks.get(each.tags()[0], each.lacks))
+            for each in places.next_paths(self._schedule)
+        ]
+        self._gaps = [(place, place.is_within(paths)) for place, _ in self._gaps]
 
     def wanted(self) -> set[str]:
         """Return the tag of each thing to be saved, even of an image that is out of reach."""
@@ -106,7 +117,10 @@ class Run:
         parts: dict[str, list[Document]] = {"volumes": [], "paths": [], "images": []}
         for source in self.sources:
             if id_ := ids.get(source.tags[0]):
-                parts[source.group].append({**source.item, "snapshot": id_})
+                item = {**source.item, "snapshot": id_}
+                if lacks := self._lacks.get(source.tags[0]):
+                    item["lacks"] = list(lacks)
+                parts[source.group].append(item)
         header = {**self._about["header"], "format": layout.FORMAT, "withVolumes": True}
         first = {"header": header, **parts, "missing": list(missing), "missingFacts": missing}
         if self._projects:
@@ -140,7 +154,7 @@ class Run:
 
 def path_tag(path: BackupPath) -> str:
     """Return the tag of a listed path's snapshots."""
-    return f"path={path.node}:{quote(path.path, errors='replace')}"
+    return SavedPath(node=path.node, path=path.path).tags()[0]
 
 
 def _awaited_images(missing: Mapping[str, Document], snapshot: Snapshot) -> dict[str, set[str]]:

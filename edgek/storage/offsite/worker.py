@@ -12,11 +12,12 @@ import os
 import shutil
 import sys
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from edgek.api.stored.saved_path import check_tags
 from edgek.storage.offsite import layout, remarks, restic, sample, saving, set_aside, unlink
 from edgek.storage.offsite.capture import Capture
 from edgek.storage.offsite.restic import Failure, Restic
@@ -166,13 +167,32 @@ def _serve(capture: Capture, job: dict[str, Any]) -> None:
 
 
 def _path(
-    program: Restic, args: Sequence[str], had_files: bool, source: str, excluded: Sequence[str]
+    program: Restic,
+    args: Sequence[str],
+    had_files: bool,
+    source: str,
+    excluded: Sequence[str],
+    places: Mapping[str, str],
 ) -> dict[str, Any]:
-    """Back up a path of the host without the `excluded` paths, and return the snapshot's id."""
+    """Back up a path of the host without the `excluded` paths, and return the snapshot's id.
+    `places` has the way from `source` to each place with data, by its path on the host."""
     has_files = os.path.isfile(source) or any(files for _, _, files in os.walk(source))
     patterns = [f"--exclude={layout.escaped(path)}" for path in excluded]
-    backup = saving.save(program, [*args, *patterns], source, has_files, had_files)
+    tags = f"--tag={','.join(_check_places(source, excluded, places))}"
+    backup = saving.save(program, [*args, tags, *patterns], source, has_files, had_files)
     return {"snapshot": backup.snapshot}
+
+
+def _check_places(source: str, excluded: Sequence[str], places: Mapping[str, str]) -> list[str]:
+    """Return the tags that say which places restic will find. It follows no symbolic link."""
+    has, lacks = [], []
+    for place, way in places.items():
+        real = Path(os.path.realpath(os.path.join(source, way)))
+        if not real.is_relative_to(source) or any(map(real.is_relative_to, excluded)):
+            lacks.append(place)
+        elif os.path.exists(real):
+            has.append(place)
+    return check_tags(has, lacks)
 
 
 _JOBS: dict[str, Callable[..., dict[str, Any]]] = {"restore": _restore, "path": _path}

@@ -9,11 +9,14 @@ from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.api.stored.home import HOME
+from edgek.api.stored.saved_path import check_tags
 from edgek.cli.backup.listing import _gaps, _row
 from edgek.cluster.store.api import Apply, Replace
-from edgek.controllers.storage import losses
+from edgek.controllers.settled import SETTLED, Settled
+from edgek.controllers.storage import losses, places
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain
+from edgek.status.explain import unprotected
 from edgek.storage.backup import repository, schedules
 from tests.support.storage.offsitekit import ONLY_ONE, backup_schedule, bound, web, writer
 from tests.support.storage.schedule_world import DAY, KEY, ScheduleLeader
@@ -137,6 +140,32 @@ async def test_a_run_names_the_folders_that_it_lacks_and_stays_complete(it):
     assert (point["leftOut"][0], point["notCrashConsistent"]) == (lacking, [listed])
     assert _row(point)[-1] == "complete, but 11 places left out"
     assert f"Left out of {point['id']}: {lacking}\n" in _gaps([point])
+
+
+async def test_a_folder_behind_a_link_is_in_no_backup_until_it_is_listed_itself(it):
+    def backed_up():
+        snapshot = it.cache.snapshot
+        return [place.path for place in places.of(snapshot) if place.is_backed_up(snapshot)]
+
+    key, top = ObjectKey("Pod", "default", "app"), {"node": "n", "path": "/srv"}
+    await it.store.commit(
+        [Apply(key, writer("/srv/db", "/srv/link/a b", "/srv/new", nodeName="n"))]
+    )
+    it.repository.checks["/srv"] = check_tags(["/srv/db"], ["/srv/link/a b"])
+    await it.apply(paths=[top])
+    assert backed_up() == ["/srv/db"]
+    lacking = "the folder /srv/link/a b on node n of namespace default"
+    assert f"{lacking} is left out" in it.cache.snapshot.find(KEY).status.warnings
+    point = it.repository.points()[-1]
+    assert repository._described("one", None, point)["leftOut"] == [lacking]
+    assert it.repository.files[point.saved.id][0]["paths"][0]["lacks"] == ["/srv/link/a b"]
+    verdict = unprotected.settled(it.cache.snapshot.find(key), it.cache.snapshot, Settled(SETTLED))
+    assert f"{lacking} is in no backup, because it is behind a symbolic link" in verdict.reason
+    assert '{"node": "n", "path": "/srv/link/a b"}' in verdict.remedy
+
+    it.repository.checks["/srv/link/a b"] = check_tags(["/srv/link/a b"], [])
+    await it.apply(paths=[top, {"node": "n", "path": "/srv/link/a b"}])
+    assert backed_up() == ["/srv/db", "/srv/link/a b"]
 
 
 async def test_a_new_repository_does_not_get_the_times_of_the_former_one(it):

@@ -9,6 +9,7 @@ import trio.testing
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, ONLY
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_UNGRANTED
+from edgek.api.stored.saved_path import check_tags
 from edgek.cli.output import status_page
 from edgek.cluster.store.api import Create
 from edgek.errors import Unavailable
@@ -68,6 +69,9 @@ async def test_only_copies_of_this_cluster_and_this_claim_count(monkeypatch):
             ("/d", "none", "none"),
         ]
         assert '  - {"node": "n1", "path": "/d"}' in answer["notes"]
+        tags = "path=n1:/a", *check_tags([], ["/a/x"])
+        saved += [Saved("6", NOW - HOUR, "", tags), point("6", HOUR, "")[1]]
+        assert (await client.ask("GET", path)).json()["items"][1]["lastBackup"] is None
         saved.clear()
         answer = (await client.ask("GET", path)).json()
         assert answer["table"][1][-1] == "scheduled"

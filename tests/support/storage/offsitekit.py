@@ -84,6 +84,7 @@ class Repository:
         self.volumes, self.images, self.cluster, self.docs = volumes, [], "one", []
         self.exists, self.saved, self.files, self.failing = False, [], {}, {}
         self.project_jobs = []
+        self.checks = {}  # by listed path: the tags about the places below it
         self.rehearsed, self.rehearsal_s = [], 0
         self.unrestorable = {}  # by claim: the reason for which its rehearsal fails
         self.missing = {}  # the facts of each image that is out of reach
@@ -166,7 +167,8 @@ class FakeHosts:
         if not self.reaches(node):
             raise Unavailable("it is unreachable")
         empty = f",{layout.EMPTY}" * (job.path in self.repository.empty)
-        return self._add(job.tags + empty, "consistent")
+        checked = "".join(f",{tag}" for tag in self.repository.checks.get(job.path, ()))
+        return self._add(job.tags + empty + checked, "consistent")
 
     async def send_project(self, node, job, show):
         it = self.repository

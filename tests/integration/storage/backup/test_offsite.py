@@ -21,7 +21,8 @@ from edgek.api.duration import Duration
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.machinery import times
-from edgek.cluster.store.api import Replace
+from edgek.api.stored.saved_path import SavedPath
+from edgek.cluster.store.api import Create, Replace, key_in
 from edgek.errors import Conflict, RepositoryMissing, Unavailable
 from edgek.storage.backup import offsite
 from edgek.storage.local import disks
@@ -38,6 +39,7 @@ from tests.integration.storage.backup.backup_node import (
 )
 from tests.support.network import netns
 from tests.support.services import gitserver
+from tests.support.storage.offsitekit import writer
 
 __all__ = ["empty", "node", "pytestmark", "repository"]
 
@@ -309,6 +311,34 @@ async def test_a_slow_repository_does_not_keep_a_volume_from_another(node, monke
 async def test_data_is_not_saved_under_other_versions_than_the_objects_have(node):
     with pytest.raises(Conflict, match="has changed during the backup"):
         await node.send_project("pvc-data", versions="other")
+
+
+async def test_a_listed_path_says_which_places_restic_has_not_reached(node, repository):
+    top, disk = repository.parent / "srv", repository.parent / "disk"
+    for folder in (top / "plain", top / "lost+found", disk / "photos"):
+        folder.mkdir(parents=True)
+        (folder / folder.name).write_text("data")
+    (top / "media").symlink_to(disk)
+    (top / "alias").symlink_to("plain")
+    names = ("plain", "alias", "media/photos", "lost+found", "absent")
+    pod = writer(*(str(top / name) for name in names), nodeName=node.rig.config.node_name)
+    pod["spec"]["volumes"][-1]["hostPath"]["type"] = "Directory"  # so that nothing creates it
+    await node.rig.store.commit([Create(key_in(pod), pod)])
+    await node.context.cache.wait_revision(node.rig.store.revision())
+
+    async def saved(path):
+        id_ = await node.send(path=str(path))
+        (snapshot,) = json.loads(run(repository, "snapshots", "--json", id_))
+        return SavedPath.from_tags(snapshot["tags"]), run(repository, "ls", id_).decode()
+
+    found, listing = await saved(top)
+    assert "plain/plain" in listing
+    assert "photos" not in listing
+    assert set(found.has) == {f"{top}/plain", f"{top}/alias"}
+    assert set(found.lacks) == {f"{top}/media/photos", f"{top}/lost+found"}
+    found, listing = await saved(top / "media/photos")
+    assert "photos/photos" in listing
+    assert found.has == (f"{top}/media/photos",)
 
 
 async def test_a_listed_path_is_saved_without_protected_places(node, repository):

@@ -104,7 +104,7 @@ def test_a_schedule_leaves_out_static_volumes_and_claims_that_it_does_not_select
         "the claim default/other is left out",
         "the static volume of the claim default/static is left out",
     ]
-    assert found[-1].is_within([BackupPath(node="n1", path="/srv")])
+    assert found[-1].is_below(BackupPath(node="n1", path="/srv"))
 
 
 def mounted_by_path(path, *, waived, marks=()):
