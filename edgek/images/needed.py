@@ -74,7 +74,8 @@ class _Local:
 
 def _owners(snapshot: Snapshot) -> Iterator[Object]:
     """Yield the objects that may still start a container, without a Deployment's revisions."""
-    for cls in (*WORKLOADS.values(), CronJob, Pod):
+    kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), CronJob, Pod)
+    for cls in kinds:
         for obj in snapshot.list(cls):
             is_part = isinstance(obj, Pod | ReplicaSet) and obj.metadata.controller_ref()
             if not is_part and not _has_ended(obj):

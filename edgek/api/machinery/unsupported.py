@@ -8,6 +8,7 @@ A class declares its own fields in two attributes, which are not inherited:
 
 A value is ignored when it asks only for what edgek does anyway, or when Kubernetes would ignore it
 on a Linux host without SELinux, zones or a cloud. Charts and exported manifests are full of those.
+Values of implemented fields that edgek cannot honour are in `decoding/unhonoured.py`.
 A type such as `int` stands for all its values. IGNORED_ONLY_WITH maps a field and such a value to
 another field, which must then be true.
 A test checks that every field and kind in `schema/reference.json` is implemented or has a reason.

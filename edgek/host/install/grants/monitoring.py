@@ -49,7 +49,7 @@ HOST_PID = GrantType(
 )
 HOST_MOUNTS = GrantType(
     name=types.HOST_MOUNTS,
-    warning="A HostToContainer mount shows what the host mounts later, without masks and possibly "
+    warning="A HostToContainer mount shows what the host mounts later, without masks and at first "
     "writable. That can expose the volumes of other pods.",
 )
 LOGS = GrantType(

@@ -53,7 +53,7 @@ def test_the_page_lists_exactly_the_official_fields_that_are_not_typed():
 
 
 def test_each_official_kind_is_named_once_and_in_its_section():
-    _, supported, refused, _ = fieldtable.render().split("\n## ")
+    _, supported, refused, _, _ = fieldtable.render().split("\n## ")
     served = supported.split("\n\n")[1].replace("\n", " ").rstrip(".").split(", ")
     requests, lacking = (
         ", ".join(re.findall(r"^\| (.*?) \|", part, re.M)[1:]).split(", ")
