@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 CONFIRM_S = 2.0  # A failure that the agent retries counts once it has lasted this long.
 STEADY_S = 0.5  # Without a health check, even a program that exits at once is healthy at first.
-WATCH_S = 1.0  # A restarted service that exits within this time has not started.
+WATCH_S = 1.0  # A watched service that exits within this time has not started.
 ROUNDING_S = 1.0  # Stored times have whole seconds.
 SLOW_S = 10.0  # What a service has waited for this long is printed.
 
@@ -74,7 +74,7 @@ class StartWait:
     ) -> None:
         """Those in `healthy` must also become healthy, or complete if they are Jobs. Those in
         `running` have started earlier. With `no_deps`, they start even if a dependency that is not
-        among them is stopped or has failed. With `watches`, one that crashes at once is told.
+        among them is stopped or has failed. With `watches`, one that crashes at once has failed.
 
         The containers in `earlier` are meant to run an earlier image than the file names."""
         self._context = context
@@ -187,17 +187,24 @@ class StartWait:
     def _is_done(self, name: str) -> bool:
         report = self._reports[name]
         stage = report.start.stage
+        if self._has_crashed(name):
+            return False
         if self._watches and stage in (Stage.STARTED, Stage.HEALTHY):
-            return bool(report.start.exit_code) or self._lasted_s(name) >= WATCH_S
+            return self._lasted_s(name) >= WATCH_S
         if name not in self._healthy or stage == Stage.STOPPED:
             return stage not in (Stage.FAILED, Stage.UPDATING, Stage.STARTING)
         if report.kind == "Job":
             return stage == Stage.EXITED
         return stage == Stage.HEALTHY and self._lasted_s(name) >= STEADY_S
 
+    def _has_crashed(self, name: str) -> bool:
+        """Return whether a watched service has ended with an error, or waits for a restart."""
+        start = self._reports[name].start
+        return self._watches and start.stage == Stage.UNHEALTHY and start.exit_code is not None
+
     def _has_failed(self, name: str) -> bool:
         start = self._reports[name].start
-        if start.stage == Stage.FAILED:
+        if start.stage == Stage.FAILED or self._has_crashed(name):
             is_certain = start.is_final and bool(start.pod)
             return is_certain or self._lasted_s(name) >= CONFIRM_S
         is_updating = any(it.start.stage == Stage.UPDATING for it in self._reports.values())
@@ -213,10 +220,7 @@ class StartWait:
             self._warn_of_earlier_point(report)
         if report.phase == "Reverting":
             self._print_once(self._context.name, "Undoing the update", kind="Project")
-        if self._watches and (code := report.start.exit_code):
-            logs = f"edgek compose -p {self._context.name} logs {name}"
-            self._print_once(name, f"Exited ({code}); to read why: {logs}")
-        elif stage in (Stage.STARTED, Stage.HEALTHY, Stage.UNHEALTHY, Stage.EXITED):
+        if stage in (Stage.STARTED, Stage.HEALTHY, Stage.UNHEALTHY, Stage.EXITED):
             if not self._watches or all(map(self._is_done, self._reports)):
                 self._print_once(name, "Started")
             if name in self._healthy and self._is_done(name):

@@ -68,7 +68,10 @@ def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
 )
 @click.pass_obj
 def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int) -> None:
-    """Start stopped or exited services, and those that they depend on."""
+    """Start stopped or exited services, and those that they depend on.
+
+    If one crashes at once, the exit code is 1.
+    """
     chosen = services.chosen(context, names)
     if not chosen or len(chosen) < len(set(names)):
         missing = set(names) - {service.name for service in chosen}
@@ -94,7 +97,8 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
 def restart(context: Context, names: Sequence[str], timeout: int | None) -> None:
     """Stop services and start them again. Only `up` takes new images and the file's edits.
 
-    As with `stop`, their logs and their files outside volumes are discarded.
+    As with `stop`, their logs and their files outside volumes are discarded. If one crashes at
+    once, the exit code is 1.
     """
     chosen = services.chosen(context, names)
     _refuse_ended_jobs(chosen if names else ())
@@ -290,7 +294,11 @@ def _wait_started(
             progress.report(context, name, "Started")
     elif names:
         wait = waiting.StartWait(
-            context, names, healthy=names if healthy else (), no_deps=is_restart, watches=is_restart
+            context,
+            names,
+            healthy=names if healthy else (),
+            no_deps=is_restart,
+            watches=not healthy,
         )
         wait.run(timeout_s)
 

@@ -55,17 +55,34 @@ def test_a_crash_after_the_start_fails_only_a_wait_for_health():
         wait(healthy=["my_app"]).step(reports(Stage.UNHEALTHY))
 
 
-def test_a_restart_does_not_say_started_of_a_service_that_crashes_at_once(capsys, monkeypatch):
+def crash(code, **fields):
+    start = Start(Stage.UNHEALTHY, f"it exited ({code})", pod="p", exit_code=code, **fields)
+    return [Report("Deployment", "my-app", ["my-app"], start)]
+
+
+def test_a_restart_fails_for_a_service_that_crashes_at_once(capsys, monkeypatch):
     monkeypatch.setattr(StartWait, "_lasted_s", lambda *_: 0.0)
+    monkeypatch.setattr(StartWait, "_pod", lambda *_: {})
     waiting = wait(watches=True)
     assert not waiting.step(reports(Stage.HEALTHY))
-    crashed = Report("Deployment", "my-app", ["my-app"], Start(Stage.UNHEALTHY, exit_code=3))
-    assert waiting.step([crashed])
-    said = capsys.readouterr().err
-    assert "Exited (3); to read why: edgek compose -p shop logs my_app" in said
-    assert "Started" not in said
+    with pytest.raises(Failure, match=r"service my_app failed: it exited \(3\)"):
+        waiting.step(crash(3, is_final=True))
+    assert "Started" not in capsys.readouterr().err
+    assert wait(watches=True).step(reports(Stage.EXITED))  # It has done its work.
+
+
+@pytest.mark.parametrize("code", [0, 3])
+def test_a_restart_lets_a_service_with_a_restart_policy_try_again(capsys, monkeypatch, code):
+    monkeypatch.setattr(StartWait, "_lasted_s", lambda *_: 0.0)
+    monkeypatch.setattr(StartWait, "_pod", lambda *_: {})
+    again = [Report("Deployment", "my-app", ["my-app"], Start(Stage.HEALTHY, exit_code=code))]
+    waiting = wait(watches=True)
+    assert not waiting.step(crash(code))
+    assert not waiting.step(again)
     monkeypatch.setattr(StartWait, "_lasted_s", lambda *_: 2.0)
-    assert wait(watches=True).step(reports(Stage.HEALTHY))
+    with pytest.raises(Failure, match="it exited"):
+        waiting.step(crash(code))
+    assert waiting.step(again)
     assert "my_app  Started" in capsys.readouterr().err
 
 
