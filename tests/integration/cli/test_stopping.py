@@ -139,7 +139,9 @@ async def test_down_removes_only_the_volumes_that_the_file_owns(edgek, folder):
     await edgek("compose", "down", "-v")
     assert claims() == kept
     (folder / "compose.yaml").unlink()
-    assert "renamed, shared" in await edgek("compose", "-p", "blog", "down", "-v", code=1)
+    refusal = await edgek("compose", "-p", "blog", "down", "-v", stdin=b"y\n", code=1)
+    assert "renamed, shared" in refusal
     assert claims() == kept
-    await edgek("compose", "-p", "blog", "down", "-v", stdin=b"y\n")
+    for step in refusal.partition("To remove them too:\n")[2].splitlines()[0].split(" && "):
+        await edgek(*shlex.split(step.strip().removeprefix("sudo "))[1:])
     assert claims() == {"folder-data", "bind-data"}

@@ -14,7 +14,7 @@ import pytest
 
 from edgek.cli.root import edgek
 from edgek.client import console
-from tests.simulation.commands.data_cases import copies, mounts, versions  # noqa: F401
+from tests.simulation.commands.data_cases import copies, mounts, stopping, versions  # noqa: F401
 from tests.simulation.commands.data_cases.case import CASES
 from tests.simulation.commands.data_commands import SIMULATED
 from tests.simulation.commands.new_machine import installed_machine

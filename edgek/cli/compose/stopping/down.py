@@ -10,7 +10,6 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
@@ -87,8 +86,8 @@ def take_down(
     claims = volumes.removable(context, project, owners, whole=not names) if with_volumes else []
     claims = volumes.unused(claims, staying)
     delete_all(context.client, claims, dry_run=True)
-    if claims and not context.dry_run and not _has_own_files(context, project, present):
-        _confirm_volumes(claims)
+    if claims and not _has_own_files(context, project, present):
+        claims = volumes.chosen_without_files(context, claims)
     _remove(context, going, staying, timeout, with_one_offs=True)
     volumes.trash(context, claims)
     if rmi:
@@ -151,15 +150,6 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
     claims = volumes.anonymous(context, _load(context, listed), going) if with_volumes else []
     _remove(context, going, staying, None, with_one_offs=False)
     volumes.trash(context, volumes.unused(claims, staying))
-
-
-def _confirm_volumes(claims: Sequence[Doc]) -> None:
-    """Ask before removing volumes that an unread file may call external. Raises Failure."""
-    names = ", ".join(claim["metadata"]["name"] for claim in claims)
-    warn(f"without the Compose file, -v removes these volumes even if they are external: {names}")
-    if not Terminal().confirm_as_docker("Are you sure?"):
-        hint = "leave out -v, name a readable file with -f, or put `echo y |` before the command"
-        raise Failure("nothing was removed", hint)
 
 
 def _is_only_named(context: Context) -> bool:

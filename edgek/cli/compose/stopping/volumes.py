@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -12,9 +13,11 @@ from edgek.api.pruning import PROJECT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.services import Service
+from edgek.cli.console import Terminal
 from edgek.cli.objects.delete import delete_all
 from edgek.cli.output.formats import warn
-from edgek.client import kinds
+from edgek.client import caller, destination, kinds
+from edgek.client.console import Choice, Question, decide
 from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.compose.names import dns_name
 
@@ -74,6 +77,27 @@ def unused(claims: Sequence[Doc], staying: Sequence[Service]) -> list[Doc]:
     return [claim for claim in claims if _name(claim) not in in_use]
 
 
+def chosen_without_files(context: Context, claims: Sequence[Doc]) -> list[Doc]:
+    """Return the claims if a person chooses to remove them, although an unread file may call them
+    external, and none if they are to stay. Raises Undecided."""
+    names = list(map(_name, claims))
+    fact = f"without the Compose file, -v may remove external volumes: {', '.join(names)}"
+    keep = Choice("k", "keep the volumes", caller.current.again(without=["--volumes"]))
+    targets = [f"pvc/{name}" for name in names]
+    targets += [f"volumereplica/{_name(doc)}" for doc in _replicas(context, names)]
+    delete = ["edgek", "delete", *destination.flags(), "-n", context.namespace, *targets]
+    sudo = "sudo " if keep.command.startswith("sudo ") else ""
+    remove = Choice("r", "remove them too", f"{keep.command} && {sudo}{shlex.join(delete)}")
+    question = Question([fact], [keep, remove], "name a readable file with -f")
+    choice = decide(Terminal(), question, yes=False, dry_run=context.dry_run)
+    return list(claims) if choice == remove else []
+
+
+def _replicas(context: Context, claims: Sequence[str]) -> list[Doc]:
+    """Fetch the replicas that the file gave these claims."""
+    return [doc for doc in _own(context, "VolumeReplica") if doc["spec"]["claimName"] in claims]
+
+
 def trash(context: Context, claims: Sequence[Doc]) -> None:
     """Delete the claims with the replicas that the file gave them, and print the way back."""
     if not claims:
@@ -81,8 +105,7 @@ def trash(context: Context, claims: Sequence[Doc]) -> None:
     client = context.client
     namespace = context.namespace
     names = list(map(_name, claims))
-    replicas = [doc for doc in _own(context, "VolumeReplica") if doc["spec"]["claimName"] in names]
-    delete_all(client, [*claims, *replicas], dry_run=context.dry_run)
+    delete_all(client, [*claims, *_replicas(context, names)], dry_run=context.dry_run)
     for name in names:
         if not context.dry_run:
             _wait_gone(context, name)
