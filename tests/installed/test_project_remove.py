@@ -170,7 +170,7 @@ def test_uninstall_writes_the_volumes_out(hosts):
     for target in ("/var/lib/edgek/out", "/home", "/no/such"):
         refused = say(cellar, f"sudo edgek uninstall --purge --yes --volumes-to {target}", 1)
         assert "Nothing was removed" in refused
-    say(cellar, "sudo edgek uninstall --purge", keys="y\n\n\n")
+    say(cellar, "sudo edgek uninstall --purge", keys="\n\ny\n")
     shown = cellar.run("cd /srv/edgek-volumes/blog_db; cat a; stat -c '%u:%g %h' a c")
     assert shown == f"row\n{uid}:33 2\n0:0 1\n"
     assert cellar.run("stat -c '%U %a' /home/pi /srv/edgek-volumes") == "pi 700\nroot 700\n"

@@ -16,6 +16,7 @@ from edgek import __version__
 from edgek.api import released_texts
 from edgek.cli import options
 from edgek.cli.console import Terminal
+from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.errors import EdgekError
 from edgek.host.facts.findings import ERROR
@@ -140,16 +141,6 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
 
     A copied volume's folder is named PROJECT_VOLUME. Its files lose setuid bits and capabilities.
     """
-    if purge and not yes:
-        warning = f"This deletes all objects, Secrets, images and volumes in {STATE}."
-        if not sys.stdin.isatty():
-            raise Failure(f"{warning} Nothing was removed.", "To go on without asking, add --yes.")
-        from edgek.cli.cluster import stranded
-
-        if claims := stranded.of_this_host(below=STATE):
-            warning += f" That includes the volumes {', '.join(claims)}."
-        if not _confirm(f"{warning} Folders elsewhere stay.{_way_back()} Go on?"):
-            raise Failure("Nothing was removed.")
     linked = STATE.resolve() if STATE.is_symlink() else None
     terminal = Terminal(asks_on_stdout=True)
     export = None
@@ -157,6 +148,9 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
         from edgek.procedures.hosts import volume_export
 
         export = volume_export.choose(volumes_to, terminal)
+    if purge and not yes:  # It comes last, so a person knows whether the volumes are written out.
+        terminal.say(_purge_warning())
+        require_consent(terminal, yes=False)
     with as_failure():
         host.uninstall(_step, purge=purge, export=export)
     click.echo("edgek is uninstalled.")
@@ -172,6 +166,15 @@ def uninstall(purge: bool, yes: bool, volumes_to: Path | None) -> None:
         click.echo(f"{STATE} was a link. The data in {linked} stays until you delete it.")
     if MANIFESTS.is_dir() and any(MANIFESTS.iterdir()):
         click.echo(f"Your files in {MANIFESTS} stay.")
+
+
+def _purge_warning() -> str:
+    from edgek.cli.cluster import stranded
+
+    warning = f"This deletes all objects, Secrets, images and volumes in {STATE}."
+    if claims := stranded.of_this_host(below=STATE):
+        warning += f" That includes the volumes {', '.join(claims)}."
+    return f"{warning} Folders elsewhere stay.{_way_back()}"
 
 
 def _way_back() -> str:
