@@ -14,6 +14,7 @@ from itertools import pairwise
 import pytest
 
 from tests.installed import cache, environments
+from tests.installed.adopting import accepting_doubts, at_a_terminal
 from tests.installed.host import PATIENCE_S, Host
 from tests.support.polling import until
 
@@ -181,7 +182,7 @@ def assert_all_run_in_docker_again(site) -> None:
 def test_all_projects_are_adopted_and_go_back_with_the_data_written_since(site):
     pi, _, owners = site
     since = {project: acknowledged(pi, project)[-1] for project in CLIENTS}
-    print("\n" + pi.run("edgek adopt", "y\n", timeout_s=600).rpartition("[y/N]")[2])
+    print("\n" + pi.run(at_a_terminal("edgek adopt"), "y\n", timeout_s=600).rpartition("[y/N]")[2])
     assert not in_docker(pi)
     assert pi.attempt("docker restart shop-db-1").returncode == 1
     assert_nothing_is_lost(pi)
@@ -195,7 +196,7 @@ def test_all_projects_are_adopted_and_go_back_with_the_data_written_since(site):
     assert "folder-data" in json.dumps(places)
     pi.settle()
 
-    pi.run("edgek adopt --undo", "y\n", timeout_s=600)
+    pi.run("edgek adopt --undo --yes", timeout_s=600)
     assert_all_run_in_docker_again(site)
     assert pi.exists("$(ls -d /var/lib/docker/volumes/wiki_db/_data.before-*/test | head -1)")
     print(f"\n{sum(len(acknowledged(pi, project)) for project in CLIENTS)} rows, none lost")
@@ -225,7 +226,7 @@ def test_a_container_that_is_started_out_of_habit_is_found_and_stopped(site):
 def test_docker_mounts_no_folder_that_has_become_a_link(site):
     pi, _, _ = site
     pi.run(f"cd {APPS}/front; mv sites aside; ln -s /etc sites")
-    refused = pi.attempt("edgek adopt --undo --yes front", "y\n")
+    refused = pi.attempt("edgek adopt --undo --yes front")
     pi.run(f"cd {APPS}/front; rm sites; mv aside sites")
     assert "is a link to" in refused.stdout
     assert not in_docker(pi)
@@ -236,10 +237,10 @@ def test_an_interrupted_undo_goes_on(site):
     pi = site[0]
     killed_at(pi, "--undo --yes wiki", "into Docker's volume")
     assert "--undo wiki" in pi.attempt("edgek adopt --yes wiki").stdout
-    assert "Docker has run front-nginx-1" in pi.run("edgek adopt --undo --yes", "y\n")
+    assert "Docker has run front-nginx-1" in accepting_doubts(pi, "edgek adopt --undo --yes")
     assert_all_run_in_docker_again(site)
     pi.run("docker stop wiki-web-1 wiki-db-1")
-    assert "has volumes" in pi.attempt(f"edgek apply -f {APPS}/wiki").stderr
+    assert "Docker has the volumes" in pi.attempt(f"edgek apply -f {APPS}/wiki").stderr
     pi.run("docker start wiki-db-1 wiki-web-1")
     pi.settle()
     assert_nothing_is_lost(pi)

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.installed import environments
+from tests.installed.adopting import at_a_terminal
 from tests.installed.host import PATIENCE_S, Host
 from tests.support.polling import until
 
@@ -154,7 +155,7 @@ def test_the_plan_says_where_each_stack_goes_and_changes_nothing(pi):
 
 
 def test_all_but_portainer_is_adopted_and_each_image_is_copied_once(pi):
-    said = pi.run(f"{SUDO} edgek adopt 2>&1", "y\ny\n", timeout_s=600)
+    said = pi.run(at_a_terminal(f"{SUDO} edgek adopt"), "y\ny\n", timeout_s=600)
     print(f"\n{said}")
     assert in_docker(pi) == ["manager-portainer-1"]
     assert said.count("copying the image") == 4

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.installed import cache, environments
+from tests.installed.adopting import accepting_doubts
 from tests.installed.host import PATIENCE_S, Host
 from tests.support.polling import until
 
@@ -193,7 +194,7 @@ def test_a_login_on_the_entry_point_refuses_the_projects_until_their_labels_name
 
 def test_the_routes_keep_their_certificates_and_logins_also_after_another_up(pi):
     before = serial(pi)
-    said = pi.run(f"edgek adopt --yes --timeout 90s {APPS}/blog", "y\n", timeout_s=300)
+    said = accepting_doubts(pi, f"edgek adopt --yes --timeout 90s {APPS}/blog")
     print(f"\n{said}")
     for words in ("Host(`nas.home.test`)", "dashboard", "blog.home.test keeps its certificate"):
         assert words in said
@@ -216,7 +217,7 @@ def test_the_routes_keep_their_certificates_and_logins_also_after_another_up(pi)
 
 
 def test_traefik_comes_back_with_its_projects(pi):
-    print(pi.run("edgek adopt --undo --yes wiki", "y\ny\n", timeout_s=300))
+    print(accepting_doubts(pi, "edgek adopt --undo --yes wiki"))
     assert answers(pi) == ANSWERS
     assert pi.run("curl -skm 5 https://nas.home.test/") == "hello\n"
     assert not pi.get("middlewares -A")["items"]

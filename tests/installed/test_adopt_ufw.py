@@ -130,7 +130,7 @@ def test_the_plan_names_the_owners_rules_that_apply_only_to_docker(host):
     rule = "from 172.16.0.0/12 to any port 9000"
     closed = "DOCKER-USER -d 172.16.0.0/12 -p tcp --dport 80 -j DROP"
     host.run(f"ufw allow {rule}; iptables -I {closed}")
-    plan = host.run("edgek adopt --dry-run")
+    plan = host.attempt("edgek adopt --dry-run").stdout
     host.run(f"ufw delete allow {rule}; iptables -D {closed}")
     assert "sudo ufw allow from 10.42.0.0/16 to any port 9000" in plan
     assert "In doubt: The firewall closes the port 8080/tcp" in plan

@@ -9,6 +9,7 @@ import pytest
 
 from edgek.host.install import sample
 from tests.installed import environments, releases
+from tests.installed.adopting import accepting_doubts
 from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
 from tests.support.polling import until
@@ -121,10 +122,11 @@ def test_it_is_reported_after_a_restart_of_docker_and_of_the_agent(pi):
 
 def test_the_names_come_back_unless_one_is_taken(pi):
     pi.run(f"docker create --name ledger_db {sample.IMAGE}")
-    refused = pi.attempt("edgek adopt --undo --yes ledger", "y\n")
+    refused = pi.attempt("edgek adopt --undo --yes ledger")
     assert "docker rename ledger_db ledger_db-other" in refused.stdout
     compose(pi, "exec -T db true")
-    pi.run("docker rm ledger_db; yes | edgek adopt --undo --yes ledger || test $? = 141")
+    pi.run("docker rm ledger_db")
+    accepting_doubts(pi, "edgek adopt --undo --yes ledger")
     assert names(pi, "") == NAMES
     until(lambda: pi.attempt("systemctl is-active edgek-adopted").returncode, "its end", PATIENCE_S)
     assert "/etc/cron.d/dump:2" in pi.run("edgek adopt --yes ledger").rpartition(": adopted")[2]

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from edgek.api.document import Doc
     from edgek.api.meta import Object
 
-ADOPTION = "edgek.dev/adoption"  # on a Namespace, in the apply that takes it over from Docker
+# On a Namespace, in the apply that takes it over from Docker. Until then, it is on its claims.
+ADOPTION = "edgek.dev/adoption"
 # On a Namespace, while `edgek adopt` moves its project between Docker and edgek:
 # the host, a space, and the arguments that finish the move.
 MOVING = "edgek.dev/moving"

@@ -10,19 +10,19 @@ import click
 
 from edgek.cli import options
 from edgek.cli.console import Terminal
-from edgek.client.console import Console
-from edgek.client.failure import Failure
+from edgek.client.console import require_consent
 from edgek.client.http import Client
 from edgek.procedures.adopt import plan as overall_plan
 from edgek.procedures.adopt import run
 from edgek.procedures.adopt import undo as returning
-from edgek.procedures.adopt.choosing import Options, choose_projects
+from edgek.procedures.adopt.choosing import Options, choose_projects, without_containers
+from edgek.procedures.adopt.doubts import Answers
 from edgek.procedures.adopt.needs import trial
 from edgek.procedures.docker import docker, record
 
 
 class _LosableTerminal(Terminal):
-    """A move goes on when its terminal is gone. A question that nobody answers is declined."""
+    """A move goes on when its terminal is gone."""
 
     def say(self, text: str) -> None:
         with suppress(OSError):
@@ -31,10 +31,6 @@ class _LosableTerminal(Terminal):
     def note(self, text: str) -> None:
         with suppress(OSError):
             super().note(text)
-
-    def confirm(self, question: str, *, default: bool = False) -> bool:
-        self.say(f"{question} [y/N]")
-        return sys.stdin.readline().strip().lower() in ("y", "yes")
 
 
 @click.command(
@@ -51,7 +47,7 @@ sudo edgek adopt --undo ~/apps/blog           back to Docker, with the data writ
 @click.option("--without", metavar="SERVICE", multiple=True, help="Stop it, and leave it out.")
 @click.option("-p", "--project-name", "name", metavar="NAME", help="Its name in edgek.")
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
-@click.option("-y", "--yes", is_flag=True, help="Ask only where something is in doubt.")
+@click.option("-y", "--yes", is_flag=True, help="Agree to the plan, but accept no doubt.")
 @options.timeout_option("5m")
 def adopt(
     wanted: tuple[str, ...],
@@ -63,7 +59,7 @@ def adopt(
     yes: bool,
     timeout_s: float,
 ) -> None:
-    """Take over the Compose projects that Docker runs on this host.
+    """Take over the Compose projects that Docker runs on this host, or named ones that are down.
 
     It shows a plan and asks. Each project keeps its images and its data. Those that share a network
     move together, and run in Docker again unless their ports and routes answer as before. Nothing
@@ -77,33 +73,46 @@ def adopt(
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # A lost SSH session leaves nothing stopped.
         containers = docker.containers("--all")
         records = record.read_all()
-        projects = choose_projects(wanted, containers, records, console, undo=undo)
+        folders = {} if undo else without_containers(wanted, containers, records)
+        projects = choose_projects(
+            wanted, containers, records, console, undo=undo, are_down=folders
+        )
         if name and len(projects) != 1:
             raise click.UsageError("-p needs exactly one project.")
-        chosen = Options(
-            projects, alone=alone, without=without, name=name, yes=yes, timeout_s=timeout_s
-        )
+        chosen = Options(projects, alone, without, name, yes, timeout_s, folders)
+        answers = Answers(console, _piped_line, yes=yes, dry_run=dry_run)
         if undo:
-            way_back = returning.plan(containers, records, chosen, console)
-            if way_back.groups and not dry_run:
-                # A script's piped answers begin with the one to this question.
-                if not (console.can_ask and way_back.asks_about_each()):
-                    _require_consent(console, way_back.question(), yes=yes)
-                returning.run(way_back, console)
-            else:
-                returning.raise_failures(way_back.refused, records)
-            return
-        plan = overall_plan.plan(containers, records, chosen, console)
-        if plan.groups and not dry_run:
-            _require_consent(console, plan.question(), yes=yes)
-            run.run(plan, console)
-            return
-        if planned := plan.projects_of(*plan.groups):
-            console.say(trial.not_made(planned))
-        run.raise_failures(plan.refused, records)
+            _give_back(returning.plan(containers, records, chosen, console), answers)
+        else:
+            _take_over(overall_plan.plan(containers, records, chosen, console), answers)
 
 
-def _require_consent(console: Console, question: str, *, yes: bool) -> None:
-    """Raise Failure unless the person agrees. The answer may also come from a pipe."""
-    if not yes and not console.confirm(question):
-        raise Failure("Nothing was changed.", "without a terminal, add --yes")
+def _take_over(plan: overall_plan.Plan, answers: Answers) -> None:
+    console = answers.console
+    goes_on = plan.groups and not answers.dry_run
+    if goes_on:
+        require_consent(console, plan.question(), yes=answers.yes)
+    doubts = {project: made.doubts for project, made in plan.projects.items()}
+    declined = answers.declined(plan.groups, doubts, "take over")
+    if goes_on:
+        run.run(plan, console, declined)
+        return
+    if planned := plan.projects_of(*plan.groups):
+        console.say(trial.not_made(planned))
+    run.raise_failures(plan.refused | declined, plan.records)
+
+
+def _give_back(plan: returning.Plan, answers: Answers) -> None:
+    goes_on = plan.groups and not answers.dry_run
+    if goes_on and not plan.asks_about_each():
+        require_consent(answers.console, plan.question(), yes=answers.yes)
+    declined = answers.declined(plan.groups, plan.doubts, "give back")
+    if goes_on:
+        returning.run(plan, answers.console, declined)
+    else:
+        returning.raise_failures(plan.refused | declined, plan.records)
+
+
+def _piped_line() -> str:
+    """Return the first line of standard input, unless that is closed or a terminal."""
+    return sys.stdin.readline() if sys.stdin and not Terminal().can_ask else ""

@@ -140,7 +140,8 @@ def _add_project(whole: Plan, project: str, group: Sequence[str], console: Conso
 
 def _make_plan(whole: Plan, project: str, group: Sequence[str], console: Console) -> ProjectPlan:
     """Return the plan to adopt a project. A repeated attempt keeps the name chosen before."""
-    if not whole.containers_of(project):
+    folder = whole.options.folders.get(project, "")
+    if not (folder or whole.containers_of(project)):
         raise Failure("Docker no longer has its containers", "run `docker compose up -d`")
     saved = whole.records.get(project)
     given = whole.options.name if project in whole.options.projects else None
@@ -151,7 +152,7 @@ def _make_plan(whole: Plan, project: str, group: Sequence[str], console: Console
     planned = {other: its.record for other, its in whole.projects.items()}
     records = {**whole.records, **planned}
     made = planning.make(
-        whole.containers, project, name, whole.options.without, records, group, console
+        whole.containers, project, name, whole.options.without, records, group, console, folder
     )
     made.notes += findings.notes(made.source.containers) + whole.job_notes(project)
     need = room_needed(made, *whole.projects.values())

@@ -33,9 +33,12 @@ from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import ADOPTED, ADOPTING, IN_DOCKER, Record
 
 
-def run(plan: Plan, console: Console) -> None:
-    """Carry out a plan. Raises Failure at the end if a project was refused or has failed."""
-    adoption = _Adoption(plan, console, list(plan.groups), set(plan.refused))
+def run(plan: Plan, console: Console, declined: Collection[str] = ()) -> None:
+    """Carry out a plan, except for the projects whose doubts were `declined`.
+
+    Raises Failure at the end if a project was refused or has failed."""
+    groups = [group for group in plan.groups if set(declined).isdisjoint(group)]
+    adoption = _Adoption(plan, console, groups, {*plan.refused, *declined})
     adoption.carry_out()
     units.watch_docker()
     prepared = {project: plan.projects[project].record for project in adoption.docs}
@@ -66,7 +69,6 @@ class _Adoption:
         for project, found in self.plan.unretired.items():
             with messages.reporting(self.console, self.failed, project):
                 _retire_again(self.plan.records[project], found, self.console)
-        self._for_each(lambda each: messages.accept(self.console, each.record.project, each.doubts))
         self._for_each(self._write_stack)
         given, said = set[str](), set[str]()
         planned = self.plan.projects_of(*self.movable)
@@ -174,10 +176,12 @@ class _Adoption:
             saved.save(ADOPTED)
             cluster.show_state(saved, self.console)
         self._report(records, warnings)
-        self.console.say(watching.report(ready_at))
+        if any(saved.running for saved in records):
+            self.console.say(watching.report(ready_at))
+        if any(saved.policies for saved in records):
+            self.console.say(f"Docker's containers now end in {docker.RENAMED}.")
         self.console.say(
-            f"Docker's containers now end in {docker.RENAMED}. "
-            "Do not start them with `docker compose`, a unit or a cron job any more."
+            "Start nothing of it with `docker compose`, a unit or a cron job any more."
         )
         self.console.say(
             f"To go back: {messages.command('--undo', *(r.project for r in records))}\n"
@@ -226,7 +230,7 @@ class _Adoption:
         for saved in records:
             messages.say(self.console, saved.project, "adopted")
             made = self.plan.projects.get(saved.project)
-            if made and made.source.containers:
+            if made and made.images:
                 self.console.say(f"  After a change to its files, run: {made.source.command}")
             for note in self.plan.job_notes(saved.project):
                 self.console.say(f"  {messages.indented(note)}")

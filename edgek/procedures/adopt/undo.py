@@ -31,8 +31,8 @@ class Plan:
     refused: frozenset[str]
 
     def asks_about_each(self) -> bool:
-        """Return whether every project has a doubt, so that none moves without an answer."""
-        return all(self.doubts[project] for group in self.groups for project in group)
+        """Return whether every group has a doubt, so that none moves without an answer."""
+        return all(any(self.doubts[project] for project in group) for group in self.groups)
 
     def question(self) -> str:
         return f"Give back {', '.join(project for group in self.groups for project in group)}?"
@@ -67,10 +67,10 @@ def _plan_project(
 ) -> list[str]:
     """Show one project's way back, and return its doubts. Its group has these namespaces."""
     doubts = [*go_back.doubts(saved), *replacement.doubts_about_undo(saved, containers, namespaces)]
-    console.say(
-        f"{saved.project} ({saved.folder}) is {saved.state}. "
-        f"Docker will run {', '.join(saved.running)}."
-    )
+    outcome = "Docker gets its data, and starts nothing."
+    if saved.running:
+        outcome = f"Docker will run {', '.join(saved.running)}."
+    console.say(f"{saved.project} ({saved.folder}) is {saved.state}. {outcome}")
     console.say("".join(f"  In doubt: {doubt}\n" for doubt in doubts))
     return doubts
 
@@ -83,16 +83,13 @@ def _staying(
     return [c for c in shared_networks.neighbours(group, containers) if c.project in adopted]
 
 
-def run(plan: Plan, console: Console) -> None:
-    """Have the user accept each doubt, and then give each group back to Docker.
+def run(plan: Plan, console: Console, declined: Collection[str] = ()) -> None:
+    """Give each group back to Docker, except for the projects whose doubts were `declined`.
 
     Raises Failure at the end if a project was refused or has failed."""
-    failed = set(plan.refused)
-    for project in (project for group in plan.groups for project in group):
-        with messages.reporting(console, failed, project):
-            messages.accept(console, project, plan.doubts[project])
+    failed = {*plan.refused, *declined}
     for group in plan.groups:
-        if not messages.is_held_back(console, group, failed, "--undo"):
+        if failed.isdisjoint(group):
             with messages.reporting(console, failed, *group):
                 _move(plan, group, console)
     units.watch_docker()
@@ -137,7 +134,9 @@ def give_back(
         unfinished = [saved.project for saved in records if saved.state != IN_DOCKER]
         for saved in records:
             if saved.state == IN_DOCKER:
-                messages.say(console, saved.project, "it runs in Docker again")
+                is_back = "Docker has its data again, and `docker compose up -d` starts it"
+                outcome = "it runs in Docker again" if saved.running else is_back
+                messages.say(console, saved.project, outcome)
                 console.say(
                     f"  The grants of its folders and the namespace {saved.namespace} stay."
                 )
@@ -154,7 +153,8 @@ def give_back(
         raise Failure(f"Docker has started the containers, but:\n{failure}", hint) from None
     for warning in warnings:
         console.say(warning)
-    console.say(watching.report(started_at) + "\n")
+    if any(saved.running for saved in records):
+        console.say(watching.report(started_at) + "\n")
 
 
 def _await_answers(

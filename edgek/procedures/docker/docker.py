@@ -19,6 +19,7 @@ from edgek.api.document import Doc
 from edgek.client.failure import Failure
 from edgek.util.classes import frozen
 
+SOCKET = "/var/run/docker.sock"
 LABEL = "com.docker.compose."
 RENAMED = "-before-edgek"  # It ends the names of an adopted project's containers.
 PORTAINER_DATA = Path("/data")  # where its container has its volume
@@ -195,26 +196,34 @@ def running_by_project() -> dict[str, list[str]]:
     return {project: sorted(names) for project, names in found.items()}
 
 
-def refuse_its_data(folder: str, name: str, *, is_new: bool) -> None:
-    """Raise Failure if Docker writes to the files of the project in this folder, or has volumes of
-    it that edgek would replace with empty claims. For a new project, a stack of Portainer's with
-    its name counts too, since its labels name no folder of the owner's."""
-    every = of_compose()
-    stack = [each for each in every if is_new and each.stack_directory and each.project == name]
+def may_ask() -> bool:
+    """Return whether this user may use the socket of the system's Docker."""
+    return os.access(SOCKET, os.W_OK)
+
+
+def volume_directories() -> dict[str, str]:
+    """Return the directory of each volume, by name. Raises Failure."""
+    form = "[{{json .Name}},{{json .Mountpoint}}]"
+    return dict(map(json.loads, run("volume", "ls", "--format", form, timeout_s=5).splitlines()))
+
+
+def in_folder(folder: str, stack_name: str = "") -> list[Container]:
+    """Return the containers of the project in a folder, as far as this user can find out.
+
+    A stack of Portainer's is found by its name, since its labels name no folder of the owner's."""
+    every = of_compose() if may_ask() else []
+    stack = [each for each in every if each.stack_directory and each.project == stack_name]
     real = os.path.realpath(folder)
-    in_folder = stack or [each for each in every if os.path.realpath(each.folder) == real]
-    adopt = f"sudo edgek adopt {shlex.quote(name if stack else os.path.abspath(folder))}"
-    for container in in_folder:
+    return stack or [each for each in every if os.path.realpath(each.folder) == real]
+
+
+def refuse_second_writer(folder: str, name: str, *, is_new: bool) -> None:
+    """Raise Failure if Docker writes to the files of the project in this folder."""
+    for container in in_folder(folder, name if is_new else ""):
         if container.is_running and any(mount["RW"] for mount in container.mounts("bind").values()):
-            raise Failure(f"Docker runs {container.listed_name} on the same data", f"run: {adopt}")
-    with_volumes = [container for container in in_folder if container.mounts("volume")]
-    if is_new and with_volumes:
-        first = with_volumes[0]
-        hint = (
-            f"to keep that data, run `{adopt}` while the project runs in Docker; "
-            "to start without it, run `docker compose down` first"
-        )
-        raise Failure(f"Docker's container {first.name} has volumes, which edgek would lack", hint)
+            word = name if container.stack_directory else os.path.abspath(folder)
+            hint = f"run: sudo edgek adopt {shlex.quote(word)}"
+            raise Failure(f"Docker runs {container.listed_name} on the same data", hint)
 
 
 @cache

@@ -19,7 +19,7 @@ from edgek.procedures.docker.docker import Container
 from edgek.util import atomic
 
 FOLDER = record.FILE.with_name("adopted")
-VERSION = 2  # Version 1 has no `links`.
+VERSION = 3  # Version 1 has no `links`, and version 2 no `volumes`.
 TOKEN = ADOPTION  # The Namespace gets it in the same step as the workloads.
 # Each state is stored before its first step. Claims have the current data from the moment that the
 # Namespace has the token until STARTING_DOCKER.
@@ -43,6 +43,8 @@ class Record:
     claims: dict[str, list[str]] = Factory(dict)  # a service and a path of each claim's volume
     images: dict[str, list[str]] = Factory(dict)  # by service: Docker's id, edgek's name and id
     links: dict[str, str] = Factory(dict)  # the target of each link that Docker mounted through
+    # If the project had no containers: the name of each claim's volume in Docker.
+    volumes: dict[str, str] | None = None
 
     @property
     def answers_file(self) -> Path:
@@ -55,16 +57,24 @@ class Record:
         return self.state not in (IN_DOCKER, ADOPTED)
 
     @property
+    def may_be_applied(self) -> bool:
+        """Whether a take-over may have come as far as starting the project in edgek."""
+        return bool(self.started) or self.volumes is not None
+
+    @property
     def must_not_run_in_docker(self) -> bool:
         """Whether edgek has taken the project's data, and has not begun to give it back."""
-        return self.state == ADOPTED or (self.state == ADOPTING and bool(self.started))
+        return self.state == ADOPTED or (self.state == ADOPTING and self.may_be_applied)
 
     def save(self, state: str) -> None:
         """Write the record to its file atomically with a new state, and then take on that state."""
         content = {"version": VERSION, **asdict(self), "state": state}
-        if not self.links:  # An older edgek can then still read it.
-            content["version"] = 1
-            del content["links"]
+        if self.volumes is None:  # An older edgek can then still read it.
+            content["version"] = 2
+            del content["volumes"]
+            if not self.links:
+                content["version"] = 1
+                del content["links"]
         file = FOLDER / f"{quote(self.project, safe='')}.json"
         atomic.write(file, json.dumps(content, indent=1).encode())
         self.state = state
@@ -86,7 +96,7 @@ def read_all() -> dict[str, Record]:
     for file in sorted(FOLDER.glob("*.json")):
         try:
             content = json.loads(file.read_bytes())
-            if content.pop("version") not in (1, VERSION):
+            if content.pop("version") not in (1, 2, VERSION):
                 raise Failure(f"{file} is from a newer edgek", "run this command with that version")
             records[content["project"]] = Record(**content)
         except (ValueError, KeyError, TypeError, AttributeError) as error:

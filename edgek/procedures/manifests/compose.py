@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 
 # The node that these verbs assume. What `validate` makes is not shown, so any name will do.
 _WITHOUT_AGENT = {"validate": "this-host", "render": "", "convert": ""}
-_DOCKER = "/var/run/docker.sock"
 _STATUS = "/apis/edgek.dev/v1/status"
 
 
@@ -151,11 +150,11 @@ class Reading:
         self.consent.check_project(project, [it.value for it in written], is_named=is_named)
         if surveys and node:
             _check_home(written)
-        if verb == "apply" and node and os.access(_DOCKER, os.W_OK):
+        if verb == "apply" and node:
             from edgek.procedures.docker import docker
 
             host = reader.hosts[written[0].value["metadata"]["name"]]
-            docker.refuse_its_data(
+            docker.refuse_second_writer(
                 project.folder, project.name, is_new=not (host.claims or host.runs)
             )
         return written

@@ -93,6 +93,7 @@ class Host:
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE
     claims: Collection[str] = ()  # the names of all in the project's namespace
+    half_adopted: Sequence[str] = ()  # those of them that `edgek adopt` has not finished filling
     # Of all projects, as `volume_names.of` returns them, or None if they are not known.
     volume_names: Mapping[tuple[str, str], str] | None = None
     runs: bool = False  # That namespace has pods.

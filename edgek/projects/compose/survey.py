@@ -18,6 +18,7 @@ from edgek.api.kinds.persistentvolumeclaim import (
 )
 from edgek.api.kinds.pod import unkept_paths
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.stored.project_record import ADOPTION
 from edgek.host.mounts import folders
 from edgek.projects import stopping
 from edgek.projects.compose.host import SOURCE, Held, Host, Mounted, Unkept
@@ -44,6 +45,7 @@ def host(docs: Lister, project: str, node: str = "") -> Host:
         granted=granted,
         folders=folder_claims(docs, claims),
         claims={claim["metadata"]["name"] for claim in claims},
+        half_adopted=[it["metadata"]["name"] for it in claims if ADOPTION in annotations_of(it)],
         runs=bool(pods),
         image_claims=_claimed_image_volumes(claims),
         unkept={volume for pod in pods for volume in _unkept_image_volumes(pod)},

@@ -11,6 +11,7 @@ from edgek.cli.root import edgek as cli
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.facts import grant_file
+from edgek.procedures.docker import docker
 from edgek.procedures.manifests import compose
 from tests.integration.cli.helpers import names
 from tests.support.objects.files import write
@@ -60,7 +61,7 @@ def site(edgek, monkeypatch):
     monkeypatch.setenv("EDGEK_GRANTS_FILE", str(grants))
     monkeypatch.setenv("EDGEK_SOCKET", edgek.environment["EDGEK_SOCKET"])
     monkeypatch.setenv("CLOUD_TOKEN", "sesame")
-    monkeypatch.setattr(compose, "_DOCKER", str(edgek.home / "no.sock"))
+    monkeypatch.setattr(docker, "SOCKET", str(edgek.home / "no.sock"))
     clients, start = [], Client.__init__  # A verb leaves its connection to the end of the process.
 
     def tracked(client, *args):

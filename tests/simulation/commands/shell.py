@@ -16,8 +16,10 @@ from types import SimpleNamespace
 
 from edgek.client import file_sessions
 from edgek.client.failure import Failure
+from edgek.host.facts import docker_volumes
 from edgek.host.install import project_home, project_rename
 from edgek.host.install.grants import folder as folder_grant
+from edgek.procedures.docker import docker
 from edgek.procedures.homes import as_root
 from edgek.procedures.hosts import ssh
 from edgek.procedures.manifests import compose, survey, trust
@@ -87,7 +89,7 @@ def run(machine: Machine, command: str, stdin: io.StringIO | None = None) -> ter
         *_root_as_a_directory(machine.drive.world.directory), (os, "environ", {"HOME": home}),
         (ssh, "Host", partial(Login, machine)), (project_home, "gives_grants", lambda: True),
         (survey, "_gives_grants", lambda: False), (trust, "GRANTS_FILE", f"{home}/grants.json"),
-        (compose, "_DOCKER", f"{home}/docker.sock"),
+        (docker, "SOCKET", f"{home}/docker.sock"), (docker_volumes, "read", dict),
         (file_sessions, "select", SimpleNamespace(select=_select)),
     ))  # fmt: skip
     compose.local_node.cache_clear()

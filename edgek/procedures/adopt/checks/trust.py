@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from edgek.api.document import Doc
 from edgek.procedures.docker.docker import Container
@@ -14,18 +14,26 @@ from edgek.projects.compose.trust import Guard, resolve_trusted
 
 
 def doubts(
-    project: Project, docs: Sequence[Doc], own: Sequence[Container], every: Sequence[Container]
+    project: Project,
+    docs: Sequence[Doc],
+    own: Sequence[Container],
+    every: Sequence[Container],
+    written: Collection[str] = (),
 ) -> list[str]:
     """Return a warning if files that containers can write ask for more than Docker gives now.
 
-    `own` are the project's containers, and `every` are all of Docker's."""
+    `own` are the project's containers, and `every` are all of Docker's. Containers that no longer
+    exist may have written to the paths in `written`."""
     named = {mount.path for container in every for mount in _binds(container) if mount.is_writable}
+    named.update(written)
     # A container that writes `/` is root already.
     real = set(map(os.path.realpath, named)) - {"/"}
     writable = {resolve_trusted(path, real) for path in named} - {"/"}
     new: list[Need] = []
     guard = Guard(resolve_trusted(project.folder, writable), writable, new.extend)
     guard.note_definition(project.path(".env"))
+    for file in () if own else (*project.options["filename"], *project.options["env-file"]):
+        guard.note_definition(file)
     for container in own:
         files = [
             *container.paths("project.config_files"),

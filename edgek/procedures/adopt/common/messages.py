@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from edgek.client.console import Console
@@ -21,13 +21,6 @@ def say(console: Console, project: str, text: object) -> None:
 def indented(text: object) -> str:
     """Return the text with every line but the first indented."""
     return str(text).replace("\n", "\n  ")
-
-
-def accept(console: Console, project: str, doubts: Iterable[str]) -> None:
-    """Ask whether to go on despite each doubt. Raises Failure unless the user agrees."""
-    for doubt in doubts:
-        if not console.confirm(f"{project}: {doubt}\nGo on?"):
-            raise Failure("it stays as it is")
 
 
 def command(*words: str) -> str:

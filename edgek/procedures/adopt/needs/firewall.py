@@ -44,7 +44,7 @@ _WORLD_IPV6, _HOST_IPV6 = "2001:db8:1::1", "2001:db8::1"
 class _Port(NamedTuple):
     """A port that a container publishes to other machines."""
 
-    container: Container
+    container: Container | None  # None if the project does not run
     protocol: str
     outside: int
     inside: int
@@ -85,7 +85,7 @@ class _Rules:
 def _examine(plan: ProjectPlan, rules: _Rules, config: Config) -> None:
     moving = {*replacement.services(plan.found), *(c.service for c in plan.source.containers)}
     containers = [each for each in plan.found if each.is_running and each.service in moving]
-    ports = list(_published(containers))
+    ports = list(_published(containers) if plan.record.running else _in_files(plan))
     has_ipv6 = "," in network_grants.both_families(config, config.pod_cidr)
     needed = [flow for flow in firewall.flows(config, rules.routes, ipv6=has_ipv6) if flow.needed]
     blocks = rules.blocks(*needed)
@@ -121,7 +121,19 @@ def _published(containers: Sequence[Container]) -> Iterator[_Port]:
                     yield _Port(container, protocol, outside, int(number), ":" in address)
 
 
-def _addresses(container: Container, key: str = "IPAddress") -> list[str]:
+def _in_files(plan: ProjectPlan) -> Iterator[_Port]:
+    """Yield the ports that Docker would publish to other hosts by IPv4."""
+    for service in plan.source.project.doc["services"].values():
+        for port in service.get("ports", ()):
+            is_local = port.get("host_ip", "").startswith(("127.", "::1"))
+            outside = str(port.get("published", ""))
+            if port["protocol"] in _PROTOCOLS and outside.isdigit() and not is_local:
+                yield _Port(None, port["protocol"], int(outside), int(port["target"]), False)
+
+
+def _addresses(container: Container | None, key: str = "IPAddress") -> list[str]:
+    if container is None:
+        return []
     networks = container.doc["NetworkSettings"]["Networks"].values()
     return [network[key] for network in networks if network.get(key)]
 
@@ -131,14 +143,16 @@ def _compare_visits(plan: ProjectPlan, rules: _Rules, config: Config, port: _Por
     the firewall keeps a visitor out now, and would not then."""
     device, neighbour = firewall.uplink(rules.routes)
     gateway, pod = (str(IPv4Network(config.pod_cidr)[n]) for n in (1, 2))
+    addresses = _addresses(port.container)
+    if port.container is None:  # An address on Docker's default bridge meets the same rules.
+        addresses = [str(route.network[2]) for route in rules.routes if route.device == "docker0"]
     blocks = []
     for visitor, who in ((firewall.WORLD, "the internet"), (neighbour, "the LAN")):
-        ways = (
-            port.visit(device, _device(rules, a), visitor, a) for a in _addresses(port.container)
-        )
+        ways = (port.visit(device, _device(rules, a), visitor, a) for a in addresses)
         before = [any(map(_is_owners, rules.blocks(way))) for way in ways]
         flow = port.visit(device, firewall.POD, visitor, pod)
-        if replacement.services([port.container]):  # edgek's proxy is a program of the host.
+        # edgek's proxy is a program of the host.
+        if port.container and replacement.services([port.container]):
             number = config.https_port if port.inside == 443 else config.http_port
             packet = Packet(device, "", visitor, gateway, TCP, number, translated=True)
             flow = flow._replace(packet=packet, by_port=True)

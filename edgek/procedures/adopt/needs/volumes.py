@@ -31,8 +31,7 @@ SETTLED_S = 60.0  # A first copy leaves out the files that have changed within t
 
 def find(plan: ProjectPlan, docs: Sequence[Doc]) -> None:
     """Match each of Docker's volumes with the claim that is mounted at the same path."""
-    kept = plan.source.containers
-    names = (name for each in kept for name in each.volume_names)
+    names = (mount.name for mount in plan.mounts)
     volumes = {volume["Name"]: volume for volume in docker.inspect("volume", names)}
     in_place = {
         d["metadata"]["name"] for d in docs if FOLDER in d["metadata"].get("annotations", ())
@@ -44,33 +43,31 @@ def find(plan: ProjectPlan, docs: Sequence[Doc]) -> None:
         mounted[container["name"]] = {
             os.path.normpath(mount["mountPath"]): sources[mount["name"]] for mount in mounts or ()
         }
-    for each in kept:
-        here = mounted[dns_name(each.service)]
-        for target, mount in each.mounts("volume").items():
-            volume = volumes[mount["Name"]]
-            place = here.get(target, {})
-            name = volume["Name"]
-            path = volume["Mountpoint"]
-            where = f"{each.service}'s {target}"
-            claim = place.get("persistentVolumeClaim", {}).get("claimName")
-            if volume["Driver"] != "local" or "device" in (volume["Options"] or ()):
-                if claim in in_place or place.keys() & {"nfs", "hostPath"}:
-                    continue
-                hint = "mount its storage on the host, and name that path in the file"
-                raise Failure(f"the volume {name} is not a directory of Docker's", hint)
-            if claim and claim not in in_place:
-                with plan.checking():
-                    _refuse_high_owners(path)
-                new = Volume(name, path, each.service, target, size(path, None) or 0)
-                if plan.volumes.setdefault(claim, new).name != name:
-                    raise Failure(f"two of Docker's volumes would become the claim {claim}")
-            elif not os.listdir(path):
+    for service, target, name in plan.mounts:
+        here = mounted[dns_name(service)]
+        volume = volumes[name]
+        place = here.get(target, {})
+        path = volume["Mountpoint"]
+        where = f"{service}'s {target}"
+        claim = place.get("persistentVolumeClaim", {}).get("claimName")
+        if volume["Driver"] != "local" or "device" in (volume["Options"] or ()):
+            if claim in in_place or place.keys() & {"nfs", "hostPath"}:
                 continue
-            elif not place and any(Path(target).is_relative_to(top) for top in here):
-                hint = f"to keep them, add `- {target}` to the service's `volumes`"
-                raise Failure(f"the files in {where} are in an anonymous volume of Docker's", hint)
-            else:
-                plan.doubts.append(f"The files in {where} stay in Docker's volume {name[:40]}.")
+            hint = "mount its storage on the host, and name that path in the file"
+            raise Failure(f"the volume {name} is not a directory of Docker's", hint)
+        if claim and claim not in in_place:
+            with plan.checking():
+                _refuse_high_owners(path)
+            new = Volume(name, path, service, target, size(path, None) or 0)
+            if plan.volumes.setdefault(claim, new).name != name:
+                raise Failure(f"two of Docker's volumes would become the claim {claim}")
+        elif not os.listdir(path):
+            continue
+        elif not place and any(Path(target).is_relative_to(top) for top in here):
+            hint = f"to keep them, add `- {target}` to the service's `volumes`"
+            raise Failure(f"the files in {where} are in an anonymous volume of Docker's", hint)
+        else:
+            plan.doubts.append(f"The files in {where} stay in Docker's volume {name[:40]}.")
 
 
 @cache

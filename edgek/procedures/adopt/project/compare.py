@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from edgek.api.document import Doc
 from edgek.host.runtime import image_names
 from edgek.procedures.docker.docker import Container
+from edgek.projects.compose import in_docker
 from edgek.projects.compose.project import Project
 
 
@@ -83,6 +84,6 @@ def _declared_mounts(project: Project, container: Container, service: Doc) -> di
             sources[target] = os.path.realpath(project.path(source))
         elif mount["type"] == "volume" and source:
             volume = project.doc["volumes"][source]
-            usual = source if volume.get("external") else f"{container.project}_{source}"
-            sources[target] = f"the volume {volume.get('name') or usual}"
+            name = in_docker.volume_name(container.project, source, volume)
+            sources[target] = f"the volume {name}"
     return sources

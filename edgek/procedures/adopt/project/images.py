@@ -83,6 +83,12 @@ def describe(containers: Sequence[Container]) -> dict[str, Doc]:
     return found
 
 
+def run_by(containers: Sequence[Container]) -> dict[str, Doc]:
+    """Return the same as `describe`, but by service."""
+    described = describe(containers)
+    return {each.service: described[each.doc["Image"]] for each in containers}
+
+
 def _recreation(container: Container) -> str:
     """Say how to replace a container with one of its tag's present image."""
     if not all(map(os.path.isfile, container.paths("project.config_files"))):
@@ -93,7 +99,7 @@ def _recreation(container: Container) -> str:
 
 def choose(
     project: Project,
-    containers: Sequence[Container],
+    described: Mapping[str, Doc],
     every: Sequence[Container],
     console: Console,
 ) -> dict[str, Image]:
@@ -101,26 +107,24 @@ def choose(
 
     One's own image keeps its name, so that the next build can replace it. A pulled one is named
     after its digest, because an imported name hides the registry's tag from every project.
-    `every` are all of Docker's containers."""
-    described = describe(containers)
+    `described` has Docker's images by service, and `every` are all of its containers."""
     known = cluster.images()
     chosen = {}
-    for container in containers:
-        about = described[container.doc["Image"]]
-        service = project.doc["services"][container.service]
+    for key, about in described.items():
+        service = project.doc["services"][key]
         written = service["image"]
         built_for = normalised(about.get("Architecture", ""))
         if not runs(OWN, built_for):
-            hint = f"edgek emulates no processor, so add `--without {container.service}`"
+            hint = f"edgek emulates no processor, so add `--without {key}`"
             raise Failure(f"the image {written} is for {built_for}, and this host is {OWN}", hint)
         may_pin = service.get("pull_policy") != "never"
-        may_be_pulled = may_pin and container.service not in project.built
+        may_be_pulled = may_pin and key not in project.built
         name = None
         if "@" in written:
             name = storable(written)
         elif may_be_pulled and (digest := _registry_digest(about, written, console)):
             name = BY_DIGEST + digest
-        chosen[container.service] = Image(
+        chosen[key] = Image(
             about["Id"],
             written,
             name or _own_name(about["Id"], written, known, every, console, may_pin=may_pin),

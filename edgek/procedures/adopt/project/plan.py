@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import NamedTuple
 
@@ -25,6 +25,12 @@ from edgek.projects.compose.host import Host, Ungranted
 from edgek.projects.compose.translate import translate
 from edgek.sources.tree import Tree
 from edgek.util.humanize import binary_size, table
+
+
+class VolumeMount(NamedTuple):
+    service: str
+    target: str  # the path in the container
+    name: str  # Docker's for the volume
 
 
 class Volume(NamedTuple):
@@ -61,6 +67,7 @@ class ProjectPlan:
     record: Record  # It is not stored yet.
     found: list[Container]  # all of the project's
     source: source.Source
+    mounts: Sequence[VolumeMount] = ()  # of the services that edgek is to run
     images: dict[str, Image] = Factory(dict)  # by service
     volumes: dict[str, Volume] = Factory(dict)  # by the claim that gets it
     folders: dict[str, int | None] = Factory(dict)  # with their sizes

@@ -21,6 +21,13 @@ from edgek.sources.tree import Tree
 from edgek.util.classes import frozen
 
 _OF_LOGIN = ("HOME", "USER", "LOGNAME", "PWD")
+_SHOWN = (
+    *_OF_LOGIN,
+    "COMPOSE_PROJECT_NAME",
+    "COMPOSE_FILE",
+    "COMPOSE_PROFILES",
+    "COMPOSE_ENV_FILES",
+)
 
 
 @frozen
@@ -52,13 +59,15 @@ def read(
     # A stack's own USER or HOME wins, since Portainer has no login.
     own = {key: stack.known[key] for key in stack.known.keys() & {"HOME", "USER"}} if stack else {}
     tries = [
-        _read(newest, found, running, stack, name, without, _variables(login, newest.folder) | own)
-        for login in _logins(0 if stack else os.stat(newest.folder).st_uid)
+        _read(
+            newest, found, running, stack, name, without, variables_of(login, newest.folder) | own
+        )
+        for login in logins(0 if stack else os.stat(newest.folder).st_uid)
     ]
     return min(tries, key=lambda source: len(source.differences))
 
 
-def _logins(owner: int) -> list[pwd.struct_passwd]:
+def logins(owner: int) -> list[pwd.struct_passwd]:
     """Return who may have started the project, which decides what `~` means."""
     found = []
     for uid in dict.fromkeys((int(os.environ.get("SUDO_UID", 0)), owner, 0)):
@@ -67,7 +76,7 @@ def _logins(owner: int) -> list[pwd.struct_passwd]:
     return found
 
 
-def _variables(login: pwd.struct_passwd, folder: str) -> dict[str, str]:
+def variables_of(login: pwd.struct_passwd, folder: str) -> dict[str, str]:
     """Return this process's environment, with HOME, USER and LOGNAME set for the login, and PWD set
     to the project's folder."""
     values = login.pw_dir, login.pw_name, login.pw_name, folder
@@ -108,6 +117,15 @@ def _read(
         for text in compare.differences(project, container, configs[container.doc["Image"]])
     ]
     differences += (f"{each}: it is not in the files" for each in {*running} - {*defined, *without})
+    again = command(project, usual, variables, tree)
+    return Source(project, kept, left_out, list(dict.fromkeys(differences)), again, stack)
+
+
+def command(project: Project, usual_name: str, variables: Mapping[str, str], tree: Tree) -> str:
+    """Return the command that applies a project as it was loaded."""
+    files = list(project.options["filename"])
+    env_files = list(project.options["env-file"])
+    left_out = list(project.options["without"])
     folder = os.path.dirname(files[0])
     present = [os.path.join(folder, each) for each in files_in(tree.names(folder) or ())]
     request = selection.Request(present, env_files, folder)
@@ -115,17 +133,16 @@ def _read(
     folder_flag = "-f" if left_out else "--project-directory"
     flags = {folder_flag: [folder]} if has_usual_files else {"-f": files}
     flags |= {
-        "-p": [] if name == usual else [name],
-        "--profile": profiles,
+        "-p": [] if project.name == usual_name else [project.name],
+        "--profile": [each for each in project.options["profile"] if each != NO_PROFILE],
         "--without": left_out,
         "--env-file": [file for file in env_files if env_files != [f"{folder}/.env"]],
     }
     words = (word for flag, values in flags.items() for value in values for word in (flag, value))
     given = (  # Another variable may hold a password.
-        f"{key}={shlex.quote(variables[key])}" if key in _OF_LOGIN else f'{key}="${key}"'
+        f"{key}={shlex.quote(variables[key])}" if key in _SHOWN else f'{key}="${key}"'
         for key in sorted(project.variables)
     )
     # Only `apply` has --without.
     arguments = ["apply", *words] if left_out else ["compose", *words, "up", "-d"]
-    command = " ".join(("sudo", *given, "edgek", shlex.join(arguments)))
-    return Source(project, kept, left_out, list(dict.fromkeys(differences)), command, stack)
+    return " ".join(("sudo", *given, "edgek", shlex.join(arguments)))

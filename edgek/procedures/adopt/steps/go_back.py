@@ -56,7 +56,7 @@ Step = Callable[[Record, Sequence[Container], Console], None]
 def edgek_has_data(record: Record) -> bool:
     """Return whether the project's current data is in edgek's claims rather than in Docker."""
     if record.state == ADOPTING:  # The agent need not be asked before the volumes are copied.
-        return bool(record.started) and cluster.was_applied(record)
+        return record.may_be_applied and cluster.was_applied(record)
     return record.state not in (IN_DOCKER, STARTING_DOCKER)
 
 
@@ -152,7 +152,7 @@ def _every_served(kind: str, namespace: str) -> list[Doc]:
 def _doubts_about_claims(record: Record, containers: Sequence[Container]) -> Iterator[str]:
     """Yield a warning for each claim whose data cannot go back, and if Docker lacks the room."""
     claims = cluster.every("PersistentVolumeClaim", record.namespace)
-    for name in record.claims.keys() - claims.keys():
+    for name in sorted(record.claims.keys() - claims.keys()):
         yield f"The claim {name} is gone, so Docker gets its data of the day of the take-over."
     for name, claim in claims.items():
         if name not in record.claims and FOLDER not in (claim["metadata"].get("annotations") or {}):
@@ -195,7 +195,9 @@ def _changed_images(
 def _containers(record: Record) -> list[Container]:
     """Return the recorded containers, or those that a person has made in their place."""
     containers = docker.of_project(record.project)
-    wanted = {*record.running, *(service for service, _ in record.claims.values())}
+    wanted = set(record.running)
+    if record.volumes is None:
+        wanted.update(service for service, _ in record.claims.values())
     if gone := wanted - {container.service for container in containers}:
         create = ["docker", "compose", "-p", record.project, *record.options, "create"]
         command = shlex.join([*create, *sorted(gone)])
@@ -209,14 +211,17 @@ def _containers(record: Record) -> list[Container]:
 def _volume_directory(record: Record, claim: str, containers: Sequence[Container]) -> Path:
     """Return the directory of the Docker volume that gets a claim's data. Raises Failure."""
     service, target = record.claims[claim]
-    for container in containers:
-        if container.service != service:
-            continue
-        if mount := container.mounts("volume").get(target):
-            (volume,) = docker.inspect("volume", [mount["Name"]])
-            if volume["Driver"] == "local" and "device" not in (volume["Options"] or ()):
-                return Path(volume["Mountpoint"])
-    hint = "give it one again, and run `docker compose create`"
+    if record.volumes is None:
+        own = (each.mounts("volume") for each in containers if each.service == service)
+        names = [mounts[target]["Name"] for mounts in own if target in mounts]
+        hint = "give it one again, and run `docker compose create`"
+    else:
+        name = record.volumes[claim]
+        names = [name] if name in docker.volume_directories() else []
+        hint = f"run `docker volume create {name}`, and then this command again"
+    for volume in docker.inspect("volume", names):
+        if volume["Driver"] == "local" and "device" not in (volume["Options"] or ()):
+            return Path(volume["Mountpoint"])
     raise Failure(f"in Docker, {service} has no volume at {target} for the claim {claim}", hint)
 
 
@@ -312,7 +317,8 @@ def _let_go(record: Record, containers: Sequence[Container], console: Console) -
 
 def _start_in_docker(record: Record, containers: Sequence[Container], console: Console) -> None:
     """Give a project's containers their restart policies, and start those that ran."""
-    messages.say(console, record.project, "starting it in Docker")
+    if record.running:
+        messages.say(console, record.project, "starting it in Docker")
     policies = {c.id: record.policies[c.id] for c in containers if c.id in record.policies}
     docker.set_policies(policies)
     ran_before = [container for container in containers if container.service in record.running]

@@ -11,12 +11,13 @@ from edgek.errors import Invalid
 from edgek.procedures.adopt.checks import links, trust
 from edgek.procedures.adopt.common import cluster
 from edgek.procedures.adopt.needs import grants, registries, volumes
-from edgek.procedures.adopt.project import images, portainer, source
-from edgek.procedures.adopt.project.plan import ProjectPlan, as_failure
+from edgek.procedures.adopt.project import down, images, portainer, source
+from edgek.procedures.adopt.project.plan import ProjectPlan, VolumeMount, as_failure
 from edgek.procedures.adopt.traefik import replacement
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import IN_DOCKER, Record
 from edgek.procedures.manifests.compose import local_node
+from edgek.projects.compose import in_docker
 from edgek.projects.compose.differences import underscore_warnings
 from edgek.projects.compose.draft import dns_name
 
@@ -29,53 +30,40 @@ def make(
     records: Mapping[str, Record],
     group: Collection[str],
     console: Console,
+    folder: str = "",
 ) -> ProjectPlan:
     """Return the plan for taking over one of Docker's projects.
 
-    `name` is the project's in edgek, and `group` has those that move with it. Raises Failure if it
-    cannot be adopted."""
-    found = [each for each in every if each.project == project]
-    try:
-        stack = portainer.find(found, every, name)
-    except Invalid as invalid:
-        raise as_failure(invalid) from None
-    found = stack.containers if stack else found
+    `name` is the project's in edgek, and `group` has those that move with it. A project without
+    containers is read from `folder`. Raises Failure if it cannot be adopted."""
     old = records.get(project)
-    newest = max(found, key=lambda container: container.doc["Created"])
-    record = _new_record(found, newest, name, old)
-    running = set(record.running)
-    replaced = replacement.services(found)
-    omitted = {*without, *replaced}
     try:
-        if replaced and running <= omitted:
-            loaded = replacement.without_services(record, name)
+        if folder:
+            plan = _of_files(every, project, folder, name, without)
         else:
-            loaded = source.read(newest, found, running, stack, name, omitted)
+            plan = _of_containers(every, project, name, without, old)
     except Invalid as invalid:
         raise as_failure(invalid) from None
-    plan = ProjectPlan(record, found, loaded)
+    record = plan.record
+    record.token = os.urandom(8).hex()
     with plan.checking():
         _check_namespace(record, old, records)
     plan.problems += _conflicts(plan, every)
     _note_left_out(plan)
-    plan.notes += stack.notes() if plan.source.stack and stack else ()
+    plan.notes += plan.source.stack.notes() if plan.source.stack else ()
     with plan.checking():
         replacement.add_to(plan, every, records, group, without)
     with plan.checking():
-        kept = plan.source.containers
-        plan.images = images.choose(plan.source.project, kept, every, console)
-        plan.host_notes += registries.notes(plan.images.values())
-        docs = grants.find(plan)
-        underscored = (c.service for c in kept if c.name == f"{c.project}_{c.service}_1")
-        plan.notes += map(str, underscore_warnings(plan.source.project, underscored))
-        volumes.find(plan, docs)
-        plan.doubts += trust.doubts(plan.source.project, docs, found, every)
+        _add_needs(plan, every, console)
     if plan.problems:
-        origin = [portainer.WHERE_TO_EDIT] if stack else []
+        is_stack = any(each.stack_directory for each in every if each.project == project)
+        origin = [portainer.WHERE_TO_EDIT] if is_stack else []
         raise Failure("\n".join([*dict.fromkeys(map(str, plan.problems)), *origin]))
     for service, doc in plan.source.project.doc["services"].items():
         record.needs[service] = {k: on["condition"] for k, on in doc.get("depends_on", {}).items()}
     record.claims = {claim: [v.service, v.target] for claim, v in plan.volumes.items()}
+    if folder:
+        record.volumes = {claim: volume.name for claim, volume in plan.volumes.items()}
     if differences := plan.source.differences:
         lines = "".join(f"\n  {line}" for line in differences)
         hint = "Pass a variable of your shell as `sudo NAME=VALUE edgek adopt`."
@@ -83,6 +71,74 @@ def make(
             f"The files do not match what runs, and edgek goes by them:{lines}\n{hint}"
         )
     return plan
+
+
+def _of_containers(
+    every: Sequence[Container],
+    project: str,
+    name: str,
+    without: Collection[str],
+    old: Record | None,
+) -> ProjectPlan:
+    """Begin the plan of a project that has containers. Raises Invalid or Failure."""
+    found = [each for each in every if each.project == project]
+    stack = portainer.find(found, every, name)
+    found = stack.containers if stack else found
+    newest = max(found, key=lambda container: container.doc["Created"])
+    record = _new_record(found, newest, name, old)
+    wanted = set(record.running) or {each.service for each in found}
+    replaced = replacement.services(found)
+    omitted = {*without, *replaced}
+    if replaced and wanted <= omitted:
+        loaded = replacement.without_services(record, name)
+    else:
+        loaded = source.read(newest, found, wanted, stack, name, omitted)
+    mounts = [
+        VolumeMount(each.service, target, mount["Name"])
+        for each in loaded.containers
+        for target, mount in each.mounts("volume").items()
+    ]
+    return ProjectPlan(record, found, loaded, mounts)
+
+
+def _of_files(
+    every: Sequence[Container], project: str, folder: str, name: str, without: Collection[str]
+) -> ProjectPlan:
+    """Begin the plan of a project that has no containers. Raises Invalid or Failure."""
+    loaded = down.read(folder, name, without)
+    record = Record(project, dns_name(name), folder)
+    plan = ProjectPlan(record, [], loaded, list(down.volume_mounts(loaded.project, project)))
+    volumes_of_files = loaded.project.doc["volumes"].items()
+    declared = {key: it for key, it in volumes_of_files if in_docker.is_directory(it)}
+    if declared and not plan.mounts:
+        names = (in_docker.volume_name(project, key, declared[key]) for key in declared)
+        plan.doubts.append(
+            f"Docker has none of the volumes {', '.join(names)}, so they start empty.\n"
+            "If it ran under another name, write `sudo COMPOSE_PROJECT_NAME=NAME edgek adopt`."
+        )
+    services = loaded.project.doc["services"]
+    written = {path for key in services for path, may in plan.binds(key).items() if may}
+    for path in sorted(path for path in written if not os.path.exists(path)):
+        plan.doubts.append(f"{path} does not exist, so it starts empty.")
+    shared = down.networks(loaded.project)
+    if near := [each.name for each in every if each.is_running and shared & each.networks]:
+        plan.notes.append(f"It will not reach {', '.join(near)} by name until that is adopted too.")
+    return plan
+
+
+def _add_needs(plan: ProjectPlan, every: Sequence[Container], console: Console) -> None:
+    """Add the project's images, grants and volumes to its plan. Raises Invalid or Failure."""
+    project = plan.source.project
+    kept = plan.source.containers
+    described = images.run_by(kept) if plan.found else down.images(project, plan.record.project)
+    plan.images = images.choose(project, described, every, console)
+    plan.host_notes += registries.notes(plan.images.values())
+    docs = grants.find(plan)
+    underscored = (c.service for c in kept if c.name == f"{c.project}_{c.service}_1")
+    plan.notes += map(str, underscore_warnings(project, underscored))
+    volumes.find(plan, docs)
+    writes = [path for key in plan.images for path, may in plan.binds(key).items() if may]
+    plan.doubts += trust.doubts(project, docs, plan.found, every, () if plan.found else writes)
 
 
 def _new_record(
@@ -99,7 +155,6 @@ def _new_record(
         links.refuse_new(old, found)
     record.links = links.present(found)
     record.running = sorted(running)
-    record.token = os.urandom(8).hex()
     record.options = list(newest.file_options())
     return record
 
@@ -128,7 +183,7 @@ def _conflicts(plan: ProjectPlan, every: Sequence[Container]) -> Iterator[Failur
     for each in (c for c in kept if c.is_running and c.health in ("unhealthy", "restarting")):
         hint = f"mend it or its `healthcheck`, or add `--without {each.service}`"
         yield Failure(f"{each.service} is {each.health} in Docker, so it would not be ready", hint)
-    names = {name for each in kept for name in each.volume_names}
+    names = {mount.name for mount in plan.mounts}
     for other in (c for c in every if c.project != project):
         if not other.is_running and other.policy != "always":
             continue
@@ -146,5 +201,8 @@ def _note_left_out(plan: ProjectPlan) -> None:
     for service in plan.source.left_out:
         stops = "is stopped, and" if service in plan.record.running else "does not run, so it"
         plan.notes.append(f"{service} {stops} is left out. Its own volumes are not copied.")
+    if not plan.record.running:
+        plan.notes.append("It does not run in Docker, and is started in edgek.")
+        return
     for service in {each.service for each in kept} - {*plan.record.running}:
         plan.notes.append(f"{service} runs once more, as it does with `docker compose up`.")

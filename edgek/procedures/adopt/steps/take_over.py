@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from copy import deepcopy
 
 from edgek.api.document import Doc
 from edgek.client.console import Console
@@ -39,7 +40,9 @@ def prepare(plan: ProjectPlan, state: str, console: Console) -> list[Doc]:
     mounted = {v.get("persistentVolumeClaim", {}).get("claimName") for v in _pod_volumes(docs)}
     if unused := plan.volumes.keys() - mounted:
         raise Failure(f"no service would mount the claim {min(unused)}", "run this command again")
-    claims = [d for d in docs if d["kind"] == "PersistentVolumeClaim"]
+    claims = [deepcopy(d) for d in docs if d["kind"] == "PersistentVolumeClaim"]
+    for claim in claims:  # If this command dies, no other starts the project on a part of its data.
+        claim["metadata"].setdefault("annotations", {})[TOKEN] = "copying"
     cluster.apply([docs[0], *(d for d in claims if d["metadata"]["name"] in plan.volumes)])
     if record.is_moving:  # That apply has replaced the Namespace's annotations.
         cluster.show_state(record, console)
@@ -81,7 +84,8 @@ def switch(
         plan.record.save(ADOPTING)
         cluster.show_state(plan.record, console)
         units.watch_docker()
-        messages.say(console, plan.record.project, "stopping it in Docker")
+        if plan.record.running:
+            messages.say(console, plan.record.project, "stopping it in Docker")
     with ThreadPoolExecutor(len(plans) or 1) as pool:
         list(pool.map(lambda plan: docker.retire(plan.found, plan.record.needs), plans))
     for plan in plans:

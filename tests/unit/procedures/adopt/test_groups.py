@@ -1,6 +1,7 @@
 """Projects that share a network move together, after all that needs no downtime."""
 
 import errno
+import re
 from contextlib import nullcontext
 from types import SimpleNamespace
 
@@ -10,6 +11,7 @@ from click.testing import CliRunner
 from edgek.cli.console import Terminal
 from edgek.cli.host import adopt as command
 from edgek.cli.host import install
+from edgek.client import caller
 from edgek.client.failure import Failure
 from edgek.procedures.adopt import plan as overall_plan
 from edgek.procedures.adopt import run as adopting
@@ -265,6 +267,7 @@ def adopt(host, monkeypatch):
         return CliRunner().invoke(command.adopt, words, input=answer)
 
     monkeypatch.setattr(command.Client, "require_socket", lambda *_: None)
+    monkeypatch.setattr(caller, "current", caller.Caller())
     monkeypatch.setattr(record, "locked", nullcontext)
     monkeypatch.setattr(command.signal, "signal", lambda *_: None)
     monkeypatch.setattr(docker, "check", lambda: None)
@@ -272,11 +275,17 @@ def adopt(host, monkeypatch):
     return adopt
 
 
-def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, adopt):
+def at_a_terminal(monkeypatch):
+    monkeypatch.setattr(Terminal, "can_ask", True)
+    monkeypatch.setattr(Terminal, "is_live", True)
+
+
+def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, adopt, monkeypatch):
     assert "A pod resolves a name." in adopt("solo", "--dry-run").stdout
-    assert adopt("solo").exception.message == "Nothing was changed."
+    assert "nothing was changed" in adopt("solo", answer="y\n").exception.message
     assert not host.steps
-    assert "Take over solo? [y/N]\n" in adopt("solo", answer="y\n").stdout
+    at_a_terminal(monkeypatch)
+    assert "Take over solo? [y/N]" in adopt("solo", answer="y\n").output
     assert adopt("--undo", "solo", "--dry-run").exit_code == 0
     assert host.adopted() == {"solo"}
     assert adopt("--undo", "solo", "--yes").exit_code == 0
@@ -287,17 +296,62 @@ def test_the_command_shows_the_plan_and_moves_only_after_a_yes(host, adopt):
 def test_a_person_is_asked_once_before_a_project_goes_back(host, adopt, monkeypatch, doubts):
     host.adopt("solo")
     monkeypatch.setattr(go_back, "doubts", lambda _: doubts)
-    monkeypatch.setattr(Terminal, "can_ask", True)
+    at_a_terminal(monkeypatch)
     adopt("--undo", "solo", answer="n\n")
     assert host.adopted() == {"solo"}
-    assert adopt("--undo", "solo", answer="y\n").stdout.count("[y/N]") == 1
+    assert adopt("--undo", "solo", answer="y\n").output.count("[y/N]") == 1
     assert not host.adopted()
+
+
+def printed_word(result):
+    (word,) = re.findall(r"echo (\S+) \| ", result.output)
+    return word
+
+
+def test_only_the_printed_word_accepts_a_doubt_and_the_other_groups_go_on(host, adopt, monkeypatch):
+    doubts = {"blog": ["Its restore points are deleted, among them one. They have 1 GiB."]}
+    host.adopt("blog", "solo")
+    monkeypatch.setattr(go_back, "doubts", lambda saved: doubts.get(saved.project, []))
+    assert adopt("--undo", "--dry-run").exit_code == 1
+    assert host.adopted() == {"blog", "proxy", "solo"}
+
+    refused = adopt("--undo", "--yes", answer="y\ny\n")
+    assert (refused.exit_code, host.adopted()) == (1, {"blog", "proxy"})
+
+    doubts["proxy"] = ["The claim db is gone."]
+    again = adopt("--undo", "--yes", answer=printed_word(refused))
+    assert (again.exit_code, host.adopted()) == (1, {"blog", "proxy"})
+
+    doubts["blog"] = [doubts["blog"][0].replace("1 GiB", "1.1 GiB")]
+    assert adopt("--undo", "--yes", answer=printed_word(again)).exit_code == 0
+    assert not host.adopted()
+
+
+def test_yes_accepts_no_doubt_at_a_terminal_either(host, adopt, monkeypatch):
+    (host.site.folder / "compose.yaml").write_text("services: {web: {image: app, user: other}}")
+    at_a_terminal(monkeypatch)
+    refused = adopt("solo", "--yes", answer="y\n")
+    assert refused.exit_code == 1
+    assert adopt("solo", answer="y\nn\n").exit_code == 1
+    assert "image" not in host.steps
+    assert adopt("solo", answer="y\ny\n").exit_code == 0
+    assert host.adopted() == {"solo"}
+
+
+def test_a_stopped_project_is_adopted_if_it_is_named_and_goes_back_stopped(host, adopt):
+    host.site.containers[2].doc["State"]["Running"] = False
+    adopt("--yes")
+    assert host.adopted() == {"blog", "proxy"}
+    host.steps.clear()
+    assert adopt("solo", "--yes").exit_code == 0
+    assert adopt("--undo", "solo", "--yes").exit_code == 0
+    assert host.verbs() == "image try apply delete"
 
 
 def test_a_purge_names_the_way_back_of_adopted_projects(host, adopt):
     host.adopt("solo")
     assert "give solo back to Docker, run `sudo edgek adopt --undo`" in install._way_back()
-    assert adopt("--undo", answer="y\n").exit_code == 0
+    assert adopt("--undo", "--yes").exit_code == 0
     assert not install._way_back()
 
 

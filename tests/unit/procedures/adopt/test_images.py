@@ -40,7 +40,7 @@ def store(monkeypatch):
         monkeypatch.setattr(docker, "inspect", lambda *_: [about | store.about])
         project = SimpleNamespace(doc={"services": {"app": {"image": name}}}, built=())
         own = [container(Image=name)]
-        return images.choose(project, own, own + store.others, Terminal())["app"]
+        return images.choose(project, images.run_by(own), own + store.others, Terminal())["app"]
 
     monkeypatch.setattr(docker, "uses_containerd", lambda: True)
     monkeypatch.setattr(docker, "run", lambda *_: "0\n4\n5\n")  # the sizes of `docker history`

@@ -151,7 +151,7 @@ def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
         records[name].save(records[name].state)
         stored = json.loads((FIXTURE / f"{name}.json").read_text())
         assert json.loads((tmp_path / f"{name}.json").read_text()) == stored
-    for text, said in (('{"version": 3}', "newer edgek"), ("{", "damaged"), ("[]", "damaged")):
+    for text, said in (('{"version": 4}', "newer edgek"), ("{", "damaged"), ("[]", "damaged")):
         (tmp_path / "wiki.json").write_text(text)
         with pytest.raises(Failure, match=said):
             record.read_all()
