@@ -15,6 +15,7 @@ from edgek.api.files.documents import Written
 from edgek.api.manifest import Manifest, load_written
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.errors import FieldError, Invalid
+from edgek.host.facts import docker_volumes
 from edgek.projects.compose.host import Host
 from edgek.sources import find, objects
 from edgek.sources.tree import Tree, refusal
@@ -31,6 +32,7 @@ def main() -> None:
     routed: list[str] = []
     if hosts is not None:
         options["survey"] = partial(_host, hosts, volumes, ports, images, routed)
+        options["docker_volumes"] = docker_volumes.listed() or {}
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
     resource.setrlimit(resource.RLIMIT_CPU, (seconds, seconds))  # in case the agent dies
     tree, warnings = Tree(root), list[FieldError]()

@@ -36,6 +36,7 @@ class Options(NamedTuple):
     host_paths: bool = False  # Relative bind mounts are paths of `node`.
     node: str = ""
     survey: Callable[[str], Host] | None = None  # It takes the namespace.
+    docker_volumes: Mapping[str, str] = {}  # No new claim may take the place of one of these.
     # As `Host.volume_names`, of the projects that were read before. Each project adds its own.
     volumes_read: dict[tuple[str, str], str] | None = None
     purpose: names.Purpose = names.Purpose.RUN
@@ -115,7 +116,7 @@ def translated(
     ungranted: dict[str, Ungranted] | None = None,
 ) -> list[Written]:
     """Return a loaded project's objects. `ungranted` gets an entry for its namespace."""
-    from edgek.projects.compose import volume_names
+    from edgek.projects.compose import in_docker, volume_names
     from edgek.projects.compose.draft import Site, dns_name
     from edgek.projects.compose.host import Host, Ungranted
     from edgek.projects.compose.translate import translate
@@ -130,6 +131,7 @@ def translated(
     if ungranted is not None:
         ungranted[dns_name(project.name)] = paths
     written = translate(project, site, warnings if options.warns else [], paths)
+    in_docker.refuse_empty_start(project, host, options.docker_volumes)
     if options.volumes_read is not None:
         options.volumes_read.update(volume_names.of(it.value for it in written))
     return written

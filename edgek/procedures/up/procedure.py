@@ -6,7 +6,8 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from edgek.client.console import decide, refusal
-from edgek.procedures.manifests import projects
+from edgek.procedures.docker import left_data
+from edgek.procedures.manifests import compose, projects, survey
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.up import asking, grants, links, selection, versions
 from edgek.procedures.up.command import Command
@@ -19,6 +20,22 @@ class Agreed(NamedTuple):
     mounts: MountPlan
     shown_grants: Collection[str]  # their commands, so that none is printed twice
     kept_earlier: Sequence[str]  # the containers whose earlier image was chosen
+
+
+def ask_about_docker(up: Command, planner: Planner) -> None:
+    """Ask before the services start without data that Docker has. Raises Undecided.
+
+    It comes before the images, since `edgek adopt` brings Docker's, and no build may take their
+    names."""
+    left_data.ask(
+        planner.project,
+        [*planner.names, *planner.data_for],
+        lambda: survey.host(up.client, compose.local_node(), up.namespace, pulls=None),
+        up.flags.switch_data,
+        up.console,
+        yes=up.flags.yes,
+        dry_run=up.dry_run,
+    )
 
 
 def agree(up: Command, planner: Planner, stated: Sequence[Loaded]) -> Agreed:

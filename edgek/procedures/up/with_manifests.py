@@ -9,11 +9,13 @@ from edgek.api.document import Doc
 from edgek.client.console import Choice, Undecided
 from edgek.client.failure import one_line
 from edgek.client.http import Client
+from edgek.procedures.docker import left_data
 from edgek.procedures.manifests import compose, survey
 from edgek.procedures.manifests.reader import Reader
 from edgek.procedures.point_question import Pending
 from edgek.procedures.up import asking, versions
 from edgek.procedures.up.mount_question import MountPlan
+from edgek.projects.compose.host import Host
 
 
 class Answers(NamedTuple):
@@ -53,6 +55,7 @@ def ask(client: Client, reader: Reader, docs: Sequence[Doc], preview: Doc) -> An
                 console.note(f"Warning: {one_line(fact)}")
             continue
         try:
+            _ask_about_docker(reader, name, host)
             choices = asking.decide_all(console, questions, yes=False, dry_run=options.dry_run)
         except Undecided as refusal:
             refusals[name] = refusal
@@ -68,6 +71,18 @@ def ask(client: Client, reader: Reader, docs: Sequence[Doc], preview: Doc) -> An
     for asked, choice in answered:
         asked.store(choice)
     return answers
+
+
+def _ask_about_docker(reader: Reader, namespace: str, host: Host) -> None:
+    if project := reader.projects.get(namespace):
+        left_data.ask(
+            project,
+            project.doc["services"],
+            lambda: host,
+            reader.options.switch_data,
+            reader.console,
+            dry_run=reader.options.dry_run,
+        )
 
 
 def _project_of(doc: Doc) -> str:

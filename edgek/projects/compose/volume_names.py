@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from edgek.api.document import Doc, Document, annotations_of
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, IMAGE_VOLUME
 from edgek.projects.compose.draft import PROJECT, Draft, Node, dns_name
+from edgek.projects.compose.in_docker import volume_name
 
 DOCKER_NAME = "edgek.dev/compose-volume"  # on a named volume's claim: its name in Docker
 
@@ -54,9 +55,7 @@ def note(draft: Draft, key: str, claim: Doc) -> None:
 
 
 def _docker_name(draft: Draft, key: str) -> str:
-    volume = draft.root["volumes"][key]
-    default = key if volume["external"] else f"{draft.name}_{key}"
-    return str(volume["name"].value or default)
+    return volume_name(draft.name, key, draft.root["volumes"][key].value or {})
 
 
 def _owners(known: Mapping[tuple[str, str], str], name: str, *, is_stated: bool) -> set[str]:

@@ -60,6 +60,7 @@ class ServiceApply:
         context, planner = self._context, self._planner
         is_named = context.given_name or context.setting("COMPOSE_PROJECT_NAME")
         own_folder.require(self.command, self.project, () if is_named else context.texts)
+        procedure.ask_about_docker(self.command, planner)
         if not planner.data_for:
             context.reader.unpulled_images = set()
         if not context.dry_run:
