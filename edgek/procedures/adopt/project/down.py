@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 from edgek.api.document import Doc
 from edgek.client.failure import Failure
 from edgek.errors import Invalid
-from edgek.procedures.adopt.project import source
+from edgek.procedures.adopt.project import images, source
 from edgek.procedures.adopt.project.plan import VolumeMount
 from edgek.procedures.docker import docker
 from edgek.projects.compose import in_docker
@@ -37,7 +37,9 @@ def read(folder: str, name: str, without: Collection[str]) -> source.Source:
     usual = _load(folder, "", (), follows_name=False)
     left_out = sorted(usual.defined.intersection(without))
     project = _load(folder, name, left_out)
-    command = source.command(project, usual.name, _variables(folder), Tree())
+    command = source.command(
+        project, usual.name, project.options["profile"], _variables(folder), Tree()
+    )
     return source.Source(project, [], left_out, [], command, None)
 
 
@@ -60,21 +62,19 @@ def _variables(folder: str) -> dict[str, str]:
     return source.variables_of(source.logins(os.stat(folder).st_uid)[0], folder)
 
 
-def images(project: Project, docker_name: str) -> dict[str, Doc]:
+def images_of(project: Project, docker_name: str) -> dict[str, Doc]:
     """Return what Docker says about each service's image. Raises Failure if it lacks one."""
     found = {}
     for key, service in project.doc["services"].items():
         name = service["image"]
         if key in project.built and name == f"{project.name}-{key}".lower():
             name = f"{docker_name}-{key}".lower()
-        try:
-            (found[key],) = docker.inspect("image", [name])
-        except Failure as failure:
-            if "no such image" not in failure.message.lower():
-                raise
+        about = images.find(name)
+        if about is None:
             verb = "build" if key in project.built else "pull"
             hint = f"run `docker compose {verb} {key}` in its folder, or add `--without {key}`"
-            raise Failure(f"Docker lacks the image {name}", hint) from None
+            raise Failure(f"Docker lacks the image {name}", hint)
+        found[key] = about
     return found
 
 

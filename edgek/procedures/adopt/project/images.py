@@ -63,23 +63,31 @@ class _Archive(NamedTuple):
 _archives: dict[str, _Archive] = {}  # by Docker's id
 
 
+def find(name: str) -> Doc | None:
+    """Return what Docker says about the image with a name or an id, or None if it lacks that."""
+    try:
+        return docker.inspect("image", [name])[0]
+    except Failure as failure:
+        if "no such image" not in failure.message.lower():
+            raise
+    return None
+
+
 def describe(containers: Sequence[Container]) -> dict[str, Doc]:
     """Return what Docker says about the containers' images, by id. Raises Failure if one is gone.
 
     With containerd's store, older versions drop an image in use when its tag moves to another."""
     found = {}
     for id, container in {each.doc["Image"]: each for each in containers}.items():
-        try:
-            (found[id],) = docker.inspect("image", [id])
-        except Failure as failure:
-            if "no such image" not in failure.message.lower():
-                raise
+        about = find(id)
+        if about is None:
             name = container.doc["Config"]["Image"]
             raise Failure(
                 f"Docker no longer has the image that {container.service} runs, because {name} "
                 "was built or pulled again since",
                 f"start the present image in Docker first: {_recreation(container)}",
-            ) from None
+            )
+        found[id] = about
     return found
 
 

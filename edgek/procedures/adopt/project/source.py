@@ -117,11 +117,17 @@ def _read(
         for text in compare.differences(project, container, configs[container.doc["Image"]])
     ]
     differences += (f"{each}: it is not in the files" for each in {*running} - {*defined, *without})
-    again = command(project, usual, variables, tree)
+    again = command(project, usual, profiles, variables, tree)
     return Source(project, kept, left_out, list(dict.fromkeys(differences)), again, stack)
 
 
-def command(project: Project, usual_name: str, variables: Mapping[str, str], tree: Tree) -> str:
+def command(
+    project: Project,
+    usual_name: str,
+    profiles: Sequence[str],
+    variables: Mapping[str, str],
+    tree: Tree,
+) -> str:
     """Return the command that applies a project as it was loaded."""
     files = list(project.options["filename"])
     env_files = list(project.options["env-file"])
@@ -134,7 +140,7 @@ def command(project: Project, usual_name: str, variables: Mapping[str, str], tre
     flags = {folder_flag: [folder]} if has_usual_files else {"-f": files}
     flags |= {
         "-p": [] if project.name == usual_name else [project.name],
-        "--profile": [each for each in project.options["profile"] if each != NO_PROFILE],
+        "--profile": list(profiles),
         "--without": left_out,
         "--env-file": [file for file in env_files if env_files != [f"{folder}/.env"]],
     }

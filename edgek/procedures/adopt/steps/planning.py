@@ -130,7 +130,7 @@ def _add_needs(plan: ProjectPlan, every: Sequence[Container], console: Console) 
     """Add the project's images, grants and volumes to its plan. Raises Invalid or Failure."""
     project = plan.source.project
     kept = plan.source.containers
-    described = images.run_by(kept) if plan.found else down.images(project, plan.record.project)
+    described = images.run_by(kept) if plan.found else down.images_of(project, plan.record.project)
     plan.images = images.choose(project, described, every, console)
     plan.host_notes += registries.notes(plan.images.values())
     docs = grants.find(plan)

@@ -85,7 +85,8 @@ def test_a_project_that_has_claims_is_asked_only_about_a_new_one(machine):
 
 
 def test_adopt_is_told_the_name_and_the_variables_but_no_password(machine):
-    (machine.folder / "compose.yaml").write_text(FILE.replace("app,", "app, user: $SECRET,"))
+    text = FILE.replace("app,", "app, environment: {KEY: $SECRET},")
+    (machine.folder / "compose.yaml").write_text(text)
     keep, _ = machine.question(name="store", profiles=["a"], variables={"SECRET": "77"}).choices
     settings = "COMPOSE_PROJECT_NAME=store COMPOSE_FILE=compose.yaml COMPOSE_PROFILES=a"
     assert f"sudo --preserve-env=SECRET {settings} edgek adopt" in keep.command
