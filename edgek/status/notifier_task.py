@@ -146,7 +146,7 @@ class Sender:
     def _for_sending(self, cause: Cause) -> Cause:
         if cause.state == SETTLING:  # It is never sent.
             return cause
-        from edgek.status.notifications import outgoing  # Other agents do not need its memory.
+        from edgek.status.words import outgoing  # Other agents do not need its memory.
 
         return outgoing.for_sending(cause, self._cache.snapshot, self._clock())
 

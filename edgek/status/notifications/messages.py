@@ -1,6 +1,6 @@
 """The text of a message, and the request that each type of receiver expects.
 
-The causes come from `outgoing`. They contain text that users wrote, which never reaches a header,
+Causes come from `words.outgoing`. They contain text that users wrote, which reaches no header,
 and which no receiver is asked to interpret as markup.
 """
 

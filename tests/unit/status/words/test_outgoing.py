@@ -13,7 +13,7 @@ from edgek.status.behaviours.registry import summary
 from edgek.status.notifications import record
 from edgek.status.notifications.decision import Decider, Moment
 from edgek.status.notifications.messages import render, text_of
-from edgek.status.notifications.outgoing import for_sending
+from edgek.status.words.outgoing import for_sending
 from edgek.status.words.translate import message_of
 from tests.support.benches.controllerkit import deployment_yaml, service_yaml
 from tests.support.benches.rollbackkit import DEADLINE_S, Rollouts, wait_for
