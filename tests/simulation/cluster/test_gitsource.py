@@ -1,12 +1,15 @@
 """A GitSource in simulated clusters: the real loop on every host, and a fake server."""
 
+import json
 from random import Random
 
 import pytest
 
 from edgek.api.core import ConfigMap
 from edgek.api.kinds.gitsource import GitSource
+from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
+from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.store.api import Apply, Delete
 from edgek.controllers.partition.home import home_of
 from edgek.sources.gitsource.task import Sources
@@ -77,6 +80,10 @@ class GitWorld(ClusterWorld):
             for agent in agents or self.agents
         )
 
+    def holds_a_project(self):
+        sources = [agent.snapshot.find(KEY) for agent in self.agents]
+        return all(source and source.status.conditions[0].reason == "Held" for source in sources)
+
     def recover(self):
         self.heal_links()
         for machine in self.staying:
@@ -109,6 +116,54 @@ def test_another_host_goes_on_and_the_old_one_brings_nothing_back(accident):
             site.net.run(10)
             site.recover()
             site._check_quiet()
+
+
+class ProjectInGit:
+    """Adds a Compose project to each commit. Its one object says how its file was read."""
+
+    KEY = ObjectKey("Service", "default", "app")
+
+    def __init__(self, git):
+        self.reading, self.file, self._read = "old", b"first", git.read
+        git.read = self.read
+
+    async def read(self, *arguments):
+        commit, built = await self._read(*arguments)
+        labels = {"edgek.dev/compose-project": "default", "reading": self.reading}
+        doc = {"apiVersion": "v1", "kind": "Service", "spec": {"clusterIP": "None"}}
+        text = json.dumps(doc | {"metadata": {"name": "app", "labels": labels}})
+        record = ProjectRecord("default", "", {"compose.yaml": self.file}, {}, (), {}, {})
+        manifests = (*built.manifests, *load(text.encode()))
+        return commit, built._replace(manifests=manifests, records=(record,))
+
+    def readings(self, agents):
+        return {agent.snapshot.find(self.KEY).metadata.labels["reading"] for agent in agents}
+
+
+def test_a_project_that_an_upgrade_holds_stays_held_under_the_next_home_node(monkeypatch):
+    for seed in seeds(2):
+        monkeypatch.setattr("edgek.sources.gitsource.applier.__version__", "earlier")
+        with GitWorld(seed) as site:
+            project = ProjectInGit(site.git)
+            site.push()
+            assert site._within(30, site.is_applied), seed
+            monkeypatch.undo()
+            project.reading, home = "new", site.home()
+            site.stop(home, power=False)
+            site.start(home)
+            assert site._within(60, site.holds_a_project), seed
+            site.net.run(site.rng.uniform(0, 2))
+            home = site.home()
+            others = [agent for agent in site.agents if agent is not home.agent]
+            site.stop(home, power=True)
+            site.push()
+            assert site._within(90, lambda: site.is_applied(others)), seed  # noqa: B023
+            site.recover()
+            assert project.readings(site.agents) == {"old"}, seed
+            project.file = b"second"
+            site.push()
+            assert site._within(30, site.is_applied), seed
+            assert project.readings(site.agents) == {"new"}, seed
 
 
 def test_configuration_in_use_outlasts_the_home_node_and_goes_after_its_user():
