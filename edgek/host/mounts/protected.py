@@ -4,8 +4,9 @@ Root in a container is the agent's user, so file permissions do not protect them
 place is refused. A mount of one of its parents gets an empty, read-only directory on top of it.
 
 The places are `state_dir`, `run_dir`, `manifests_dir`, /etc/edgek, the agent's systemd credentials
-and its /run/user/UID, Podman's storage, each StorageClass's directory, /var/lib/edgek-folders and
-/proc/PID. A pod waits if a hostPath or static volume names one, also through a link or `subPath`.
+and its /run/user/UID, Podman's storage and its locks in /dev/shm, each StorageClass's directory,
+/var/lib/edgek-folders and /proc/PID. A pod waits if a hostPath or static volume names one, also
+through a link or `subPath`.
 
 There are two special cases. `state_dir/pods` is read-only, for log shippers; the pods' volumes
 there are links that lead into the masked part. The host's /proc is replaced by one that shows only
@@ -29,6 +30,7 @@ from edgek.util.classes import evolve, frozen
 
 PROC = Path("/proc")
 _ETC = Path("/etc/edgek")  # holds agent.toml, wherever the manifests are
+_SHM = PurePosixPath("/dev/shm")  # Podman mounts the pod's own there, also over the host's /dev.
 _IN_HOME = (".config/containers", ".config/systemd", ".local/share/containers")
 _OF_A_PROCESS = ("net", "mounts")  # /proc/net and /proc/mounts are harmless links into /proc/self
 _VOLUME, _RECORDS = "pvc-", ".edgek"  # what edgek keeps in the directory of a storage class
@@ -63,6 +65,7 @@ class Protected:
             *storage,
             config.podman_socket,
             *runtime,
+            Path(_SHM, f"libpod_rootless_lock_{os.getuid()}"),
             VIEWS,
             *(Path.home() / name for name in _IN_HOME),
             *filter(None, (os.environ.get("CREDENTIALS_DIRECTORY"),)),
@@ -120,7 +123,7 @@ class Protected:
         for mount, top in zip(mounts, destinations, strict=True):
             if not mount.host_path or mount.own:
                 continue
-            above = [other for other in destinations if top in other.parents]
+            above = [other for other in (*destinations, _SHM) if top in other.parents]
             for mask in self._masks_in(mount.source):
                 at = top / Path(mask.destination).relative_to(mount.source)
                 if not any(at.is_relative_to(other) for other in above):

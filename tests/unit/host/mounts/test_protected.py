@@ -1,5 +1,6 @@
 """Which host paths are refused, masked and pinned."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -97,3 +98,14 @@ def test_a_path_that_becomes_a_link_after_the_check_is_not_mounted(tmp_path):
     data.symlink_to(tmp_path / "state")
     with pytest.raises(as_root.Refused, match="has become a link"):
         as_root.bind(str(data), "", str(tmp_path / "pin"), make=False, exact=True)
+
+
+def test_podmans_locks_are_refused_and_masked_in_the_shared_memory(tmp_path, monkeypatch):
+    protected, locks = node(tmp_path), Path(f"/dev/shm/libpod_rootless_lock_{os.getuid()}")
+    monkeypatch.setattr("edgek.host.mounts.protected._exists", lambda place: place == locks)
+    with pytest.raises(PathRefused):
+        protected.guard(mount(locks))
+    for source, at, shm in (("/dev/shm", "/dev/shm", "/dev/shm"), ("/dev", "/host", "/host/shm")):
+        (mask,) = protected.masks([protected.guard(mount(Path(source), at))])
+        assert (mask.destination, mask.read_only) == (f"{shm}/{locks.name}", True)
+    assert not list(protected.masks([mount(Path("/dev"), "/dev")])), "the pod's own covers it"
