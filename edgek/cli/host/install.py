@@ -20,7 +20,15 @@ from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.errors import EdgekError
 from edgek.host.facts.findings import ERROR
-from edgek.host.install import host, manager, packages, record, sample, storage_driver
+from edgek.host.install import (
+    host,
+    manager,
+    network_managers,
+    packages,
+    record,
+    sample,
+    storage_driver,
+)
 from edgek.host.install.first_steps import FIRST_STEPS
 from edgek.host.install.grants import ledger, refusals
 from edgek.host.install.system import (
@@ -109,6 +117,8 @@ def install(
         click.echo(f"  sudo apt install ./edgek_{__version__}_$(dpkg --print-architecture).deb")
     if has_systemd() and storage_driver.needs_conversion(STATE):
         click.echo(f"{storage_driver.VFS} Run: {storage_driver.CONVERT}")
+    for finding in network_managers.check():
+        click.echo(f"{finding.message} Run: {' && '.join(finding.fix)}")
     if packages.lacks_rsync(membership):
         click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.CRUN) is None:

@@ -23,6 +23,7 @@ from edgek.host.install import (
     environment,
     independence,
     limits,
+    network_managers,
     packages,
     plain_volumes,
     storage_driver,
@@ -64,6 +65,7 @@ def write_files(root: Path, report: Report) -> None:
     _install_program(record, report)
     environment.forget_previous(record)
     units.write(record, contents)
+    network_managers.write(record)
 
 
 def install(
@@ -91,6 +93,7 @@ def install(
         _install_program(record, report)
         ledger.repair(report)
         limits.raise_all(record)
+        network_managers.exclude_devices(record)
         independence.protect_packages(record)
         independence.keep_runc(record)
         if environment.has_previous(record):

@@ -100,6 +100,7 @@ class Facts:
     full_disks: tuple[Lack, ...] = ()
     host: platform.Platform = platform.Platform()
     unlabelled: tuple[Finding, ...] = ()  # about granted folders that SELinux closes
+    managers: tuple[Finding, ...] = ()  # about network managers that would take pods' devices
     has_routes: bool = False
     lacks_docker_grant: bool = False
     shows_proxy_password: bool = False  # The settings file has one, and anybody may read it.
@@ -122,7 +123,7 @@ def findings(facts: Facts) -> list[Finding]:
     ]
     if not facts.config.witness:  # A witness runs no pods.
         for_pods = (_capability, _controllers, _programs, _kernel, _lans, _docker)
-        found += [*platform.check(facts.host, facts.podman), *facts.unlabelled]
+        found += [*platform.check(facts.host, facts.podman), *facts.unlabelled, *facts.managers]
         found += rootless.check(facts.rootless)
         found += image_store.check(facts.store, facts.systemd) if facts.store else []
         found += fencer.check(facts.fencer_state)

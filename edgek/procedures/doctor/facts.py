@@ -30,7 +30,7 @@ from edgek.config import Config
 from edgek.errors import BadRequest, Invalid, NetworkUnavailable
 from edgek.host.facts import grant_file
 from edgek.host.facts.ipv6 import ipv6_missing
-from edgek.host.install import packages
+from edgek.host.install import network_managers, packages
 from edgek.host.install.grants import ledger
 from edgek.host.install.grants.folder_files import survey
 from edgek.host.install.system import USER, InstallError, has_systemd
@@ -99,6 +99,7 @@ def gather(file: Path | None) -> Facts:
         podman=_podman_version(found, unchecked),
         host=platform.read(user, uid),
         unlabelled=tuple(platform.check_labels(_granted_folders(config))),
+        managers=tuple(network_managers.check()),
         store=_image_store(config, unchecked),
         kernel=os.uname().release,
         kernel_modules=_kernel_modules(unchecked),
