@@ -49,7 +49,16 @@ class Disks:
 
     def places(self) -> Places:
         store = self._pods.store_directory() if self._pods is not None else None
-        return Places((self._config.state_dir, *filter(None, (store,))), self._folders)
+        own = (self._config.state_dir, *filter(None, (store,)))
+        return Places(own, self._folders, self._lasting)
+
+    def _lasting(self) -> list[Path]:
+        """Return the state directory, and the places of this host's volumes that edgek has made or
+        that are projects' folders. Those on a file server or a missing disk are left out."""
+        usable = {v.name for v in self._health.volumes if not v.problem and not v.shared}
+        volumes = (v for v in self._cache.snapshot.list(PersistentVolume) if v.key.name in usable)
+        places = {Path(v.path()) for v in volumes if v.is_provisioned() or v.is_folder()}
+        return [self._config.state_dir, *sorted(places)]
 
     def _folders(self) -> dict[Path, Path]:
         granted = self._grants.of("folder")

@@ -229,6 +229,14 @@ def system_with_ssh() -> Path:
     return _cached("sshd", str(base), lambda into: _debian(into, "openssh-server", base=base))
 
 
+def system_with_network_manager() -> Path:
+    """The same with a NetworkManager that is masked."""
+    base, mask = system(), "systemctl mask NetworkManager.service"
+    return _cached(
+        "network-manager", str(base), lambda into: _debian(into, "network-manager", mask, base)
+    )
+
+
 def haproxy() -> Path:
     """Debian 13's HAProxy, made to run on this machine with the libraries of `system`."""
     root = system()
@@ -469,6 +477,7 @@ def parts_of(tier: str) -> list[Callable[[], object]]:
     if release.is_available():
         stories.append(environments.released_environment)
     long = [go_client, haproxy, dnsmasq, discovery, site, functools.partial(bare.system, 12)]
+    long.append(system_with_network_manager)
     long += [functools.partial(one_file, arch) for arch in architectures]
     # The first tier's hosts run only the sample, whose image they make themselves.
     return {"first": [], "stories": stories, "long": stories + long}[tier]

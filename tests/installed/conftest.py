@@ -46,13 +46,11 @@ def boot(rigs) -> Iterator:
     """A function that boots a fresh Debian 13 with the given host name. All share one switch."""
     run = f"test{os.getpid()}"
 
-    def boot(
-        hostname: str, docker: bool = False, debian: int = 0, ssh: bool = False, board: bool = False
-    ) -> Host:
+    def boot(hostname: str, board: bool = False, **system: int) -> Host:
         if board and (reason := rig.lacking_for_board()):
             pytest.skip(reason)
         host = Host(f"{run}-{hostname}")
-        host.up(switch=run, hostname=hostname, docker=docker, debian=debian, ssh=ssh, board=board)
+        host.up(switch=run, hostname=hostname, board=board, **system)
         RUNNING.append(host)
         return host
 

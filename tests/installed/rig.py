@@ -120,6 +120,7 @@ class Rig:
         switch: str = "",
         hostname: str = "",
         docker: bool = False,
+        network_manager: bool = False,
         debian: int = 0,
         ssh: bool = False,
         board: bool = False,
@@ -134,6 +135,7 @@ class Rig:
             raise RigError(f"the rig {self.name} exists: run scripts/rig down --name {self.name}")
         root = cache.system_with_docker if docker else cache.system
         root = cache.system_with_ssh if ssh else root
+        root = cache.system_with_network_manager if network_manager else root
         root = partial(bare.system, debian) if debian else root
         with ThreadPoolExecutor() as pool:
             parts = [pool.submit(part) for part in (root, cache.images, cache.dependencies)]

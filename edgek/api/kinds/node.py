@@ -38,6 +38,7 @@ USED_BY_PODS, USED_BY_CLAIM, USED_BY_IMAGES, USED_BY_HOST = "Pods", "Claim", "Im
 LACKS_BYTES, LACKS_INODES = "Bytes", "Inodes"
 # Only while Docker runs a container of an adopted project. Its fact PROJECTS has their names.
 OLD_CONTAINERS_STOPPED, PROJECTS = "OldContainersStopped", "projects"
+DATA_OUTLASTS_BOOT = "DataOutlastsBoot"  # only while its state or a volume is kept in memory
 STORES_EQUAL = "StoresEqual"  # only while this store differs from another member's
 NAMES_RESOLVE = "NamesResolve"  # only while no name server answers the pods' outside queries
 PODS_REACH_PEERS = "PodsReachPeers"  # only while a probe of the path to another host's pods fails

@@ -41,6 +41,7 @@ from edgek.host.install.system import (
     has_systemd,
     run,
 )
+from edgek.host.mounts import volatile
 from edgek.procedures.install_errors import as_failure
 
 _DOCKER_BLOCKS = (
@@ -94,6 +95,7 @@ def install(
     extra = (packages.BUSYBOX,) if with_sample else ()
     with as_failure():
         _check_platform(despite_selinux=yes)
+        _check_state_lasts()
         if agreed or sys.stdin.isatty():
             _offer_packages(extra, agreed)
         if with_sample and packages.locate(packages.BUSYBOX):
@@ -222,6 +224,16 @@ def _check_platform(*, despite_selinux: bool) -> None:
         )
     for note in (platform.how_tested(os.uname().machine), *platform.notes(found)):
         _step(note)
+
+
+def _check_state_lasts() -> None:
+    """Raise InstallError if a new installation would lose its data at a boot."""
+    if where := volatile.find((STATE, STATE / "volumes")):
+        problem = f"{where}, so what edgek stores there is gone after a boot."
+        remedy = f"To keep it, {volatile.REMEDY}."
+        if not record.FILE.exists():
+            raise InstallError(f"{problem} Nothing was changed.\n  {remedy}")
+        _step(f"{problem} {remedy}")  # An upgrade or a repair harms nothing.
 
 
 def _offer_packages(extra: tuple[packages.Package, ...], agreed: bool) -> None:

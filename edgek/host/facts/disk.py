@@ -3,6 +3,7 @@
 The disks of the state directory and of Podman's store hold the objects, images, volumes and logs.
 Their shortage is the Node's DiskPressure. If one of them or a granted folder's disk is full, the
 Node has the condition DisksHaveRoom=False. Statuses are in memory, so both work on a full disk.
+If the state or a volume is not on a disk at all, the Node has DataOutlastsBoot=False.
 
 The kernel does not report disk growth, so each disk gets a statvfs every POLL_S. That reads nothing
 from a local disk, and does not wake one that sleeps.
@@ -11,7 +12,7 @@ from a local disk, and does not wake one that sleeps.
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
 from pathlib import Path
@@ -22,7 +23,15 @@ import trio
 from edgek.api.core import ConfigMap, Node, Secret
 from edgek.api.kinds.node import LACKS, LACKS_BYTES, LACKS_INODES, PATH
 from edgek.api.pod import Pod
-from edgek.host.facts.health import DISK, NEARLY_FULL, NEARLY_FULL_BYTES, ROOM, HealthRegistry
+from edgek.host.facts.health import (
+    DISK,
+    LASTING,
+    NEARLY_FULL,
+    NEARLY_FULL_BYTES,
+    ROOM,
+    HealthRegistry,
+)
+from edgek.host.mounts import volatile
 from edgek.util.classes import field, frozen
 from edgek.util.humanize import binary_size
 
@@ -92,6 +101,7 @@ class Places:
     own: tuple[Path, ...]  # the state directory, and Podman's store
     # Returns each granted folder and each mount below one, with the way to it.
     folders: Callable[[], Mapping[Path, Path]] = dict
+    lasting: Callable[[], Sequence[Path]] = tuple  # Returns those that must outlast a boot.
 
 
 @frozen
@@ -139,6 +149,7 @@ async def run(
             if trio.current_time() >= poll_at:
                 await watch.read_folders(places().folders())
                 watch.look(places().own)
+                await watch.check_lasting(places().lasting())
                 poll_at = trio.current_time() + POLL_S
             await watch.name_users(users)
             with trio.move_on_at(poll_at):
@@ -156,6 +167,7 @@ class Watch:
         self._own: dict[Path, Room] = {}
         self._folders: dict[Path, Room] = {}
         self._threads: dict[Path, trio.CapacityLimiter] = {}
+        self._lasting_thread = trio.CapacityLimiter(1)
         self._reported: dict[str, Lack | None] = {}  # by part
         self._unnamed: set[str] = set()  # the parts whose report does not name the users yet
         self._named_at: dict[str, float] = {}  # by part
@@ -186,6 +198,17 @@ class Watch:
                     self._read, way, abandon_on_cancel=True, limiter=limiter
                 )
         self._folders = {path: room for path, room in found.items() if not room.is_read_only}
+
+    async def check_lasting(self, places: Sequence[Path]) -> None:
+        """Report a place that is only in memory. A link in its path may lead to a hung server."""
+        if not places:
+            return
+        with trio.move_on_after(FOLDER_S), suppress(OSError):
+            where = await trio.to_thread.run_sync(
+                volatile.find, places, abandon_on_cancel=True, limiter=self._lasting_thread
+            )
+            reason = "InMemory" if where else ""
+            self._health.report(LASTING, ok=not where, reason=reason, message=where, blocking=False)
 
     async def name_users(self, users: Users) -> None:
         """Report with the largest users. That can take a while, so a full disk is told before."""

@@ -15,6 +15,7 @@ from edgek.util.classes import frozen
 RUNTIME, NETWORK, STORE, DISK = "runtime", "network", "store", "disk"
 MEMORY, PIDS = "memory", "pids"
 ROOM = "room"  # It is not ok while a disk is full. DISK warns earlier.
+LASTING = "lasting"  # It is not ok while the state or a volume would be gone after a boot.
 INGRESS, BACKENDS, DNS, MULTICAST = "ingress", "backends", "dns", "multicast"
 PATHS = "paths"  # from this host's pods to those of other hosts
 PORTS = "ports"  # from this host's agent to those of other hosts

@@ -30,6 +30,7 @@ class Entry(NamedTuple):
     type: str = ""
     source: str = ""
     is_deleted: bool = False  # its root has been removed from the file system
+    upper: str = ""  # where an overlay keeps its changes, as it was named when it was mounted
 
     @property
     def is_virtual(self) -> bool:
@@ -132,9 +133,10 @@ def parse(text: str) -> list[Entry]:
         type_, source, *_ = map(unescaped, tail.split(" "))
         flags = ",".join(options)
         is_deleted = root.endswith("//deleted")
-        found.append(
-            Entry(id, parent, device, Path(root), Path(point), flags, type_, source, is_deleted)
-        )
+        entry = Entry(id, parent, device, Path(root), Path(point), flags, type_, source, is_deleted)
+        if upper := re.search(r"[ ,]upperdir=([^,]*)", tail):
+            entry = entry._replace(upper=unescaped(upper[1]))
+        found.append(entry)
     return found
 
 

@@ -14,6 +14,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.node import (
     API_PORT_OPEN,
     BACKED_UP,
+    DATA_OUTLASTS_BOOT,
     DISKS_HAVE_ROOM,
     HOST_IS_ON,
     IMAGES_IMPORTED,
@@ -53,6 +54,7 @@ from edgek.controllers.settled import (
     seconds_since,
 )
 from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
+from edgek.host.mounts import volatile
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import shortages
 from edgek.status.explain.why import ago
@@ -70,6 +72,10 @@ _PROBLEMS = {  # conditions that a Node has only while they are False, with thei
         "remove that obstacle; this ends when the next backup succeeds",
     ),
     IMAGES_IMPORTED: ("an image archive is not imported", "replace or remove the archive"),
+    DATA_OUTLASTS_BOOT: (
+        "what it stores is gone after a boot",
+        f"back up what it has written since its boot; then {volatile.REMEDY}",
+    ),
 }
 _FILE_REMEDIES = {  # Removing such a file could delete objects.
     MANIFEST_CONFLICT: "take the duplicates out of the refused file",

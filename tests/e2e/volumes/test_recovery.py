@@ -326,7 +326,13 @@ def recover_on_a_minority(database: Database, home: Node, path: Path) -> None:
     until(lambda: not servers((home,)), "only one server runs")
     assert assert_kept(database, spare, home, path.name)
     for node in database.three:
-        node.settled(f"{SLOW_S}s")
+        until(lambda node=node: not unsettled(node), lambda node=node: unsettled(node), SLOW_S)
+
+
+def unsettled(node: Node) -> list[str]:
+    """Return what keeps the cluster from being Settled, apart from this test's tmpfs."""
+    causes = (cause for cause in node.json("status")["causes"] if cause["state"] != "Warning")
+    return [cause["reason"] for cause in causes if "is on a tmpfs" not in cause["reason"]]
 
 
 def start_empty(database: Database, home: Node, path: Path) -> None:

@@ -25,7 +25,7 @@ from edgek.host.facts.disk import (
     run,
     short_of,
 )
-from edgek.host.facts.health import DISK, ROOM, HealthRegistry
+from edgek.host.facts.health import DISK, LASTING, ROOM, HealthRegistry
 
 GIB = 1 << 30
 
@@ -191,3 +191,14 @@ async def test_a_folder_that_hangs_or_is_read_only_hides_no_other(monkeypatch):
 def test_a_real_file_system_tells(tmp_path):
     room = read_room(tmp_path)
     assert 0 < room.free <= room.size
+
+
+async def test_a_place_in_memory_is_reported_until_it_is_gone():
+    health = HealthRegistry()
+    watch = disks.Watch(health, read_room)
+    await watch.check_lasting([Path("/dev/shm/edgek/volumes")])
+    report = health.parts[LASTING]
+    assert (report.ok, report.blocking) == (False, False)
+    assert report.message == "/dev/shm/edgek/volumes is on a tmpfs"
+    await watch.check_lasting([Path("/proc")])
+    assert health.parts[LASTING].ok

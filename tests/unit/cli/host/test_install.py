@@ -20,6 +20,7 @@ def test_a_lost_connection_does_not_stop_an_upgrade(monkeypatch):
             report("Putting the previous version back")
         done.append(True)
 
+    monkeypatch.setattr(install.volatile, "find", lambda _: "")
     monkeypatch.setattr(install.host, "install", steps)
     monkeypatch.setattr(install, "has_systemd", lambda: True)
     monkeypatch.setattr(install, "_wait_for_node", lambda: "n1")
@@ -36,6 +37,7 @@ def test_a_lost_connection_does_not_stop_an_upgrade(monkeypatch):
 def test_it_asks_for_rsync_only_beside_a_member_that_copies_with_it(levels, asked, monkeypatch):
     rows = [{"name": f"n{n}", "witness": False, "featureLevel": v} for n, v in enumerate(levels)]
     answer = Mock(stdout=json.dumps({"me": "n0", "members": rows}))
+    monkeypatch.setattr(install.volatile, "find", lambda _: "")
     monkeypatch.setattr(install.host, "install", Mock())
     monkeypatch.setattr(install, "has_systemd", lambda: False)
     monkeypatch.setattr(install, "_wait_for_node", lambda: "n0")

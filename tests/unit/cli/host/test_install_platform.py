@@ -52,6 +52,7 @@ def test_an_enforcing_selinux_stops_only_a_first_installation_without_yes(
     monkeypatch.setattr(install, "has_systemd", lambda: False)
     monkeypatch.setattr(install, "_offer_packages", offer := Mock())
     monkeypatch.setattr(install.record, "FILE", tmp_path if is_installed else tmp_path / "none")
+    monkeypatch.setattr(install.volatile, "find", lambda _: "")
     monkeypatch.setattr(install.host, "install", steps := Mock(side_effect=InstallError("end")))
     done = CliRunner().invoke(install.install, flags)
     assert (steps.called, "It is untested." in done.output) == (goes_on, goes_on)
@@ -79,3 +80,18 @@ def test_a_users_rights_are_found_without_the_program_test(tmp_path, monkeypatch
     root, member, other = User(0, 0, ()), User(3, 3, (2,)), User(3, 3, ())
     assert [trial._may_use(it, str(file), False) for it in (root, member, other)] == [1, 1, 0]
     assert [trial._may_use(it, str(file), True) for it in (root, member, other)] == [1, 0, 0]
+
+
+@pytest.mark.parametrize("is_installed", [False, True])
+def test_state_in_memory_stops_only_a_first_installation(is_installed, tmp_path, monkeypatch):
+    monkeypatch.setattr(install, "_check_platform", Mock())
+    monkeypatch.setattr(install, "has_systemd", lambda: False)
+    monkeypatch.setattr(install, "_offer_packages", offer := Mock())
+    monkeypatch.setattr(install.record, "FILE", tmp_path if is_installed else tmp_path / "none")
+    monkeypatch.setattr(install.volatile, "find", lambda places: f"{places[0]} is on a tmpfs")
+    monkeypatch.setattr(install.host, "install", steps := Mock(side_effect=InstallError("end")))
+    done = CliRunner().invoke(install.install, ["--packages", "--yes"])
+    assert offer.called == steps.called == is_installed
+    said = done.output + str(done.exception)
+    assert "/var/lib/edgek is on a tmpfs" in said
+    assert "mount a disk there" in said

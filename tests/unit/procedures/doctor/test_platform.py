@@ -127,6 +127,7 @@ def test_install_refuses_a_real_namespace_until_it_has_the_ids_that_the_remedy_g
     # Nothing can be installed here, whatever the command does.
     program = """from edgek.cli.host import install
 install.host.install = lambda *_, **__: exit("went on")
+install.volatile.find = lambda _: ""  # /var/lib is a tmpfs.
 install.install([])"""
     install = f"{sys.executable} -c {shlex.quote(program)} < /dev/null"
     install = f"mount -t tmpfs none /var/lib && {install}"

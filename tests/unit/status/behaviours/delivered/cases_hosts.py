@@ -15,7 +15,7 @@ from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.membership import BadLink, LinkFault
 from edgek.controllers.runtime.writes import put_status
 from edgek.host.facts import disk
-from edgek.host.facts.health import HIDES_LAN, MEMORY, NETWORK, RUNTIME
+from edgek.host.facts.health import HIDES_LAN, LASTING, MEMORY, NETWORK, RUNTIME
 from tests.support.benches.replicated_claims import copied, replica_yaml
 from tests.support.objects.storagekit import (
     GI,
@@ -194,6 +194,12 @@ CASES = (
     Case(
         kind="Node", name="n1", field="disk and memory", state=WARNING, when=LOW,
         healthy=health(MEMORY, ok=True), broken=health(MEMORY, ok=False), words="short of memory",
+    ),
+    Case(
+        kind="Node", name="n1", field="disk and memory", healthy=health(LASTING, ok=True),
+        when="Its state or a volume is only in memory, as under a read-only root.",
+        broken=health(LASTING, ok=False, message="/var/lib/edgek is on a tmpfs", blocking=False),
+        words="gone after a boot", remedy="mount a disk there",
     ),
     Case(
         kind="Node", name="n2", field="volumes", state=WARNING,
