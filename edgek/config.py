@@ -24,8 +24,14 @@ class Encryption(Enum):
     """Values of `network_encryption`."""
 
     OFF = "off"
+    AUTO = "auto"
     WIREGUARD = "wireguard"
     REQUIRE = "require"
+
+    @property
+    def is_always_on(self) -> bool:
+        """Whether the host has a WireGuard device even if no peer needs one."""
+        return self in (Encryption.WIREGUARD, Encryption.REQUIRE)
 
 
 def setting(default: T, words: str, *, empty: str = "", secret: bool = False) -> T:
@@ -174,13 +180,13 @@ class Config:
     gossip_preset: str = setting(
         "lan", "How soon a silent host counts as unreachable: lan, wan or local."
     )
-    # Off by default: encryption adds 60 bytes to each packet, and at line rate it takes most of a
-    # small board's processor, because ChaCha20 cannot use ARM's AES instructions.
+    # The default spares private networks: encryption adds 60 bytes to each packet, and at line rate
+    # it takes most of a small board's processor.
     network_encryption: str = setting(
-        "off",
-        "Whether pod traffic between hosts is encrypted. With off it is not. With wireguard it is "
-        "encrypted to each peer that supports it. With require, pods on other peers are "
-        "unreachable.",
+        "auto",
+        "Which pod traffic between hosts is encrypted: with auto what crosses a public network, "
+        "with wireguard also that to each other host that uses WireGuard, with require all, and "
+        "with off none.",
     )
     # wg-quick's 51820 may be taken.
     wireguard_port: int = setting(51871, "WireGuard listens on this UDP port, on every address.")

@@ -486,7 +486,9 @@ def _check_encryption(values: Mapping[str, Any]) -> list[FieldError]:
     taken += ["VXLAN's"] if port == TUNNEL_PORT else []
     low, high = (values.get(f, getattr(_DEFAULTS, f)) for f in ("node_port_min", "node_port_max"))
     taken += ["one of the NodePorts"] if low <= port <= high else []
-    if wanted != Encryption.OFF.value and taken:
+    # With auto, most hosts never open the port, so its default must not stop an agent.
+    is_chosen = wanted == Encryption.AUTO.value and "wireguard_port" in values
+    if taken and (is_chosen or Encryption(wanted).is_always_on):
         return [FieldError("wireguard_port", f"{port} is {taken[0]}: choose another")]
     return []
 

@@ -626,9 +626,10 @@ def wireguard_config(
     if config.encryption is Encryption.OFF:
         advertised_key.publish(None)
         return None
-    key = wirekey.ensure(config.state_dir)
-    offer = wirekey.offer(trust.key, trust.node_id, key, config.wireguard_port)
-    return WireGuardConfig(key, offer, advertised_key, WireGuardNetlink())
+    credentials = partial(
+        wirekey.credentials, config.state_dir, trust.key, trust.node_id, config.wireguard_port
+    )
+    return WireGuardConfig(credentials, advertised_key, WireGuardNetlink())
 
 
 def _report_store(health: HealthRegistry, refusal: str) -> None:

@@ -41,6 +41,7 @@ WARNING = "Warning"  # the state of a Cause only
 # An object that is not ready after this time is Unsettled (Kubernetes' progress deadline).
 PATIENCE_S = 600.0
 QUEUE = "queue"  # the topic of all Jobs that wait their turn, in whichever namespace
+AWAITS_UPGRADE = "upgrade"  # the topic of what ends once the other hosts are upgraded too
 NAMED_MAX = 3  # a reason names at most this many objects, and otherwise gives their number
 
 
@@ -120,8 +121,11 @@ class Cause:
     @property
     def id(self) -> str:
         """It is the same on every host, for as long as the problem lasts."""
-        text = self.topic or f"{self.state} {self.key}"
-        return blake2s(text.encode(errors="replace"), digest_size=6).hexdigest()
+        return cause_id(self.topic or f"{self.state} {self.key}")
+
+
+def cause_id(topic: str) -> str:
+    return blake2s(topic.encode(errors="replace"), digest_size=6).hexdigest()
 
 
 @frozen

@@ -19,6 +19,7 @@ from edgek.config import Config, Encryption
 from edgek.host.facts.address import vpn_towards
 from edgek.host.facts.findings import ERROR, WARNING, Finding
 from edgek.network import legacy
+from edgek.network.encryption import is_public
 from edgek.network.foreign import FORWARD, INPUT, OUTPUT, BaseChain, ForeignTable, has_legacy_docker
 from edgek.network.nftables.expressions import INET, IPV4, IPV6
 from edgek.network.nftables.nfnl import Netfilter
@@ -94,9 +95,10 @@ def flows(
     node_ports: bool = False,
     ingress: bool = False,
     users: bool = False,
+    wireguard: bool = False,
 ) -> list[Flow]:
     """Return the traffic that edgek has on this host. `peers` are the other members' addresses;
-    `node_ports`, `ingress` and `users` say whether these features are known to be in use."""
+    the last four arguments say whether these features are known to be in use."""
     device, neighbour = uplink(routes)
     gateway, pod, other = (str(IPv4Network(config.pod_cidr)[n]) for n in (1, 2, 3))
     host = config.node_ip or gateway
@@ -125,9 +127,11 @@ def flows(
         packet = Packet(device, "", neighbour, host, TCP, config.api_port)
         found.append(Flow("remote users of the API", packet, users, by_port=True))
     members = [address for address in peers if address and ":" not in address]
+    # If no member has a public address, WireGuard is in use because this host has one.
+    encrypted = ([a for a in members if is_public(a)] or members) if wireguard else []
     for address in members or [neighbour]:
         interface = next((r.device for r in routes if IPv4Address(address) in r.network), device)
-        for protocol, port in _member_ports(config):
+        for protocol, port in _member_ports(config, is_encrypted=address in encrypted):
             packet = Packet(interface, "", address, host, protocol, port)
             found.append(Flow("traffic from other edgek hosts", packet, bool(members), True, True))
         if members and config.network and not config.witness:
@@ -137,14 +141,14 @@ def flows(
     return found
 
 
-def _member_ports(config: Config) -> Iterator[tuple[int, int]]:
+def _member_ports(config: Config, *, is_encrypted: bool) -> Iterator[tuple[int, int]]:
     yield from ((TCP, config.peer_port), (TCP, config.gossip_port), (UDP, config.gossip_port))
     if config.discovery:
         yield UDP, config.gossip_port + 1
     if config.network and not config.witness:
         if config.encryption is not Encryption.REQUIRE:
             yield UDP, TUNNEL_PORT
-        if config.encryption is not Encryption.OFF:
+        if is_encrypted or config.encryption.is_always_on:
             yield UDP, config.wireguard_port
 
 

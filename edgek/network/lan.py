@@ -36,6 +36,7 @@ SPARING = {
     ("filter-output", "no such service"): _IPV4.target,
     ("filter-forward", "no such service"): _IPV4.target,
     ("filter-input", "pod elsewhere, not encrypted"): _IPV4.source,
+    ("senders", "pod beyond a public network, not encrypted"): _IPV4.source,
 }
 
 

@@ -1,6 +1,6 @@
 """Plans how this host reaches the pods of other hosts. Pure.
 
-A peer is reached through WireGuard if encryption is on and both sides support it, otherwise
+A peer is reached through WireGuard if its `Need` says so and both sides support it, otherwise
 directly if it is on one of this host's networks, otherwise through VXLAN. It is unreachable while
 it is down, has no address, or cannot encrypt although that is required. A Node's pod block is
 routed only if its Member owns that block.
@@ -8,8 +8,8 @@ routed only if its Member owns that block.
 VXLAN needs no learning, ARP or multicast. A peer's next hop is the first address of its pod block
 and its MAC address is derived from that, so each side computes the other's entries. IPv6 uses the
 tunnel even to direct neighbours, which may have no IPv6 between them. Two hosts may choose
-differently, so every host with peers has the device unless encryption is required. The dataplane
-accepts VXLAN frames only from members' addresses, which does not stop an attacker who forges them.
+differently, so a host has the device while any peer may send in the clear. The dataplane accepts
+VXLAN frames only from those peers' addresses, which does not stop an attacker who forges them.
 
 WireGuard uses one device for all peers. A peer's key comes from its signed Member, and the peer may
 send only from its pod block: the host itself uses its gateway address, and other sources are
@@ -37,6 +37,9 @@ from edgek.util.classes import define, field, frozen
 TUNNEL_PORT = 4789  # IANA's for VXLAN
 TUNNEL_BYTES = 50  # outer IPv4, UDP, VXLAN and inner Ethernet headers
 WG_BYTES = 60  # outer IPv4, UDP, WireGuard's header and tag
+# Keepalives cause the first handshake. They go on, since a stateful firewall may have let that
+# handshake pass only because both hosts were sending.
+KEEPALIVE_S = 25
 PEERS_MAX = 4096  # routes to peers; more Members than that are a mistake or an attack
 
 
@@ -45,6 +48,20 @@ class How(Enum):
     TUNNEL = "tunnel"
     ENCRYPTED = "encrypted"
     UNREACHABLE = "unreachable"
+
+
+class Need(Enum):
+    """Whether the packets to and from a peer are encrypted. `encryption.decide` finds it."""
+
+    NONE = "none"
+    PREFERRED = "preferred"  # if both hosts have a WireGuard device
+    AFTER_HANDSHAKE = "after-handshake"  # VXLAN stays until WireGuard is known to work.
+    SWITCHING = "switching"  # This host encrypts, and the peer may not have noticed yet.
+    REQUIRED = "required"
+
+    @property
+    def is_public(self) -> bool:
+        return self not in (Need.NONE, Need.PREFERRED)
 
 
 @frozen
@@ -66,6 +83,7 @@ class Neighbour:
     live: bool
     offer: Offer | None = None
     own: str = ""
+    need: Need = Need.PREFERRED
 
 
 @frozen
@@ -76,6 +94,7 @@ class WireGuardPeer:
     block: str
     address: str
     port: int
+    keepalive_s: int = 0
 
 
 @frozen
@@ -109,9 +128,10 @@ class Entry:
 
 @frozen
 class Plan:
-    """`device` is our end of the tunnel; it is None without peers or if encryption is required.
+    """`device` is our end of the tunnel; it is None if no peer may send in the clear.
     `ends` are the addresses that VXLAN frames may come from. `wg_peers` are for WireGuard, and
-    `own_key` is "" without that device. `plain` lists the peers that could not be encrypted to."""
+    `own_key` is "" without that device. `plain` lists the peers that could not be encrypted to.
+    Packets from the pod blocks in `encrypted_only` are accepted only through WireGuard."""
 
     routes: frozenset[Route] = frozenset()
     entries: frozenset[Entry] = frozenset()
@@ -121,6 +141,7 @@ class Plan:
     own_key: str = ""
     problems: tuple[str, ...] = ()
     plain: tuple[str, ...] = ()
+    encrypted_only: frozenset[str] = frozenset()
 
 
 def neighbours(
@@ -180,11 +201,12 @@ def plan(
         chosen.problems.append(text)
     for peer in known[:PEERS_MAX]:
         chosen.take(peer)
-    tunnels = own_address and own_block and encryption is not Encryption.REQUIRE
+    may_be_clear = [peer for peer in known if not chosen.requires_encryption(peer)]
+    tunnels = own_address and own_block and may_be_clear
     device = Entry(inner(own_block), mac(own_block), own_address) if tunnels else None
     if device is None and any(r.how is How.TUNNEL for r in chosen.routes):
         chosen.problems.append("this node has no address, so it cannot tunnel to other networks")
-    theirs = (a for n in known for a in (n.address, n.own))
+    theirs = (a for n in may_be_clear for a in (n.address, n.own))
     ends = {own_address, *theirs} - {""} if device else set()
     return Plan(
         routes=frozenset(r for r in chosen.routes if not covers(lans, r.block)),
@@ -195,7 +217,16 @@ def plan(
         own_key=own_key,
         problems=tuple(chosen.problems),
         plain=tuple(chosen.plain),
+        encrypted_only=frozenset(chosen.encrypted_only),
     )
+
+
+def on_segment(
+    address: str, links: Iterable[tuple[int, IPv4Interface]]
+) -> list[tuple[int, IPv4Interface]]:
+    """Return those of this host's links, each with its device's index, that have this neighbour."""
+    there = IPv4Address(address)
+    return [(index, link) for index, link in links if there in link.network and there != link.ip]
 
 
 def ipv6_routes(routes: Iterable[Route], prefix: str) -> frozenset[Route]:
@@ -244,6 +275,10 @@ class _Chosen:
     wg_peers: dict[str, WireGuardPeer] = field(factory=dict)  # by key
     problems: list[str] = field(factory=list)
     plain: list[str] = field(factory=list)
+    encrypted_only: set[str] = field(factory=set)
+
+    def requires_encryption(self, peer: Neighbour) -> bool:
+        return self.encryption is Encryption.REQUIRE or peer.need is Need.REQUIRED
 
     def take(self, peer: Neighbour) -> None:
         if peer.block in self.taken:
@@ -251,20 +286,27 @@ class _Chosen:
             self.problems.append(text)
             return
         self.taken[peer.block] = peer.name
-        encrypted = self._add_wireguard_peer(peer)
+        # The peer may encrypt before this host does, so it is added whatever its need.
+        can_encrypt = self._add_wireguard_peer(peer)
+        stays_clear = peer.need in (Need.NONE, Need.AFTER_HANDSHAKE)
+        if peer.need is Need.REQUIRED:
+            self.encrypted_only.add(peer.block)
         if not peer.live or peer.address == self.own_address != "":
             self.routes.add(Route(peer.block, How.UNREACHABLE))
         elif not peer.address:
             self.routes.add(Route(peer.block, How.UNREACHABLE))
             self.problems.append(f"{peer.name} has no address yet: its pods are unreachable")
-        elif encrypted:
+        elif can_encrypt and not stays_clear:
             self.routes.add(Route(peer.block, How.ENCRYPTED))
         elif self.encryption is Encryption.REQUIRE:
             self.routes.add(Route(peer.block, How.UNREACHABLE))
             self._say(self.problems, peer, "unreachable: network_encryption is require")
+        elif peer.need in (Need.REQUIRED, Need.SWITCHING):
+            self.routes.add(Route(peer.block, How.UNREACHABLE))
+            self._say(self.problems, peer, "unreachable: the network between the hosts is public")
         else:
             self._in_the_clear(peer)
-            if self.encryption is Encryption.WIREGUARD:
+            if self.encryption is Encryption.WIREGUARD and not can_encrypt:
                 self._say(self.plain, peer, "reached without encryption")
 
     def _add_wireguard_peer(self, peer: Neighbour) -> bool:
@@ -272,15 +314,17 @@ class _Chosen:
         offer = peer.offer
         if not self.own_key or offer is None or self._is_taken(offer):
             return False
-        self.wg_peers[offer.key] = WireGuardPeer(offer.key, peer.block, peer.address, offer.port)
+        keepalive_s = KEEPALIVE_S if peer.live and peer.need.is_public else 0
+        self.wg_peers[offer.key] = WireGuardPeer(
+            offer.key, peer.block, peer.address, offer.port, keepalive_s
+        )
         return True
 
     def _is_taken(self, offer: Offer) -> bool:
         return offer.key == self.own_key or offer.key in self.wg_peers
 
     def _in_the_clear(self, peer: Neighbour) -> None:
-        there = IPv4Address(peer.address)
-        near = [(i, link) for i, link in self.links if there in link.network and there != link.ip]
+        near = on_segment(peer.address, self.links)
         if near:
             index, _ = max(near, key=lambda n: (n[1].network.prefixlen, -n[0]))
             self.routes.add(Route(peer.block, How.DIRECT, peer.address, index))

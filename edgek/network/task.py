@@ -2,8 +2,9 @@
 
 The task wakes when objects or membership change, when another program changes edgek's table, links
 or routes, and when a retry is due. It polls only for a port that another program holds, or has
-just left. All pending changes become one transaction.
-Small changes run inline (0.1 ms); full comparisons and conntrack work run in a thread.
+just left, and for the first WireGuard handshake with a peer that still uses VXLAN. All pending
+changes become one transaction. Small changes run inline (0.1 ms); full comparisons and conntrack
+work run in a thread.
 
 If the kernel refuses a change, the installed rules keep working, the error appears in the node's
 health, and the change is retried.
@@ -64,6 +65,7 @@ log = logging.getLogger(__name__)
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 60.0  # after a refusal; doubles
 INTERRUPTED_S = 30.0  # Interrupted listings make the node unready only after this long.
 PORTS_AGAIN_S = 1.0
+HANDSHAKE_POLL_S = 5.0  # The kernel reports no handshake, and tries one this often.
 PROBLEMS_MAX = 5  # of peers, named in the Node's condition; status has all
 SHADOWED_MAX = 5  # overlaps named in the Node's condition; status has all
 PART = "network"  # this component's name in the health registry
@@ -80,6 +82,7 @@ class _FeaturesInUse(NamedTuple):
     node_ports: bool
     ingress: bool
     users: bool
+    wireguard: bool
 
 
 async def run_dataplane(
@@ -120,6 +123,7 @@ async def run_dataplane(
             nursery.start_soon(reconciler.follow_table)
             nursery.start_soon(reconciler.follow_links)
             nursery.start_soon(reconciler.renew_announcements)
+            nursery.start_soon(reconciler.follow_handshakes)
             nursery.start_soon(reconciler.follow_sleepers)
             nursery.start_soon(reconciler.run)
             if catch_up is not None:
@@ -189,6 +193,7 @@ class _Reconciler:
         self._stale: set[Stale] = set()
         self._gone: frozenset[str] = frozenset()  # nodes whose unanswered connections are given up
         self._announcing = trio.Event()
+        self._awaits_handshake = trio.Event()
         self._wake = trio.Event()
         self._retry_s = 0.0  # 0: the last attempt succeeded
         self._trying_since = 0.0  # the first attempt since the last success
@@ -288,6 +293,16 @@ class _Reconciler:
             self._routes.dirty = self.tracker.links_dirty = True
             self._wake_up()
 
+    async def follow_handshakes(self) -> None:
+        while True:
+            await self._awaits_handshake.wait()
+            await trio.sleep(HANDSHAKE_POLL_S)
+            if not self._routes.awaited_keys:
+                self._awaits_handshake = trio.Event()
+            elif self._routes.awaited_keys & self._routes.handshakes():
+                self._routes.dirty = self.tracker.links_dirty = True
+                self._wake_up()
+
     def _on_membership(self, view: View) -> None:
         """Membership says something new. Only who is live and where concerns us."""
         old, self.tracker.view = self.tracker.view, view
@@ -384,6 +399,10 @@ class _Reconciler:
             self._link_events.ipv6_matters = self._routes.seeks_ipv6
             if self._routes.lifetime_s:
                 self._announcing.set()
+            if self._routes.awaited_keys:
+                self._awaits_handshake.set()
+            if self._uses is not None and self._uses.wireguard != self._routes.uses_wireguard:
+                self._uses = None
             if not self._swept:
                 self._sweep()
         except NetworkUnavailable:
@@ -456,6 +475,7 @@ class _Reconciler:
             bool(owners - {INGRESS_OWNER}),
             INGRESS_OWNER in owners,
             bool(self._cache.snapshot.list(User)),
+            self._routes.uses_wireguard,
         )
 
     async def _check_firewalls(self) -> None:
@@ -486,6 +506,7 @@ class _Reconciler:
             node_ports=uses.node_ports,
             ingress=uses.ingress,
             users=uses.users,
+            wireguard=uses.wireguard,
         )
         needed = [flow for flow in flows if flow.needed]
         blocks = firewall.read_blocks(self._foreign, chains, needed)
@@ -543,8 +564,9 @@ class _Reconciler:
             self._health.report(ON_NETWORKS, ok=True, message=listed, facts=networks)
         health = self.dataplane.health
         overlaps = " ".join(map(str, self._overlaps[:PROBLEMS_MAX]))
-        fail = partial(self._health.report, PART, ok=False)
-        note = partial(self._health.report, PART, ok=True)
+        encryption = self._routes.report.facts()
+        fail = partial(self._health.report, PART, ok=False, facts=encryption)
+        note = partial(self._health.report, PART, ok=True, facts=encryption)
         if health.error:
             fail(reason="KernelRefuses", message=health.error)
         elif self._routes.lans:
@@ -560,7 +582,7 @@ class _Reconciler:
         elif health.peers:
             message = "; ".join(health.peers[:PROBLEMS_MAX])
             facts = unannounced_facts(self._routes.unannounced[:PROBLEMS_MAX])
-            note(reason="PeersNotReached", message=message, facts=facts)
+            note(reason="PeersNotReached", message=message, facts=facts | encryption)
         elif health.plain:
             note(reason="NotEncrypted", message="; ".join(health.plain[:PROBLEMS_MAX]))
         elif overlaps:
@@ -568,7 +590,7 @@ class _Reconciler:
         elif health.shadowed:
             note(reason="PortsOverlap", message="; ".join(health.shadowed[:SHADOWED_MAX]))
         else:
-            self._health.report(PART, ok=True)
+            note()
 
 
 def _peer_states(view: View) -> tuple[str, dict[str, tuple[object, ...]]]:

@@ -27,7 +27,9 @@ from tests.support.network.nethosts import (
     lan,
     meet,
     member,
+    restart,
     routed,
+    upgrade,
     web,
 )
 from tests.support.network.netns import Echo, Namespace, Pod, ask, sh
@@ -38,6 +40,7 @@ SILENCE_S = 8.0  # an answer that must not come: longer than a handshake's repet
 AGENTS_S = 600.0  # for what whole agents do in the emulator
 MARKER = b"edgek-plaintext-marker"
 PORT = 51871
+PUBLIC_ENDS = frozenset({"198.51.1.1", "198.51.2.1"})
 MODULE = Path("/sys/module/wireguard")
 
 
@@ -228,7 +231,72 @@ def across_a_router() -> None:
             assert answer(a, "tcp", b_ip, 8080) == ("b", a_ip)
             assert fits(a, b_ip, 1440, whole=True, timeout_s=PATIENCE_S)
             say_and_hear(a, b_ip)
-            wire.only_sealed({"198.51.1.1", "198.51.2.1"})
+            wire.only_sealed({"198.18.1.1", "198.18.2.1"})
+
+
+def public_by_default() -> None:
+    """Without a setting, new hosts encrypt across a public network."""
+    with routed("n1", "n2", public=True) as hosts, states(hosts):
+        for name, host in hosts.items():
+            host.start(state_dir=STATE[name])
+        meet(hosts)
+        a, a_ip = hosts["n1"].pod(5)
+        b, b_ip = hosts["n2"].pod(5)
+        with Echo(b, b_ip, 8080, "b"), heard(hosts["n1"]) as wire:
+            assert answer(a, "tcp", b_ip, 8080) == ("b", a_ip)
+            assert fits(a, b_ip, 1440, whole=True, timeout_s=PATIENCE_S)
+            say_and_hear(a, b_ip)
+            wire.only_sealed(PUBLIC_ENDS)
+            assert wire.count > 0
+        assert "edgek-vx" not in hosts["n1"].space.sh("ip link")
+
+
+def public_after_an_upgrade() -> None:
+    """VXLAN stays while the port is closed. Once it opens, a connection goes on encrypted."""
+    with routed("n1", "n2", public=True) as hosts, states(hosts):
+        n1, n2 = hosts.values()
+        introduce_all(hosts, "off")
+        a, a_ip = n1.pod(5)
+        b, b_ip = n2.pod(5)
+        n2.space.sh("nft add table ip closed")
+        n2.space.sh("nft add chain ip closed input '{ type filter hook input priority 0; }'")
+        n2.space.sh(f"nft add rule ip closed input udp dport {PORT} drop")
+        with Echo(b, b_ip, 8080, "b"), a.socket(socket.SOCK_STREAM) as stream:
+            stream.settimeout(PATIENCE_S)
+            stream.connect((b_ip, 8080))
+            assert stream.recv(100)
+            for name, host in hosts.items():
+                upgrade(host, hosts, state_dir=STATE[name])
+                meet(hosts)
+                assert answer(a, "tcp", b_ip, 8080) == ("b", a_ip)
+            time.sleep(SILENCE_S)
+            meet(hosts)
+            assert (n1.facts["clearPeers"], n2.facts["clearPeers"]) == ("n2", "n1")
+            with heard(n1) as wire:
+                say_and_hear(a, b_ip)
+                assert wire.hears(MARKER)
+
+            n2.space.sh("nft delete table ip closed")
+            until = time.monotonic() + PATIENCE_S
+            while "dev edgek-wg" not in n1.space.sh("ip route show 10.42.2.0/24"):
+                assert time.monotonic() < until, n1.tell()
+                assert answer(a, "udp", b_ip, 8080) == ("b", a_ip)
+                time.sleep(1)
+            assert answer(a, "udp", b_ip, 8080) == ("b", a_ip)  # before either has told the other
+            meet(hosts)
+            # Neither a restart nor the loss of the device brings the tunnel back.
+            n1.space.sh("ip link del edgek-wg")
+            restart(n1, hosts, state_dir=STATE["n1"])
+            meet(hosts)
+            with heard(n1) as wire:
+                stream.sendall(b"still there?")
+                assert stream.recv(100).split()[0] == b"b"
+                say_and_hear(a, b_ip)
+                wire.only_sealed(PUBLIC_ENDS)
+                assert wire.count > 0
+        for host in hosts.values():
+            assert host.facts.keys() == {"encryption", "publicPeers", "wireguardPort"}
+            assert "edgek-vx" not in host.space.sh("ip link")
 
 
 def a_forged_offer() -> None:
@@ -273,7 +341,7 @@ def agents() -> None:
 
 SCENARIOS: tuple[Callable[[], None], ...] = (
     one_capability, contract, required, sizes, moved, who_cannot, across_a_router, a_forged_offer,
-    agents,
+    public_by_default, public_after_an_upgrade, agents,
 )  # fmt: skip
 
 

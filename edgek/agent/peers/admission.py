@@ -59,7 +59,7 @@ class Admission:
     _directory: Directory
     _roster: MemberAdmission
     _network: Mapping[str, str]  # `joining.network_of(config)`
-    _pods_port: int  # the UDP port of the pods' tunnel
+    _pods_port: Callable[[str, str], int]  # the UDP port of the pods' tunnel between two addresses
     _me: Callable[[], Seed]  # It returns this node's address.
     _addresses: Callable[[], tuple[str, ...]]  # It returns all that this node could use.
     _choose: Callable[[str], None]  # It durably makes one of them this node's address.
@@ -92,7 +92,8 @@ class Admission:
         self._check_network(ask)
         self._check_entitled(ask)
         self._check_address(ask, remote)
-        await _check_way_back(ask, remote, self._me(), self._pods_port)
+        me = self._me()
+        await _check_way_back(ask, remote, me, self._pods_port(me.address, remote))
         async with self._one_at_a_time:
             known = self._check_entitled(ask)  # The token or the name may have gone meanwhile.
             self._use_address(ask, local)

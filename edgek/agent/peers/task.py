@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -28,10 +29,10 @@ from edgek.cluster.membership import Membership, Peer, View
 from edgek.cluster.security.joining import Seed, network_of
 from edgek.cluster.security.trust import Trust, choose_address
 from edgek.cluster.store.api import Store
-from edgek.config import Config, Encryption
+from edgek.config import Config
 from edgek.controllers.ipam.grant import MemberAdmission
 from edgek.errors import Compacted, EdgekError, PeerUnavailable, StoreUnavailable
-from edgek.network.route_plan import TUNNEL_PORT
+from edgek.network.encryption import tunnel_port
 
 log = logging.getLogger(__name__)
 
@@ -82,7 +83,7 @@ class Peers:
             self.directory,
             roster=roster,
             network=network_of(config),
-            pods_port=TUNNEL_PORT if config.encryption is Encryption.OFF else config.wireguard_port,
+            pods_port=partial(tunnel_port, config),
             me=self.me,
             addresses=self.addresses,
             choose=self._choose,

@@ -92,6 +92,14 @@ def offer(node: NodeKey, node_id: str, key: WireGuardKey, port: int) -> WireGuar
     )
 
 
+def credentials(
+    state_dir: Path, node: NodeKey, node_id: str, port: int
+) -> tuple[WireGuardKey, WireGuard]:
+    """This node's key pair and its offer. Raises as `ensure` and `offer` do."""
+    key = ensure(state_dir)
+    return key, offer(node, node_id, key, port)
+
+
 def verified_offer(member: Member) -> WireGuard | None:
     """The member's offer if it is complete and signed with its admitted key, or else None."""
     made = member.spec.wireguard

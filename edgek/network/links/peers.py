@@ -46,14 +46,14 @@ Devices = Mapping[How, int | None]  # our own that lead to peers
 
 
 class PeerLinks:
-    """`wg_link` is the WireGuard link, or None without encryption or for read-only use.
+    """`wg_link` is the WireGuard link, or None while none is needed or for read-only use.
     `ipv6_prefix` is "" without IPv6."""
 
     def __init__(
         self, links: Links, wg_link: WireGuardLink | None = None, ipv6_prefix: str = ""
     ) -> None:
         self._links = links
-        self._wg_link = wg_link
+        self.wg_link = wg_link
         self._prefix = ipv6_prefix
 
     def interfaces(self) -> tuple[Interface, ...]:
@@ -105,10 +105,10 @@ class PeerLinks:
             self._links.remove_device(TUNNEL_DEVICE)
         if refusal is not None:
             raise refusal
-        if self._wg_link is None:
+        if self.wg_link is None:
             self._links.remove_device(WG_DEVICE)
         elif wg_link:
-            self._wg_link.sweep(plan.wg_peers)
+            self.wg_link.sweep(plan.wg_peers)
         return tuple(problems)
 
     def pod_mtu(self) -> int:
@@ -139,10 +139,10 @@ class PeerLinks:
 
     def _apply_wireguard(self, plan: Plan) -> tuple[int | None, NetworkUnavailable | None]:
         """The index of our end of the encrypted link, with its peers; or why there is none."""
-        if self._wg_link is None or not plan.own_key:
+        if self.wg_link is None or not plan.own_key:
             return None, None
         try:
-            return self._wg_link.put(plan.wg_peers), None
+            return self.wg_link.put(plan.wg_peers), None
         except NetworkUnavailable as e:
             return None, e
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from ipaddress import IPv4Network, ip_interface
 
-from edgek.api.cluster import Member
+from edgek.api.cluster import Member, WireGuard
 from edgek.api.core import Node
 from edgek.api.kinds.node import WIRELESS
 from edgek.api.machinery.dualstack import FAMILIES, IPV4, family
@@ -20,9 +20,9 @@ from edgek.cluster.membership import View
 from edgek.cluster.security.trust import chosen_network
 from edgek.cluster.security.wirekey import verified_offer
 from edgek.config import Config, Encryption
-from edgek.errors import NetworkUnavailable
+from edgek.errors import EdgekError
 from edgek.host.facts.address import DEVICES, is_held, is_wireless, node_address
-from edgek.network import route_plan
+from edgek.network import encryption, route_plan
 from edgek.network.blocks import address_spans
 from edgek.network.external import (
     Claims,
@@ -38,11 +38,12 @@ from edgek.network.ipam import gateway
 from edgek.network.links.announce import Announcer, lifetime_s
 from edgek.network.links.host import Links
 from edgek.network.links.peers import PeerLinks
-from edgek.network.links.wireguard import WireGuardConfig, WireGuardLink
+from edgek.network.links.wireguard import WG_DEVICE, WireGuardConfig, WireGuardLink, read_handshakes
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, announceable
-from edgek.network.route_plan import How, Interface, Neighbour, Offer
+from edgek.network.route_plan import How, Interface, Need, Neighbour, Offer
+from edgek.util.classes import evolve
 
 # Their networks lead to no other machine, but may have the addresses of another host's LAN.
 _PRIVATE_BRIDGE = re.compile(r"docker0|br-[0-9a-f]{12}|(virbr|podman)\d+")
@@ -66,11 +67,14 @@ class RouteReconciler:
         self._cache = cache
         self._plane = plane
         self._wg_config = wireguard
-        self._wg_link = None
-        if wireguard is not None:
-            port = wireguard.offer.port
-            self._wg_link = WireGuardLink(links, wireguard.key, port, wireguard.kernel, ipv6_prefix)
-        self._peers = PeerLinks(links, self._wg_link, ipv6_prefix)
+        self._links = links
+        self._offer: WireGuard | None = None  # of the key that the WireGuard link has
+        self._peers = PeerLinks(links, None, ipv6_prefix)
+        me, snapshot = config.node_name, cache.snapshot
+        before = encryption.report_of(snapshot.get(Node, "", me))
+        self.report = encryption.at_start(me, config.encryption, before, snapshot.list(Member))
+        self._reports: dict[str, encryption.Report] = {}  # of the peers in `_around`
+        self.awaited_keys: frozenset[str] = frozenset()  # A handshake with one changes its route.
         self._announcer = Announcer(links)
         self._around: tuple[Neighbour, ...] | None = None  # None: to be read again
         # LoadBalancer -> its external addresses, and who may announce them; None: any host
@@ -95,10 +99,20 @@ class RouteReconciler:
         """Whether anything depends on this host's uplinks. Not on a lone host."""
         return bool(self._around or self._externals or self._carried)
 
+    @property
+    def uses_wireguard(self) -> bool:
+        return self._peers.wg_link is not None
+
+    def handshakes(self) -> frozenset[str]:
+        """The keys of the peers with which a WireGuard handshake has succeeded."""
+        if self._wg_config is None or self._links.link(WG_DEVICE) is None:
+            return frozenset()
+        return read_handshakes(self._wg_config.kernel)
+
     def close(self) -> None:
         """Leaves all of it standing."""
-        if self._wg_link is not None:
-            self._wg_link.close()
+        if self._wg_config is not None:
+            self._wg_config.kernel.close()
 
     def forget(self) -> None:
         """Members, Nodes or the view changed."""
@@ -148,29 +162,51 @@ class RouteReconciler:
             self._around = self._read_peers(view)
         if self.wanted or first:
             self._read_uplinks()
-        key, why = self._encrypt(block)
         own, self.missing = self._own_address(view)
-        want = route_plan.plan(
+        uplinks = tuple(u for u in self._uplinks if ":" not in u.network)
+        report, around = encryption.decide(
+            self._config.node_name,
+            self.report,
             self._around,
+            self._reports,
+            own_address=own,
+            interfaces=uplinks,
+            handshakes=self.handshakes(),
+        )
+        key, failure = self._encrypt(block, around)
+        if self.uses_wireguard or failure:
+            report = evolve(report, port=str(self._config.wireguard_port))
+        self.report = encryption.with_problems(report, around, self._reports, failure)
+        waiting = (peer for peer in around if peer.live and peer.need is Need.AFTER_HANDSHAKE)
+        self.awaited_keys = frozenset(peer.offer.key for peer in waiting if peer.offer and key)
+        want = route_plan.plan(
+            around,
             encryption=self._config.encryption,
             own_key=key,
             own_block=block,
             own_address=own,
-            interfaces=tuple(u for u in self._uplinks if ":" not in u.network),
+            interfaces=uplinks,
             pod_cidr=self._config.pod_cidr,
             ipv6=bool(self._prefix),
             lans=self.lans,
         )
         ends = (packed(a) for a in want.ends)
         self._plane.desired.set_tunnel_ends(e for e in ends if e is not None)
+        self._plane.desired.set_encrypted_only(map(IPv4Network, want.encrypted_only))
         health = self._plane.health
         health.encrypted = 0  # until it stands
         problems = (*want.problems, *self._peers.apply(want, source=gateway(block)))
-        self._plane.routed = self._around, want.routes
+        self._plane.routed = around, want.routes
         health.encrypted = sum(r.how is How.ENCRYPTED for r in want.routes)
-        required = self._config.encryption is Encryption.REQUIRE
-        health.plain = (*([why] if why and not required else ()), *want.plain)
-        return (*([why] if why and required else ()), *problems)
+        health.plain = want.plain
+        if failure and self._config.encryption is Encryption.REQUIRE:
+            return f"pods of other hosts are unreachable: {failure}", *problems
+        if failure and self.report.cut_off:
+            names = ", ".join(sorted(self.report.cut_off))
+            return f"pods of {names} are unreachable: {failure}", *problems
+        if failure:
+            health.plain = (f"pods of other hosts are reached without encryption: {failure}",)
+        return problems
 
     def _own_address(self, view: View | None) -> tuple[str, str]:
         """The source of the tunnel's packets, and a message if no device has it. A `node_ip` that
@@ -191,25 +227,33 @@ class RouteReconciler:
             "agent.toml to an address that this host has and restart the agent."
         )
 
-    def _encrypt(self, block: str) -> tuple[str, str]:
-        """Our key in the encrypted link and "", or "" and why there is none. What is so is offered
-        to the others."""
-        if self._wg_config is None or self._wg_link is None:
+    def _encrypt(self, block: str, around: Iterable[Neighbour]) -> tuple[str, str]:
+        """Bring up the WireGuard link if it is needed, and offer its key to the others. Return
+        that key and "", or "" and the failure. Both are "" if no link is needed."""
+        wireguard, peers = self._wg_config, self._peers
+        if wireguard is None:
+            return "", ""
+        if not encryption.needs_device(self._config.encryption, around):
+            peers.wg_link = None
+            wireguard.offered.publish(None)
             return "", ""
         try:
-            self._wg_link.bring_up(route_plan.inner(block))
-        except NetworkUnavailable as e:
-            self._wg_config.offered.publish(None)
-            required = self._config.encryption is Encryption.REQUIRE
-            so = "unreachable" if required else "reached without encryption"
-            return "", f"pods of other hosts are {so}: {e}"
-        self._wg_config.offered.publish(self._wg_config.offer)
-        return self._wg_config.key.public, ""
+            if peers.wg_link is None or self._offer is None:
+                key, self._offer = wireguard.credentials()
+                port, kernel = self._offer.port, wireguard.kernel
+                peers.wg_link = WireGuardLink(self._links, key, port, kernel, self._prefix)
+            peers.wg_link.bring_up(route_plan.inner(block))
+        except EdgekError as e:  # The kernel refuses, or the key can be neither read nor stored.
+            wireguard.offered.publish(None)
+            return "", str(e)
+        wireguard.offered.publish(self._offer)
+        return self._offer.public_key, ""
 
     def _read_peers(self, view: View | None) -> tuple[Neighbour, ...]:
         snapshot, config = self._cache.snapshot, self._config
         nodes = {n.metadata.name: n for n in snapshot.list(Node)}
         members = snapshot.list(Member)
+        self._reports = {name: encryption.report_of(node) for name, node in nodes.items()}
         # Without encryption no offer is looked at: checking one loads `cryptography`.
         offered = _offered if self._wg_config is not None else lambda _: None
         pods = config.pod_cidr

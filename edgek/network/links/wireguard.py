@@ -8,7 +8,7 @@ authenticated packets. The MTU is the smallest MTU towards the peers minus 60 by
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
@@ -33,12 +33,21 @@ MISSING_HINT = (
 
 @frozen
 class WireGuardConfig:
-    """What the network's shell needs to encrypt: our key, what we offer, where to say that."""
+    """What the network's shell needs to encrypt. `credentials` returns our key and the offer of it,
+    and is called only once a peer needs them. `offered` is where to publish that offer."""
 
-    key: WireGuardKey
-    offer: WireGuard
+    credentials: Callable[[], tuple[WireGuardKey, WireGuard]]
     offered: AdvertisedKey
     kernel: WireGuardKernel
+
+
+def read_handshakes(kernel: WireGuardKernel) -> frozenset[str]:
+    """Return the keys of the peers with which a handshake has succeeded. None without a device."""
+    try:
+        peers = kernel.read(WG_DEVICE).peers
+    except NetworkUnavailable:
+        return frozenset()
+    return frozenset(key for key, peer in peers.items() if peer.has_handshake)
 
 
 @define(eq=False, repr=False, slots=False)
@@ -49,9 +58,6 @@ class WireGuardLink:
     _kernel: WireGuardKernel
     _ipv6_prefix: str = ""
     _endpoints: dict[str, tuple[str, int]] = Factory(dict)  # key -> the endpoint that we set last
-
-    def close(self) -> None:
-        self._kernel.close()
 
     def bring_up(self, inner: str) -> None:
         """Brings the device up with our key and port, and `inner` as its only address. Raises
@@ -88,8 +94,9 @@ class WireGuardLink:
             have = held.get(peer.key)
             moved = self._moved(peer, have.endpoint if have is not None else None)
             allowed = frozenset({peer.block, ipv6_block_of(self._ipv6_prefix, peer.block)} - {""})
-            if have is None or have.allowed != allowed or moved is not None:
-                changes.append(PeerChange(peer.key, allowed, moved))
+            is_same = have and (have.allowed, have.keepalive_s) == (allowed, peer.keepalive_s)
+            if not is_same or moved is not None:
+                changes.append(PeerChange(peer.key, allowed, moved, peer.keepalive_s))
         if changes:
             self._kernel.set_peers(WG_DEVICE, changes)
         self._endpoints |= {p.key: (p.address, p.port) for p in known.values() if p.address}

@@ -26,6 +26,8 @@ class Held:
 
     endpoint: tuple[str, int] | None
     allowed: frozenset[str]  # CIDRs
+    keepalive_s: int = 0
+    has_handshake: bool = False
 
 
 @frozen
@@ -44,6 +46,7 @@ class PeerChange:
     key: str
     allowed: frozenset[str] | None
     endpoint: tuple[str, int] | None = None
+    keepalive_s: int = 0
 
 
 class WireGuardKernel(Protocol):
@@ -118,7 +121,13 @@ def read_device(answers: Iterable[Any]) -> WireGuardDevice:
             key = _text(peer.get_attr("WGPEER_A_PUBLIC_KEY"))
             before = peers.get(key, Held(None, frozenset()))
             allowed = {a["addr"] for a in peer.get_attr("WGPEER_A_ALLOWEDIPS") or () if "addr" in a}
-            peers[key] = Held(_endpoint(peer) or before.endpoint, before.allowed | allowed)
+            handshake = peer.get_attr("WGPEER_A_LAST_HANDSHAKE_TIME")
+            peers[key] = Held(
+                _endpoint(peer) or before.endpoint,
+                before.allowed | allowed,
+                peer.get_attr("WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL") or before.keepalive_s,
+                before.has_handshake or (handshake is not None and handshake["tv_sec"] > 0),
+            )
     return WireGuardDevice(public, port, peers)
 
 
@@ -145,6 +154,7 @@ def _peer(change: PeerChange) -> dict[str, Any]:
         if change.endpoint is not None:
             address, port = change.endpoint
             attributes.append(("WGPEER_A_ENDPOINT", {"addr": address, "port": port}))
+        attributes.append(("WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL", change.keepalive_s))
         attributes.append(("WGPEER_A_ALLOWEDIPS", list(map(_allowed, sorted(change.allowed)))))
     return {"attrs": attributes}
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from ipaddress import IPv4Network
+from ipaddress import IPv4Network, collapse_addresses
 
 from edgek.api.meta import ObjectKey
 from edgek.network.nftables.expressions import (
@@ -17,6 +17,7 @@ from edgek.network.nftables.expressions import (
     BLOCKS,
     BLOCKS6,
     COUNTS,
+    ENCRYPTED_ONLY,
     EXTERNALS,
     EXTERNALS6,
     HAIRPINS,
@@ -47,6 +48,7 @@ EXTRAS = (
     EXTERNALS6,
     SURROGATES,
     TUNNEL_ENDS,
+    ENCRYPTED_ONLY,
     OUTSIDERS,
     ISOLATED,
     PEERS,
@@ -114,6 +116,15 @@ class DesiredState:
     def set_tunnel_ends(self, addresses: Iterable[bytes]) -> None:
         """Node addresses (4 bytes each) that frames of the tunnel may come from."""
         self.set_elements(TUNNEL_ENDS.name, dict.fromkeys(addresses, b""))
+
+    def set_encrypted_only(self, blocks: Iterable[IPv4Network]) -> None:
+        """Pod blocks whose packets, of every protocol, must come through WireGuard."""
+        first_protocol, last_protocol = b"\0\0\0\0", b"\xff\0\0\0"
+        keys = (
+            block[0].packed + first_protocol + block[-1].packed + last_protocol
+            for block in collapse_addresses(blocks)
+        )
+        self.set_elements(ENCRYPTED_ONLY.name, dict.fromkeys(keys, b""))
 
     def set_elements(self, name: str, wanted: Mapping[bytes, bytes]) -> None:
         """All that the map of that name shall hold: one of EXTRAS."""

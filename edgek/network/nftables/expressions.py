@@ -59,6 +59,8 @@ EXTERNALS6 = Map("externals-ipv6", (IPV6_ADDR,))
 # as wherever what was found is looked for next: see `rules._count_of_service`.
 SURROGATES = Map("stand-ins", (IPV6_ADDR,), (MARK, IPV4_ADDR))
 TUNNEL_ENDS = Map("tunnel-ends", (IPV4_ADDR,))
+# Pod blocks whose packets must come through WireGuard. A set of ranges needs a second part.
+ENCRYPTED_ONLY = Map("encrypted-only", (IPV4_ADDR, INET_PROTO), ranges=(4, 1))
 OUTSIDERS = Map("outsiders", (IPV4_ADDR,))  # endpoints that are no pod's address
 # (port . clients from and to): who may use it, where not everybody may
 SOURCES = Map("sources", (IPV4_ADDR, INET_PROTO, INET_SERVICE, IPV4_ADDR), ranges=(4, 1, 2, 4))
@@ -91,6 +93,7 @@ MAPS = (
     EXTERNALS6,
     SURROGATES,
     TUNNEL_ENDS,
+    ENCRYPTED_ONLY,
     OUTSIDERS,
     SOURCES,
     SOURCES6,

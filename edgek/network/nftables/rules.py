@@ -230,11 +230,14 @@ def _senders(f: Family, pods: IPv4Network) -> tuple[Rule, ...]:
     owner."""
     pod = (Meta("iifname", 0), Compare(0, b"ek"), Compare(0, ANNOUNCED, True))
     others = (Meta("iifname", 0), Compare(0, b"edgek-", True), Compare(0, b"lo\0", True))
+    in_clear = (*f.within(f.source, pods), Meta("iifname", 0), Compare(0, WIRE, True))
+    must_encrypt = (*f.key(f.source, 0), Meta("l4proto", 1), Lookup("encrypted-only", 0))
     return (
         Rule(
             "a pod's own address", (*pod, ReversePath(0), Compare(0, b"\0\0\0\0", True), Accept())
         ),
         Rule("forged source", (*pod, Drop())),
+        Rule("pod beyond a public network, not encrypted", (*in_clear, *must_encrypt, Drop())),
         Rule(
             "pod by a device that is not ours",
             (*f.within(f.source, pods), *others, Goto(f.chain("elsewhere"))),

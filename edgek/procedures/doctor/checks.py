@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from edgek.agent.host_checks import rootless, start
 from edgek.api.grant import DOCKER, host_command
-from edgek.config import Config, Encryption
+from edgek.config import Config
 from edgek.host.facts.disk import Lack
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
 from edgek.host.install.packages import Package
@@ -284,7 +284,8 @@ def _kernel(facts: Facts) -> Iterator[Finding]:
         return
     needed = [*_NETWORK_MODULES]
     needed += ["vxlan"] * bool(facts.peer_ports)
-    needed += ["wireguard"] * (facts.config.encryption is not Encryption.OFF)
+    if facts.config.encryption.is_always_on:
+        needed.append("wireguard")
     if lacks := [name for name in needed if name not in facts.kernel_modules]:
         message = (
             f"The kernel lacks modules that the pod network needs: {', '.join(lacks)}. Install "
@@ -313,7 +314,7 @@ def _ports(facts: Facts) -> Iterator[Finding]:
             ("http_port", config.http_port, "tcp", False),
             ("https_port", config.https_port, "tcp", False),
         ]
-        if config.encryption is not Encryption.OFF and "edgek-wg" not in facts.devices:
+        if config.encryption.is_always_on and "edgek-wg" not in facts.devices:
             wanted.append(("wireguard_port", config.wireguard_port, "udp", in_cluster))
     for setting, port, protocols, needed in wanted:
         on_one_address = setting in ("dns_port", "http_port", "https_port")

@@ -38,6 +38,7 @@ from edgek.host.mounts.folders import FOLDER
 from edgek.network import firewall, lan
 from edgek.network.foreign import filter_chains
 from edgek.network.links.host import Links
+from edgek.network.links.wireguard import WG_DEVICE
 from edgek.network.listeners import sockets
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.procedures.doctor import disks, fencer, image_store, platform
@@ -268,7 +269,8 @@ def _blocks(
     addresses = [peer.address for peer in peers]
     routes = firewall.read_routes(addresses)
     ipv6 = bool(config.ipv6_prefix) and not ipv6_missing()
-    flows = firewall.flows(config, routes, ipv6=ipv6, peers=addresses)
+    wireguard = any(name == WG_DEVICE for _, name in socket.if_nameindex())
+    flows = firewall.flows(config, routes, ipv6=ipv6, peers=addresses, wireguard=wireguard)
     try:
         with closing(Netfilter()) as netfilter:
             blocks = firewall.read_blocks(netfilter, filter_chains(netfilter), flows)

@@ -15,6 +15,7 @@ from edgek.client.causes import cause_lines
 from edgek.client.console import Console
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.watching import Deadline
+from edgek.controllers.settled import AWAITS_UPGRADE, cause_id
 from edgek.procedures.hosts import ssh
 from edgek.procedures.hosts.ssh import Host, step
 
@@ -146,7 +147,9 @@ class Rolling:
         return lines
 
     def causes(self) -> list[Doc]:
-        return [cause for cause in self._status()["causes"] if cause["state"] != "Warning"]
+        """Leave out warnings, and what only the upgrade of further hosts ends."""
+        problems = (cause for cause in self._status()["causes"] if cause["state"] != "Warning")
+        return [cause for cause in problems if cause.get("id") != cause_id(AWAITS_UPGRADE)]
 
     def _new_causes(self) -> list[str]:
         new = [c for c in self.causes() if (c["state"], *_subject(c)) not in self._accepted]

@@ -55,6 +55,7 @@ from edgek.controllers.settled import (
 )
 from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
 from edgek.host.mounts import volatile
+from edgek.network.encryption import report_of
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import shortages
 from edgek.status.explain.why import ago
@@ -140,14 +141,25 @@ def _as_reported(node: Node, ready: Condition, snapshot: Snapshot, now: float) -
         if failed := get_condition(node.status.conditions, PODS_REACH_PEERS):
             from edgek.status.explain import paths
 
-            return paths.with_faults(verdict, name, failed, snapshot, now)
-        return verdict
+            verdict = paths.with_faults(verdict, name, failed, snapshot, now)
+        return _with_encryption(verdict, node, snapshot)
     if ready.reason == "AgentStarting" and since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     short = get_condition(node.status.conditions, "DiskPressure")
     if short is not None and short.status == "True":
         return Settled(UNSETTLED, reason, since_s, remedy=shortages.of_disk(short, name, snapshot))
     return Settled(UNSETTLED, reason, since_s, remedy=_doctor(name))
+
+
+def _with_encryption(verdict: Settled, node: Node, snapshot: Snapshot) -> Settled:
+    """Any other problem comes first, since `node upgrade` goes on despite one of these."""
+    report = report_of(node)
+    if verdict.state != SETTLED or not (report.in_clear or report.cut_off):
+        return verdict
+    from edgek.status.explain import encryption  # An idle agent does not need its memory.
+
+    found = encryption.verdict(node.key.name, snapshot)
+    return evolve(found, warnings=verdict.warnings) if found else verdict
 
 
 def _doctor(node: str) -> Step:

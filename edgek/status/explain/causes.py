@@ -25,6 +25,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle.gc import owner_key
 from edgek.controllers.nodes.disk_pressure import is_failing
 from edgek.controllers.settled import (
+    AWAITS_UPGRADE,
     QUEUE,
     SETTLED,
     SETTLING,
@@ -174,6 +175,8 @@ class _Graph:
         verdict, key = self._verdicts[root], self._written[root]
         if verdict.topic == QUEUE:
             return f"{verdict.state} {QUEUE}"
+        if verdict.topic == AWAITS_UPGRADE:
+            return AWAITS_UPGRADE
         if verdict.state == SETTLING:
             return f"{SETTLING} {key}"
         if verdict.about:

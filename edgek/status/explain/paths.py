@@ -17,7 +17,19 @@ from edgek.api.steps import Command, Expanded, Step, Steps, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told, seconds_since
-from edgek.network.path_probe import FAULTS, LOSES_LARGE, NAT, NOT_RUN, OK, RETRYING, Path, Record
+from edgek.network.path_probe import (
+    FAULTS,
+    LOSES_LARGE,
+    NAT,
+    NO_PATH,
+    NOT_RUN,
+    OK,
+    RETRYING,
+    Path,
+    Record,
+)
+from edgek.network.route_plan import TUNNEL_PORT
+from edgek.status.explain import encryption
 from edgek.util.classes import evolve
 from edgek.util.humanize import ago, first_few
 
@@ -63,9 +75,12 @@ def document(
     """Return the key `podPath` of a member."""
     state = it.told.state if it else NOT_RUN
     age_s = int(now - it.probed_at) if it and it.probed_at else None
-    if it is None or state in _PLAIN:
+    if it is None and (no_tunnel := encryption.why_no_tunnel(me, peer, snapshot)):
+        state, (told, steps) = NO_PATH, no_tunnel
+    elif it is None or state in _PLAIN:
         return {"state": state, "ageSeconds": age_s, "message": [_PLAIN[state].format(me, peer)]}
-    told, steps = _tell(me, peer, it.told, snapshot)
+    else:
+        told, steps = _tell(me, peer, it.told, snapshot)
     lines = [told.happened, told.now, f"Next: {steps[0].text()}."]
     return {"state": state, "ageSeconds": age_s, "message": lines}
 
@@ -122,6 +137,8 @@ def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, S
     elif path.port:
         now = f"Their tunnel's packets (UDP {path.port}) do not arrive."
         steps = Step(f"open UDP {path.port} {between}"), Step(VPN, condition="if there is NAT")
+        if path.port != str(TUNNEL_PORT) and encryption.is_public_pair(name, peer, snapshot):
+            steps = (*steps, encryption.turn_off(name, peer))
     else:
         now = "Packets with the pods' addresses do not arrive, as when a switch filters them."
         steps = Step(f'set network_encryption = "wireguard" {_RESTART}'), Step(_UNFILTER)

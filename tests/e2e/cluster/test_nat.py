@@ -125,6 +125,31 @@ def test_a_released_issuer_admits_this_version():
         check_pods_talk(home, server)
 
 
+@pytest.mark.skipif(not release.is_available(), reason="needs the history of the repository")
+def test_an_upgraded_public_pair_keeps_its_tunnel_and_says_so():
+    """The router has no way out, so its public addresses are only this test's."""
+    with (
+        releases.checked_out(release.LAST) as released,
+        hosts(2, NAME, "--apart", f"--checkout=1={released}", f"--checkout=2={released}") as pair,
+        Router() as internet,
+        internet.closed_port("udp", 51871),
+    ):
+        for node, address in zip(pair, ("198.51.1.10", "198.51.2.10"), strict=True):
+            internet.take(node, address)
+            cluster("restart", node.name, name=NAME)
+        pair[1].edgek("join", "-", input=pair[0].edgek("token", "create"))
+        check_pods_talk(*pair)
+
+        def said(node: Node) -> str:
+            return json.dumps(node.json("status")["causes"])
+
+        for node in (*pair, pair[0]):
+            cluster("restart", node.name, f"--checkout={ROOT}", name=NAME)
+            until(lambda node=node: "talk unencrypted" in said(node), "it is told", WAIT_S)
+            assert all(words in said(node) for words in ("Unsettled", "UDP 51871", "off"))
+            check_pods_talk(*pair)
+
+
 def test_a_first_join_chooses_the_vpn():
     with site() as (server, home, _):
         add_vpn(server, home)

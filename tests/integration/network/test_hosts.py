@@ -159,7 +159,7 @@ def test_hosts_beyond_a_router_are_reached_through_a_tunnel(apart, echo):
     for host in apart.values():
         host.tell(put=web((b_ip, "n2")))
     assert ask(a, "tcp", VIP, 80) == ("b", a_ip)
-    assert ask(apart["n2"].space, "tcp", "198.51.1.1", NODE_PORT)[0] == "b"
+    assert ask(apart["n2"].space, "tcp", "198.18.1.1", NODE_PORT)[0] == "b"
 
 
 def test_pods_behind_a_tunnel_have_the_mtu_that_fits(apart, echo):
@@ -186,8 +186,8 @@ def test_a_strangers_frames_do_not_enter_the_tunnel(apart):
 
         send(n2.space, n2.address, b"from a member")
         assert heard.recv(100) == b"from a member"
-        n2.space.sh("ip addr add 198.51.2.66/24 dev up0")
-        send(n2.space, "198.51.2.66", b"from a stranger")
+        n2.space.sh("ip addr add 198.18.2.66/24 dev up0")
+        send(n2.space, "198.18.2.66", b"from a stranger")
         send(n2.space, n2.address, b"from a member again")
         assert heard.recv(100) == b"from a member again"
 

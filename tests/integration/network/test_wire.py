@@ -16,8 +16,8 @@ from edgek.network.links.peers import PeerLinks
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
 from edgek.network.links.wireguard_netlink import WireGuardNetlink
 from tests.support.network import wirecontract
-from tests.support.network.nethosts import introduce, lan, meet, member, routed
-from tests.support.network.netns import Namespace, ask, skip_unless_possible
+from tests.support.network.nethosts import introduce, lan, meet, member, restart, routed, upgrade
+from tests.support.network.netns import Echo, Namespace, ask, skip_unless_possible
 from tests.support.network.wirecontract import CONTRACT, MINE, PORT, A, B, link_of
 from tests.support.network.wirefake import FakeWire
 
@@ -165,6 +165,7 @@ def test_who_does_not_offer_it_is_reached_in_the_clear_and_named(hosts, tmp_path
         "ok": True,
         "reason": "NotEncrypted",
         "message": "n3 does not use WireGuard: its pods are reached without encryption",
+        "facts": {"encryption": "wireguard", "wireguardPort": "51871"},
     }
     assert "via 192.0.2.3 dev up0" in route(hosts["n1"], "10.42.3.0/24")
     # it begins to, and ends to: changed live
@@ -290,3 +291,77 @@ def test_hosts_beyond_a_router_need_no_tunnel(tmp_path):
         meet(hosts)
         assert "dev edgek-wg" in route(hosts["n1"], "10.42.2.0/24")
         assert hosts["n1"].tell()["health"]["plain"] == []
+
+
+# --- the default -------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def far():
+    skip_unless_possible()
+    with routed("n1", "n2", public=True) as made:
+        yield made
+
+
+def test_hosts_on_private_networks_get_no_device_and_no_key(tmp_path):
+    skip_unless_possible()
+    with routed("n1", "n2") as hosts:
+        begin(hosts, "auto", tmp_path)
+        meet(hosts)
+        assert "dev edgek-vx" in route(hosts["n1"], "10.42.2.0/24")
+        assert WG_DEVICE not in hosts["n1"].space.sh("ip link")
+        assert not list(tmp_path.glob("*/wireguard.key"))
+
+
+def test_a_public_network_gets_wireguard_until_the_peer_leaves(far, tmp_path):
+    n1 = far["n1"]
+    begin(far, "auto", tmp_path)
+    meet(far)
+    assert "dev edgek-wg" in route(n1, "10.42.2.0/24")
+    assert "edgek-vx" not in n1.space.sh("ip link")
+    n1.tell(remove=["Member", "", "n2"])
+    assert WG_DEVICE not in n1.space.sh("ip link")
+    assert "wireguard" not in n1.member
+
+
+def test_no_clear_packet_is_sent_to_or_taken_from_a_public_peer(tmp_path):
+    """n2 and n3 do not encrypt. n3 is a neighbour, for whom n1 keeps its end of the tunnel."""
+    skip_unless_possible()
+    with lan("n1", "n2", "n3") as hosts:
+        n1, n2, n3 = hosts.values()
+        n2.space.sh("ip addr add 198.51.2.1/32 dev up0")
+        n1.space.sh("ip route add 198.51.2.1 via 192.0.2.2")
+        n2.address = "198.51.2.1"
+        begin({"n1": n1}, "auto", tmp_path)
+        n2.start(network_encryption="off", node_ip=n2.address)
+        n3.start(network_encryption="off")
+        meet(hosts)
+        (a, a_ip), (b, b_ip), (c, _) = (host.pod(5) for host in hosts.values())
+        assert n1.facts["cutOffPeers"] == "n2"
+        assert ask(a, "tcp", b_ip, 8080)[0] == "No route to host"
+        with a.socket(socket.SOCK_DGRAM) as ear:
+            ear.bind((a_ip, 9000))
+            ear.settimeout(5)
+            # n2 sends through the tunnel, and then from the address of the neighbour.
+            n2.space.sh("ip route replace 10.42.1.0/24 via 10.42.1.0 dev edgek-vx onlink")
+            for source in (n2.address, n3.address):
+                n2.space.sh(f"ip addr replace {source}/32 dev lo")
+                n2.space.sh(f"ip link set edgek-vx type vxlan local {source}")
+                for pod, words in ((b, b"from n2"), (c, b"from n3")):
+                    with pod.socket(socket.SOCK_DGRAM) as out:
+                        out.sendto(words, (a_ip, 9000))
+                assert ear.recv(100) == b"from n3"
+                n2.stop()
+
+
+def test_an_upgraded_pair_keeps_its_tunnel_through_restarts_without_a_handshake(far, tmp_path):
+    begin(far, "off", tmp_path)
+    meet(far)
+    (a, a_ip), (b, b_ip) = (host.pod(5) for host in far.values())
+    with Echo(b, b_ip, 8080, "b"):
+        for start in (upgrade, restart):
+            for name, host in far.items():
+                start(host, far, state_dir=str(tmp_path / name), fake_wire=True)
+                meet(far)
+                assert ask(a, "tcp", b_ip, 8080) == ("b", a_ip)
+                assert host.facts["clearPeers"] == ("n2" if name == "n1" else "n1")

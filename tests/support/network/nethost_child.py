@@ -3,8 +3,9 @@
 A line in is a JSON command, a line out is its answer: {"put": [documents]}, {"remove": [kind,
 namespace, name]}, {"live": {name: address}, "alone": bool} (membership), {"attach": [uid, pid,
 address]}, {"settle": true}, {"health": true}. `state_dir` and `fake_wire` (a kernel with WireGuard,
-in memory) may be given with the configuration. So may `behind`, which lasts until
-{"caught_up": true}. "level" beside "live" is the members' feature level. With
+in memory) may be given with the configuration. So may `stored`, the documents that it starts
+with, and `behind`, which lasts until {"caught_up": true}.
+"level" beside "live" is the members' feature level. With
 {"rules_at_notice": true}, the answer has the kernel's "rules" at each moment when pods were told
 that they may start.
 """
@@ -154,10 +155,13 @@ async def main(commands: TextIO, answers: TextIO, name: str, changes: dict) -> N
     catch_up = current.wait if changes.pop("behind", False) else None
     state = Path(changes.pop("state_dir", "/nowhere"))
     changes = {k: tuple(v) if isinstance(v, list) else v for k, v in changes.items()}
+    stored = changes.pop("stored", ())
     config = Config(node_name=name, state_dir=state, **changes)
     offered = AdvertisedKey()
     wires = make_wires(config, offered, FakeWire() if fake else WireGuardNetlink())
     world, told, board = ToldCache(), Told(name), Board()
+    for doc in stored:
+        world.put(structure_lenient(doc))
     rules: list[str] = []
     async with open_zygote() as zygote, trio.open_nursery() as nursery:
         plane = await nursery.start(
@@ -195,9 +199,12 @@ def make_wires(
 ) -> WireGuardConfig | None:
     if config.encryption is Encryption.OFF:
         return None
-    identity, key = nodekey.ensure(config.state_dir), wirekey.ensure(config.state_dir)
-    offer = wirekey.offer(identity, config.node_name, key, config.wireguard_port)
-    return WireGuardConfig(key, offer, offered, kernel)
+
+    def credentials():
+        state, port = config.state_dir, config.wireguard_port
+        return wirekey.credentials(state, nodekey.ensure(state), config.node_name, port)
+
+    return WireGuardConfig(credentials, offered, kernel)
 
 
 def state_of(plane, board: Board, config: Config, offered: AdvertisedKey) -> dict:

@@ -25,6 +25,7 @@ class NetworkHost:
         self.space, self.name, self.block, self.address = space, name, block, address
         self.ipv6 = ""  # on the segment, as its Node shows it
         self.announced: dict[str, str] = {}  # as its Node shows it
+        self.facts: dict[str, str] | None = None  # of its Node's NetworkUnavailable, if it has one
         self.pods: list[Pod] = []
         self.member: dict = {"nodeID": name}  # of its Member's spec, as its shell says
         self._process: multiprocessing.process.BaseProcess | None = None
@@ -50,6 +51,7 @@ class NetworkHost:
         assert line, f"the shell of {self.name} ended"
         answer = json.loads(line)
         self.member, self.announced = answer["member"], answer["announced"]
+        self.facts = answer["said"].get("facts")
         return answer
 
     def stop(self) -> None:
@@ -106,8 +108,10 @@ def lan(*names: str) -> Iterator[dict[str, NetworkHost]]:
 
 
 @contextlib.contextmanager
-def routed(*names: str) -> Iterator[dict[str, NetworkHost]]:
-    """Hosts each on a segment of its own, 198.51.N.0/24, with one router between all."""
+def routed(*names: str, public: bool = False) -> Iterator[dict[str, NetworkHost]]:
+    """Hosts each on a segment of its own, with one router between all and no way out. The segments
+    are 198.18.N.0/24, which is private, or with `public` 198.51.N.0/24."""
+    net = "198.51" if public else "198.18"
     with contextlib.ExitStack() as stack:
         router = stack.enter_context(Namespace("router"))
         _quiet(router)
@@ -117,12 +121,12 @@ def routed(*names: str) -> Iterator[dict[str, NetworkHost]]:
             space = stack.enter_context(Namespace(name))
             _quiet(space)
             space.sh(f"ip link add up0 type veth peer name r{n} netns {router.name}")
-            router.sh(f"ip addr add 198.51.{n}.254/24 dev r{n}")
+            router.sh(f"ip addr add {net}.{n}.254/24 dev r{n}")
             router.sh(f"ip link set r{n} up")
-            space.sh(f"ip addr add 198.51.{n}.1/24 dev up0")
+            space.sh(f"ip addr add {net}.{n}.1/24 dev up0")
             space.sh("ip link set up0 up")
-            space.sh(f"ip route add default via 198.51.{n}.254")
-            hosts[name] = NetworkHost(space, name, f"10.42.{n}.0/24", f"198.51.{n}.1")
+            space.sh(f"ip route add default via {net}.{n}.254")
+            hosts[name] = NetworkHost(space, name, f"10.42.{n}.0/24", f"{net}.{n}.1")
             stack.callback(hosts[name].close)
         yield hosts
 
@@ -133,6 +137,9 @@ def _quiet(space: Namespace) -> None:
 
 def member(host: NetworkHost) -> list[dict]:
     """The Member and the Node of a host, as documents."""
+    conditions = [{"type": "Announcing", "status": "True", "facts": host.announced}]
+    if host.facts is not None:
+        conditions.append({"type": "NetworkUnavailable", "status": "False", "facts": host.facts})
     return [
         {
             "apiVersion": "edgek.dev/v1",
@@ -149,7 +156,7 @@ def member(host: NetworkHost) -> list[dict]:
                 "addresses": [
                     {"type": "InternalIP", "address": a} for a in (host.address, host.ipv6) if a
                 ],
-                "conditions": [{"type": "Announcing", "status": "True", "facts": host.announced}],
+                "conditions": conditions,
             },
         },
     ]
@@ -162,10 +169,22 @@ def introduce(hosts: dict[str, NetworkHost], **config: object) -> None:
     meet(hosts)
 
 
+def upgrade(host: NetworkHost, hosts: dict[str, NetworkHost], **config: object) -> None:
+    """Restart a host on what 2026.12.6 has stored, whose report has no facts."""
+    host.facts = {}
+    restart(host, hosts, **config)
+
+
+def restart(host: NetworkHost, hosts: dict[str, NetworkHost], **config: object) -> None:
+    stored = [doc for each in hosts.values() for doc in member(each)]
+    host.stop()
+    host.start(stored=stored, **config)
+
+
 def meet(hosts: dict[str, NetworkHost]) -> None:
-    """Every host learns what every host says of itself now. Twice: a host offers its encrypted
-    link when it has a block, so after the first telling."""
-    for _ in range(2):
+    """Every host learns what every host says of itself now. Three times: a host offers its
+    encrypted link when it has a block, or when a peer has found that they need it."""
+    for _ in range(3):
         docs = [doc for host in hosts.values() for doc in member(host)]
         for host in hosts.values():
             host.tell(live={h.name: h.address for h in hosts.values()}, put=docs)

@@ -81,6 +81,14 @@ def a_peer_may_send_from_its_block_by_either_family(links: Links, kernel: WireGu
     assert allowed == {A.block, "fd65:6467:6b::a2a:200/120"}
 
 
+def keepalives_begin_and_end(links: Links, kernel: WireGuardKernel) -> None:
+    link = link_of(links, kernel)
+    for seconds in (25, 0):
+        link.put({WireGuardPeer(A.key, A.block, A.address, A.port, seconds)})
+        held = kernel.read(WG_DEVICE).peers[A.key]
+        assert (held.keepalive_s, held.has_handshake) == (seconds, False)
+
+
 def our_own_key_is_no_peer(links: Links, kernel: WireGuardKernel) -> None:
     link_of(links, kernel)
     kernel.set_peers(WG_DEVICE, [PeerChange(MINE.public, frozenset({A.block}))])
@@ -127,6 +135,7 @@ CONTRACT: tuple[Callable[[Links, WireGuardKernel], None], ...] = (
     a_peer_without_address_waits_and_keeps_what_is_known,
     a_block_belongs_to_one_peer,
     a_peer_may_send_from_its_block_by_either_family,
+    keepalives_begin_and_end,
     our_own_key_is_no_peer,
     who_is_not_there_may_be_removed,
     hundreds_of_peers_fit,

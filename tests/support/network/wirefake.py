@@ -71,5 +71,5 @@ def _changed(held: WireGuardDevice, change: PeerChange) -> WireGuardDevice:
     if change.allowed is not None:
         mine = change.allowed  # an address belongs to one peer: the last that asked
         peers = {k: evolve(p, allowed=p.allowed - mine) for k, p in peers.items()}
-        peers[change.key] = Held(change.endpoint or before.endpoint, mine)
+        peers[change.key] = Held(change.endpoint or before.endpoint, mine, change.keepalive_s)
     return evolve(held, peers=peers)

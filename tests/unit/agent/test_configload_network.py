@@ -66,17 +66,17 @@ def test_another_prefix_is_refused_with_an_example(prefix: str, part: str) -> No
     assert "fd65:6467:6b::/96" in error.hint
 
 
-@pytest.mark.parametrize("wanted", ["off", "wireguard", "require"])
-def test_encryption_is_one_of_three(wanted: str) -> None:
+@pytest.mark.parametrize("wanted", ["off", "auto", "wireguard", "require"])
+def test_encryption_is_one_of_four(wanted: str) -> None:
     assert load({**NAME, "network_encryption": wanted}, {}).encryption == Encryption(wanted)
-    assert load(NAME, {}).encryption is Encryption.OFF
+    assert load(NAME, {}).encryption is Encryption.AUTO
 
 
 @pytest.mark.parametrize(
     ("given", "part"),
     [
-        ({"network_encryption": "on"}, "expected off, wireguard or require, got 'on'"),
-        ({"network_encryption": ""}, "expected off, wireguard or require"),
+        ({"network_encryption": "on"}, "expected off, auto, wireguard or require, got 'on'"),
+        ({"network_encryption": ""}, "expected off, auto, wireguard or require"),
         ({"wireguard_port": 0}, "expected 1 to 65535, got 0"),
         ({"wireguard_port": 65536}, "expected 1 to 65535"),
         ({"network_encryption": "require", "wireguard_port": 7946}, "7946 is gossip_port"),

@@ -34,7 +34,7 @@ def test_off_makes_no_key_and_takes_an_offer_back(tmp_path, trust):
     assert not (tmp_path / wirekey.FILE).exists()
 
 
-@pytest.mark.parametrize("mode", ["wireguard", "require"])
+@pytest.mark.parametrize("mode", ["auto", "wireguard", "require"])
 def test_on_offers_what_members_believe_and_says_nothing_before_the_link_stands(
     tmp_path, trust, mode
 ):
@@ -42,14 +42,16 @@ def test_on_offers_what_members_believe_and_says_nothing_before_the_link_stands(
     made = wireguard_config(config(tmp_path, mode, 4242), trust, offered)
     assert made is not None
     assert not offered.known
-    spec = MemberSpec(node_id=trust.node_id, public_key=trust.key.public, wireguard=made.offer)
+    assert not (tmp_path / wirekey.FILE).exists()
+    key, offer = made.credentials()
+    spec = MemberSpec(node_id=trust.node_id, public_key=trust.key.public, wireguard=offer)
     member = Member(metadata=ObjectMeta(name="n1"), spec=spec)
-    assert wirekey.verified_offer(member) == made.offer
-    assert (made.offer.public_key, made.offer.port) == (made.key.public, 4242)
+    assert wirekey.verified_offer(member) == offer
+    assert (offer.public_key, offer.port) == (key.public, 4242)
     again = wireguard_config(config(tmp_path, mode, 4242), trust, offered)
     assert again is not None
-    assert again.key == made.key
-    assert made.key.private not in repr(made)
+    assert again.credentials() == (key, offer)
+    assert key.private not in repr(key)
 
 
 def test_who_listens_hears_of_changes_only():

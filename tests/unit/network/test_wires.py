@@ -35,7 +35,7 @@ from edgek.network.route_plan import (
 )
 
 CLUSTER = "10.42.0.0/16"
-OFF, WANTED, REQUIRED = Encryption
+OFF, AUTO, WANTED, REQUIRED = Encryption
 ONE, TWO = Offer("one", 51871), Offer("two", 4242)
 N2 = Neighbour("n2", "10.42.2.0/24", "192.0.2.2", True, ONE)
 N3 = Neighbour("n3", "10.42.3.0/24", "198.51.100.3", True, TWO)
@@ -219,7 +219,7 @@ def test_a_peer_is_said_whole_in_one_message_with_others():
     }
     first = one.get_attr("WGDEVICE_A_PEERS")[0]
     assert first.get_attr("WGPEER_A_FLAGS") == 2, "its addresses are replaced, not added"
-    assert first.get_attr("WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL") is None, "idle is silent"
+    assert first.get_attr("WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL") == 0, "idle is silent"
 
 
 def test_removal_says_the_key_alone():

@@ -1,6 +1,7 @@
 """The pods' path between two hosts."""
 
-from edgek.host.facts.health import PATHS
+from edgek.host.facts.health import NETWORK, PATHS
+from edgek.network.encryption import Report
 from edgek.network.path_probe import LOSES_LARGE, NAT, NO_PATH, Path
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
 from tests.unit.status.behaviours.delivered.cases_hosts import health
@@ -15,6 +16,7 @@ def finds(**fields):
 NODE = {"kind": "Node", "name": "n1", "field": "networks", "healthy": applied()}
 BROKEN = {"when": "Its pods do not reach a pod of another host, or large packets to it are lost."}
 MENDED = health(PATHS, ok=True)
+CUT_OFF = Report(cut_off=frozenset({"n2"}), port="51871", failure="this kernel has no WireGuard")
 CASES = (
     Case(
         **NODE, **BROKEN, broken=finds(), mended=MENDED, words="n1 cannot reach pods on n2",
@@ -35,5 +37,10 @@ CASES = (
     Case(
         **NODE, when="That path is broken, and the other host has no pod.", state=WARNING,
         broken=finds(pod=""), mended=MENDED, words="cannot reach", remedy="open UDP 4789",
+    ),
+    Case(
+        **NODE, when="Its pods need WireGuard to reach another host's, and do not have it.",
+        broken=health(NETWORK, ok=True, facts=CUT_OFF.facts()), mended=health(NETWORK, ok=True),
+        words="UDP 51871", remedy='network_encryption = "off"',
     ),
 )  # fmt: skip
