@@ -66,7 +66,7 @@ def upgrade(host, project, has_tried):
         if project == "emptied":
             assert "on empty data" in run("script -qec 'edgek compose up -d'", keys="r\n")
         else:
-            run(re.search("edgek compose up.*--retry", refusal)[0])
+            run(re.search("edgek compose up --retry.*", refusal)[0])
     run("edgek compose up --wait")
     run(f"{PSQL} < dump.sql")
     assert run(f"{PSQL} -c 'table t' -c 'show server_version'").startswith("42\n17.")

@@ -41,7 +41,8 @@ def test_an_edited_tag_is_an_update_and_stays_undone(host):
     assert project.versions() == {"one", "two"}
 
     project.edgek("compose down")
-    assert "put localhost/edited:2 back" in project.edgek("compose up -d", 1).stderr
+    assert "would run localhost/edited:2" in project.edgek("compose up -d", 1).stderr
+    assert "put localhost/edited:2 back" in project.edgek("compose up -d --no-retry").stderr
     assert project.versions() == {"one", "two"}
     containers = project.edgek("compose ps -q").stdout
     project.write(app=good, db=shell(RUN))
