@@ -158,7 +158,6 @@ def test_one_question_covers_all_places_and_its_answer_is_kept(pair):
     host.edgek("delete", "-f", str(project.folder))
     assert "lack" not in project.in_terminal([*project.edit("app:three"), "--prune"], "n")
     project.passes("one", "two", "three")
-    host.edgek("data", "-n", "docs", "--include", str(project.outside[1]))
     assert "Which?" not in project.in_terminal(("project", "snapshot", "docs"), "")
     host.edgek("data", "-n", "docs", "--include", str(project.outside[0]))
     assert len(project.refusal("project", "snapshot", "docs")) == 2

@@ -25,8 +25,8 @@ WEB = ObjectKey("Deployment", "shop", "web")
 
 
 @asynccontextmanager
-async def answered_late(edgek, *words):
-    """Run a command on a terminal, and say yes once the agent has closed its connections."""
+async def answered_late(edgek, *words, prompt=b"[y/n]", answer=b"y"):
+    """Run a command on a terminal, and answer once the agent has closed its connections."""
     keyboard, terminal = os.openpty()
     process = await trio.lowlevel.open_process(
         [*COMMAND, *words], stdin=terminal, stdout=terminal, stderr=terminal, env=edgek.environment
@@ -34,12 +34,12 @@ async def answered_late(edgek, *words):
     try:
         shown = b""
         with trio.move_on_after(60):
-            while b"[y/n]" not in shown.lower():
+            while prompt not in shown.lower():
                 await trio.lowlevel.wait_readable(keyboard)
                 shown += os.read(keyboard, 4096)
-        assert b"[y/n]" in shown.lower(), shown.decode()
+        assert prompt in shown.lower(), shown.decode()
         await eventually(lambda: not edgek.world.server.counts()["connections"])
-        os.write(keyboard, b"y\n")
+        os.write(keyboard, answer + b"\n")
         yield process
     finally:
         process.kill()
@@ -116,7 +116,7 @@ async def test_rollout_undo(tmp_path):
         def is_asked_for():
             return UNDO in it.world.store.get(WEB)["metadata"]["annotations"]
 
-        words = "rollout", "undo", "deploy/web", "-n", "shop", "--with-data", "--yes"
+        words = "rollout", "undo", "deploy/web", "-n", "shop", "--with-data"
         async with answered_late(Edgek(it.world, tmp_path), *words) as process:
             await eventually(lambda: is_asked_for() or process.poll() is not None)
         assert is_asked_for()
@@ -138,8 +138,8 @@ async def test_up_with_a_point_that_would_lack_a_folder(tmp_path):
         await edgek("apply", "-f", file)
         await as_agent(it, HISTORY)
         write("app:2")
-        assert "would lack the folder" in await edgek("apply", "-f", file, code=1)
-        await edgek("data", "-n", "shop", "--leave-out", f"{tmp_path}/data")
-        async with answered_late(edgek, "compose", "-f", file, "up", "-d") as process:
+        async with answered_late(
+            edgek, "compose", "-f", file, "up", "-d", prompt=b"which?", answer=b"l"
+        ) as process:
             await eventually(lambda: is_applied() or process.poll() is not None)
         assert is_applied()
