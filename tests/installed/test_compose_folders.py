@@ -113,8 +113,9 @@ def test_apply_then_grant(boot):
     assert host.attempt("edgek get namespace notes").returncode
     write = "edgek compose exec -T web cp /etc/timezone /data/zone < /dev/null; test -s data/zone"
     as_pi(f"edgek compose up -d --yes; {write}", "notes")
-    said = as_pi(f"edgek compose down; sudo rm -r data; edgek compose up -d; {write}", "notes")
-    assert "/home/pi/notes/data was missing, so it starts empty" in said
+    said = as_pi("edgek compose down; sudo rm -r data; ! edgek compose up -d --yes", "notes")
+    assert not host.exists("/home/pi/notes/data")
+    as_pi(f"{re.search('mkdir -p .*', said)[0]}; {write}", "notes")
     add = "sed -i 's|volumes: .|&/tmp/ungranted:/more, |' compose.yaml"
     said = as_pi(f"{add}; edgek compose up -d", "notes")
     assert "Going on without them" in said

@@ -40,6 +40,7 @@ def test_a_major_upgrade_of_postgresql_and_its_way_back_by_hand(site):  # noqa: 
         edgek compose down
         touch data/of-17
         mv data data.17
+        mkdir data
         sed -i s/postgres:17/postgres:18/ *compose.y*ml
         edgek compose up -d --wait db
         until {IN_DB} pg_isready -h 127.0.0.1; do sleep 1; done
@@ -76,6 +77,7 @@ def reload_postgresql(site: Site) -> None:  # noqa: F811
         edgek compose down && tar czf ../feeds.tgz data
         test ! -e data/postmaster.pid
         rm -r data
+        mkdir data
         edgek compose up -d --wait db
         until {IN_DB} pg_isready -h 127.0.0.1; do sleep 1; done
         {IN_DB} psql -v ON_ERROR_STOP=1 -U miniflux < ../feeds.sql

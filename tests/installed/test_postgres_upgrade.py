@@ -25,7 +25,7 @@ PSQL = "edgek compose exec -T db psql -qAtU postgres"
 EDIT_TAG = "sed -i s/postgres:15/postgres:17/ compose.yaml"
 # For each project, where its data is, and how the owner gets rid of the old cluster.
 WAYS = {
-    "moved": ("./data", "edgek compose down; sudo mv data data.old"),
+    "moved": ("./data", "edgek compose down; sudo mv data data.old; mkdir data"),
     "emptied": ("./data", "edgek compose down; sudo find data -mindepth 1 -delete"),
     "removed": ("tables", "edgek compose down -v"),
 }

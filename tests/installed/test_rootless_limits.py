@@ -129,10 +129,11 @@ def test_a_corrected_mount_names_the_volume_that_has_the_data(host):
     load(host, "localhost/db:18", sample.root_tar(), Volumes={"/db": {}}).check_returncode()
     up(host, "pg", image="localhost/db:18", volumes=["kept:/db/data"])
     inside(host, "pg", "echo row > /db/rows")
-    said = up(host, "pg", image="localhost/db:18", volumes=["kept:/db"])
-    assert "`edgek why pg`" in " ".join(said.split())
-    host.run(re.search("`(edgek volume export pg/hub-db .*?)`", host.run("edgek why pg"))[1])
-    host.run("edgek project dismiss pg")
+    write(host, "pg", image="localhost/db:18", volumes=["kept:/db"])
+    code, said = as_pi(host, "pg", "edgek compose up -d")
+    assert (code, "hub leaves its data in the volume hub-db" in said) == (1, True)
+    up(host, "pg", "--switch-data hub-db=kept", image="localhost/db:18", volumes=["kept:/db"])
+    host.run("edgek volume export pg/hub-db - | edgek volume import pg/kept - --replace")
     until(lambda: inside(host, "pg", "cat /db/rows") == (0, "row\n"), "the rows", PATIENCE_S)
     assert "taken its place" not in host.attempt("edgek status").stdout
 

@@ -12,7 +12,7 @@ ANSWER = "edgek.dev/switch-data"  # on the project's Namespace: the digest of th
 
 
 def steps(facts: Mapping[str, str]) -> list[Step]:
-    """Return the ways on for a condition with these facts."""
+    """Return the step for a condition with these facts."""
     answer = f"{ANSWER}={facts.get(DIGEST, '')}"
     accept = edgek("annotate", f"namespace/{facts.get(PROJECT, '')}", answer, "--overwrite")
-    return [Step("put the mount back as it was"), Step("go on without that data with:", accept)]
+    return [Step("put the mount back, or to go on without that data, run:", accept)]

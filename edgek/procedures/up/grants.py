@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.pruning import PROJECT
@@ -15,7 +16,7 @@ from edgek.client.console import Choice, Console, Question
 from edgek.client.failure import Failure, one_line
 from edgek.client.following import poll
 from edgek.client.watching import Deadline
-from edgek.procedures.manifests import compose, lacking_grants, origin
+from edgek.procedures.manifests import compose, lacking_grants, origin, survey
 from edgek.procedures.up.command import Command
 
 if TYPE_CHECKING:
@@ -40,13 +41,21 @@ def show(up: Command, docs: Sequence[Doc], more: Sequence[str] = ()) -> Lacking:
     if not node:
         return Lacking()
     partly_closed = lacking_grants.note_closed(up.reader, docs, up.namespace, node)
-    needed = [*more, *lacking_grants.find(up.client, up.reader, docs, up.namespace, node)]
+    found = lacking_grants.find(up.client, up.reader, docs, up.namespace, node)
+    needed = [*more, *(it for it in found if not any(_covers(top, it) for top in more))]
     optional = _warn_of(up.console, partly_closed, needed)
     if needed:
         up.console.note(f"The project {up.name} needs these grants on this host:")
     for command in needed:
         up.console.note(f"  {one_line(command)}")
     return Lacking(needed, optional)
+
+
+def _covers(grant: str, other: str) -> bool:
+    """Return whether the grant of a folder makes another command needless."""
+    top = survey.folder_arguments({"command": grant})[0]
+    paths = survey.folder_arguments({"command": other})[:1]
+    return any(Path(path).is_relative_to(top) for path in paths)
 
 
 def question() -> Question:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from functools import partial
 from typing import NamedTuple
 
-from edgek.client.console import decide, refusal
+from edgek.client.console import Choice, Question, refusal
 from edgek.procedures.docker import left_data
 from edgek.procedures.manifests import compose, projects, survey
 from edgek.procedures.manifests.loaded import Loaded
+from edgek.procedures.point_question import Pending
 from edgek.procedures.up import asking, grants, links, selection, versions
 from edgek.procedures.up.command import Command
 from edgek.procedures.up.mount_question import MountPlan
@@ -20,6 +22,13 @@ class Agreed(NamedTuple):
     mounts: MountPlan
     shown_grants: Collection[str]  # their commands, so that none is printed twice
     kept_earlier: Sequence[str]  # the containers whose earlier image was chosen
+
+
+class _Answers(NamedTuple):
+    plan: Plan  # for the chosen images
+    was_asked: bool  # A person has answered, and so has agreed to the needed grants too.
+    to_store: Sequence[tuple[Pending, Choice]]
+    kept_earlier: Sequence[str]
 
 
 def ask_about_docker(up: Command, planner: Planner) -> None:
@@ -49,25 +58,45 @@ def agree(up: Command, planner: Planner, stated: Sequence[Loaded]) -> Agreed:
     if question and not question.choices:
         raise refusal(question)
     plan = planner.plan(stated, retry=up.flags.retry)
-    plan, kept_earlier = _agree_on_undone(up, planner, plan)
     projects.warn_of_other_sources(up.client, up.console, up.namespace, plan.preview["items"])
     for_links = links.check(up, mounts)
     lacking = grants.show(up, [it.doc for it in planner.choose(stated)], for_links)
-    pending = versions.questions(up.client, plan.preview, up.console)
-    questions = [it.question for it in pending]
-    if question:
-        questions.append(question)
-    if questions and lacking.needed and not up.flags.yes:
-        questions.append(grants.question())
-    choices = asking.decide_all(up.console, questions, yes=up.flags.yes, dry_run=up.dry_run)
+    others = [question] if question else []
+    answers = _ask(up, planner, plan, others, lacks_grants=bool(lacking.needed))
+    plan = answers.plan
     if not up.dry_run:
-        gives = bool(questions) or grants.agree(up, lacking, required=bool(for_links))
+        gives = answers.was_asked or grants.agree(up, lacking, required=bool(for_links))
         is_outdated = _prepare_host(up, mounts, lacking, gives=gives)
-        for asked, choice in zip(pending, choices, strict=False):
-            asked.store(choice)
-        if is_outdated or pending:
+        for pending, choice in answers.to_store:
+            pending.store(choice)
+        if is_outdated or answers.to_store:
             plan = planner.plan(planner.translate(), retry=bool(plan.request.flags["retry"]))
-    return Agreed(plan, mounts, {*lacking.needed, *lacking.optional}, kept_earlier)
+    return Agreed(plan, mounts, {*lacking.needed, *lacking.optional}, answers.kept_earlier)
+
+
+def _ask(
+    up: Command, planner: Planner, plan: Plan, others: Sequence[Question], *, lacks_grants: bool
+) -> _Answers:
+    """Ask about the versions together with the `others`. It changes nothing. Raises Undecided.
+
+    Only what depends on the answer about undone images is left to a second question."""
+    ask = partial(asking.decide_all, up.console, yes=up.flags.yes, dry_run=up.dry_run)
+    undone = _undone_question(up, planner, plan)
+    pending = [] if undone else versions.questions(up.client, plan.preview, up.console)
+    questions = [undone] if undone else [it.question for it in pending]
+    questions += others
+    if questions and lacks_grants and not up.flags.yes:
+        questions.append(grants.question())
+    choices = ask(questions)
+    kept_earlier = []
+    if undone and choices[0].key == versions.RETRY:
+        plan = planner.plan(plan.stated, retry=True)
+    elif undone or up.flags.no_retry:
+        kept_earlier = [it["container"] for it in plan.preview.get("undoneImages", [])]
+    if undone:
+        pending = versions.questions(up.client, plan.preview, up.console)
+        choices = ask([it.question for it in pending])
+    return _Answers(plan, bool(questions), list(zip(pending, choices, strict=False)), kept_earlier)
 
 
 def _prepare_host(up: Command, mounts: MountPlan, lacking: grants.Lacking, *, gives: bool) -> bool:
@@ -85,10 +114,8 @@ def _prepare_host(up: Command, mounts: MountPlan, lacking: grants.Lacking, *, gi
     return has_given or bool(mounts.linked)
 
 
-def _agree_on_undone(up: Command, planner: Planner, plan: Plan) -> tuple[Plan, list[str]]:
-    """Ask about undone images, on which the other questions depend. Return the plan for the
-    answer, and the containers that keep their earlier image by choice."""
-    question = versions.undone_question(
+def _undone_question(up: Command, planner: Planner, plan: Plan) -> Question | None:
+    return versions.undone_question(
         up.client,
         up.namespace,
         plan.preview,
@@ -97,9 +124,3 @@ def _agree_on_undone(up: Command, planner: Planner, plan: Plan) -> tuple[Plan, l
         no_retry=up.flags.no_retry,
         is_run=bool(planner.data_for),
     )
-    if question:
-        choice = decide(up.console, question, yes=up.flags.yes, dry_run=up.dry_run)
-        if choice.key == versions.RETRY:
-            return planner.plan(plan.stated, retry=True), []
-    undone = [it["container"] for it in plan.preview.get("undoneImages", [])]
-    return plan, undone if question or up.flags.no_retry else []

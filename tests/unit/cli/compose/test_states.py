@@ -11,6 +11,7 @@ from edgek.cli.compose.programs import run
 from edgek.cli.compose.stopping import lifecycle
 from edgek.client.failure import Failure
 from edgek.procedures.manifests import compose, lacking_grants
+from edgek.procedures.up.command import Command, Flags
 from edgek.projects.compose.one_off import Mount
 from edgek.projects.membership import ONE_OFF, SERVICE
 
@@ -79,7 +80,7 @@ def test_run_does_not_go_on_without_the_grant_for_its_folder(context, tmp_path, 
     monkeypatch.setattr(compose, "local_node", lambda: "one")
     context.reader.hosts["shop"] = host
     monkeypatch.setattr(lacking_grants, "find", lambda *_: ["the grant"])
-    context.client = None
+    up = Command(None, context.reader, "shop", "shop", ".", Flags(), dry_run=False)
     mount = Mount(source={"hostPath": {"path": str(tmp_path)}}, target="/backup")
-    with pytest.raises(Failure, match="the command was not run"):
-        run._offer_folders(context, [mount], agreed=False)
+    with pytest.raises(Failure, match="the grants were not given"):
+        run._offer_folders(up, [mount])
