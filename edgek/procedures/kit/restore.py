@@ -14,7 +14,7 @@ import os
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 from pathlib import Path
 
@@ -137,11 +137,7 @@ def plan(client: Client, options: Options, console: Console, *, yes: bool, dry_r
             raise chooser.refused(refusals)
         return Plan(options, source, target, rest.backup, False, make(rest), (), refusals)
     steps = _remaining_steps(client, target, rest.backup, options.moves)
-    added = [
-        make(_part(choice, saved_projects.only(choice.backup, name)), project=name)
-        for name in due
-        if name not in refusals
-    ]
+    added = [make(_only(choice, name), project=name) for name in due if name not in refusals]
     return Plan(options, source, target, rest.backup, True, steps, added, refusals)
 
 
@@ -150,6 +146,12 @@ def _part(choice: kit_point.Choice, part: Backup) -> kit_point.Choice:
     names = saved_projects.with_data(part)
     older = {name: origin for name, origin in choice.older.items() if name in names}
     return choice._replace(backup=part, older=older)
+
+
+def _only(choice: kit_point.Choice, project: str) -> kit_point.Choice:
+    """Return the choice for one project, with the id and the time of its own backup."""
+    origin, part = choice.older.get(project, choice), saved_projects.only(choice.backup, project)
+    return kit_point.Choice(origin.point, replace(part, header=origin.backup.header), [])
 
 
 def _has_projects(found: Backup) -> bool:
