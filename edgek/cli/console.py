@@ -54,11 +54,6 @@ class Terminal:
         self._live.clear()
         return click.confirm(printable(question), default=default, err=self._asks_on_stderr)
 
-    def confirm_or_abort(self, question: str) -> None:
-        """Ask a question, and end the command as Ctrl-C does unless the answer is yes."""
-        if not self.confirm(question):
-            raise click.Abort
-
     def confirm_as_docker(self, question: str) -> bool:
         """Ask once. The answer may be piped in, and none means no."""
         click.echo(f"{question} [y/N] ", nl=False, err=True)
