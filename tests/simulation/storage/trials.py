@@ -75,7 +75,8 @@ def claim_deleted_after_its_disk(seed: int) -> None:
     world.operators.keepers.remove_directory(source, _volume(source.agent).key.name)
     _do(source, "edgek delete deployment/notes pvc/notes --wait=false")
     world.calm()
-    _do(source, "edgek volume undelete notes")
+    refusal = terminal.run(source.agent, "edgek volume undelete notes").failure
+    _do(source, refusal.partition("To take a replica")[2].splitlines()[1])
     expect(bool(_content(world, holder.agent)), "the claim is empty")
 
 
