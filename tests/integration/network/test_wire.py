@@ -15,6 +15,7 @@ from edgek.network.links.host import Links
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
 from edgek.network.links.wireguard_netlink import WireGuardNetlink
+from edgek.network.route_plan import mac
 from tests.support.network import wirecontract
 from tests.support.network.nethosts import introduce, lan, meet, member, restart, routed, upgrade
 from tests.support.network.netns import Echo, Namespace, ask, skip_unless_possible
@@ -324,34 +325,35 @@ def test_a_public_network_gets_wireguard_until_the_peer_leaves(far, tmp_path):
     assert "wireguard" not in n1.member
 
 
-def test_no_clear_packet_is_sent_to_or_taken_from_a_public_peer(tmp_path):
-    """n2 and n3 do not encrypt. n3 is a neighbour, for whom n1 keeps its end of the tunnel."""
+@pytest.mark.parametrize(("mode", "way"), [("off", "unreachable"), ("auto", "dev edgek-wg")])
+def test_no_clear_packet_is_sent_to_or_taken_from_a_public_peer(tmp_path, mode, way):
+    """n2 has a public address. n3 is a neighbour, for whom n1 keeps its end of the tunnel."""
     skip_unless_possible()
     with lan("n1", "n2", "n3") as hosts:
         n1, n2, n3 = hosts.values()
-        n2.space.sh("ip addr add 198.51.2.1/32 dev up0")
-        n1.space.sh("ip route add 198.51.2.1 via 192.0.2.2")
         n2.address = "198.51.2.1"
+        n2.space.sh(f"ip addr add {n2.address}/32 dev up0")
+        n1.space.sh(f"ip route add {n2.address} via 192.0.2.2")
         begin({"n1": n1}, "auto", tmp_path)
-        n2.start(network_encryption="off", node_ip=n2.address)
+        begin({"n2": n2}, mode, tmp_path, node_ip=n2.address)
         n3.start(network_encryption="off")
         meet(hosts)
-        (a, a_ip), (b, b_ip), (c, _) = (host.pod(5) for host in hosts.values())
-        assert n1.facts["cutOffPeers"] == "n2"
-        assert ask(a, "tcp", b_ip, 8080)[0] == "No route to host"
+        (a, a_ip), (b, _), (c, _) = (host.pod(5) for host in hosts.values())
+        assert way in route(n1, n2.block)
+        assert n1.facts.get("cutOffPeers") == ("n2" if mode == "off" else None)
+
+        n2.stop()
+        n2.space.sh(f"bridge fdb replace {mac(n1.block)} dev edgek-vx dst {n1.address}")
+        n2.space.sh(f"ip neigh replace 10.42.1.0 lladdr {mac(n1.block)} dev edgek-vx")
         with a.socket(socket.SOCK_DGRAM) as ear:
             ear.bind((a_ip, 9000))
             ear.settimeout(5)
-            # n2 sends through the tunnel, and then from the address of the neighbour.
-            n2.space.sh("ip route replace 10.42.1.0/24 via 10.42.1.0 dev edgek-vx onlink")
-            for source in (n2.address, n3.address):
-                n2.space.sh(f"ip addr replace {source}/32 dev lo")
-                n2.space.sh(f"ip link set edgek-vx type vxlan local {source}")
+            for hop in ("10.42.1.0 dev edgek-vx onlink", n1.address) * 2:
+                n2.space.sh(f"ip route replace {n1.block} via {hop}")
                 for pod, words in ((b, b"from n2"), (c, b"from n3")):
                     with pod.socket(socket.SOCK_DGRAM) as out:
                         out.sendto(words, (a_ip, 9000))
                 assert ear.recv(100) == b"from n3"
-                n2.stop()
 
 
 def test_an_upgraded_pair_keeps_its_tunnel_through_restarts_without_a_handshake(far, tmp_path):
