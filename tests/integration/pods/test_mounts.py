@@ -284,10 +284,12 @@ async def test_a_read_only_mount_is_read_only_in_the_disks_below_it(host):
         {"name": "top", "mountPath": "/mixed", "readOnly": True},
         {"name": "own", "mountPath": "/mixed/cache"},
         {"name": "top", "mountPath": "/open"},
+        {"name": "dev", "mountPath": "/dev", "readOnly": True},
     ]
-    volumes = [{"name": n, "hostPath": {"path": str(p)}} for n, p in (("top", top), ("own", own))]
+    paths = {"top": top, "own": own, "dev": "/dev"}
+    volumes = [{"name": name, "hostPath": {"path": str(path)}} for name, path in paths.items()]
     closed = "plain plain/usb plain/usb/inner part part/inner mixed mixed/usb mixed/usb/inner"
-    opened = "mixed/cache mixed/cache/usb open open/usb"
+    opened = "mixed/cache mixed/cache/usb open open/usb dev/shm"
     shell = f"""for at in {closed} {opened}; do touch /$at/new && echo $at; done > /written
         touch /done"""
     async with running_agent(host) as agent:
