@@ -17,8 +17,8 @@ from edgek.api.machinery import rules, times
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
+from edgek.api.saved_path import SavedPath
 from edgek.api.steps import Expanded
-from edgek.api.stored.saved_path import SavedPath
 from edgek.util.classes import evolve, field, frozen
 
 RUN = "edgek.dev/run"  # A new value starts a run.

@@ -2,7 +2,7 @@
 
 `edgek data`, `edgek status` and all that a backup or a restore says it has left out take their
 facts from here. Paths are compared as they are written. Only a backup finds out that a place is
-behind a symbolic link (`api/stored/saved_path.py`).
+behind a symbolic link (`api/saved_path.py`).
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
+from edgek.api.saved_path import SavedPath
 from edgek.api.share import nfs_path, normal_path
-from edgek.api.stored.saved_path import SavedPath
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.index import Index

@@ -36,7 +36,7 @@ def concerns(found: archive.Backup, problem: str, namespace: str, images: Collec
 def left_out(found: archive.Backup, namespace: str | None = None) -> list[Doc]:
     """Describe each place of which the backup has no consistent copy. They are derived from its
     objects, so a backup of any version tells them."""
-    from edgek.api.stored.saved_path import SavedPath
+    from edgek.api.saved_path import SavedPath
     from edgek.controllers.storage import places
 
     paths = [

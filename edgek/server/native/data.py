@@ -21,7 +21,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, PersistentVolume
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.api.stored.saved_path import SavedPath
+from edgek.api.saved_path import SavedPath
 from edgek.controllers.claims.folders import target_of
 from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
 from edgek.errors import Conflict, EdgekError

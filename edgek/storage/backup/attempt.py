@@ -28,7 +28,7 @@ from edgek.api.kinds.backupschedule import (
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.api.stored.saved_path import SavedPath
+from edgek.api.saved_path import SavedPath
 from edgek.controllers.storage import emptied
 from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage.backup import cleanup

@@ -5,7 +5,7 @@ other tags and files:
 
     volume=NAME claim=NS/NAME origin=CLAIM_UID:EPOCH   /data, and /attributes.gz if any has some
     image=ID                                           /image.tar
-    path=NODE:QUOTED_PATH [checked has=... lacks=...]  that path; see `api/stored/saved_path.py`
+    path=NODE:QUOTED_PATH [checked has=... lacks=...]  that path; see `api/saved_path.py`
     point part=ID... [partial] [extra]                 /cluster.jsonl: parts, CA and objects
 
 A point in time is written after its parts. A snapshot that no point names is a draft, and may be

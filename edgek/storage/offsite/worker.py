@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from edgek.api.stored.saved_path import check_tags
+from edgek.api.saved_path import check_tags
 from edgek.storage.offsite import layout, remarks, restic, sample, saving, set_aside, unlink
 from edgek.storage.offsite.capture import Capture
 from edgek.storage.offsite.restic import Failure, Restic

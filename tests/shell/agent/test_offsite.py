@@ -8,8 +8,8 @@ import trio
 from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
+from edgek.api.saved_path import check_tags
 from edgek.api.stored.home import HOME
-from edgek.api.stored.saved_path import check_tags
 from edgek.cli.backup.listing import _gaps, _row
 from edgek.cluster.store.api import Apply, Replace
 from edgek.controllers.settled import SETTLED, Settled

@@ -9,7 +9,7 @@ import trio.testing
 from edgek.api.kinds.persistentvolume import INTO_FOLDER, ONLY
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_UNGRANTED
-from edgek.api.stored.saved_path import check_tags
+from edgek.api.saved_path import check_tags
 from edgek.cli.output import status_page
 from edgek.cluster.store.api import Create
 from edgek.errors import Unavailable

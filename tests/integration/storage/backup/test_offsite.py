@@ -21,7 +21,7 @@ from edgek.api.duration import Duration
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.machinery import times
-from edgek.api.stored.saved_path import SavedPath
+from edgek.api.saved_path import SavedPath
 from edgek.cluster.store.api import Create, Replace, key_in
 from edgek.errors import Conflict, RepositoryMissing, Unavailable
 from edgek.storage.backup import offsite
