@@ -230,10 +230,10 @@ async def test_a_members_undo_tells_its_leaders_refusal_and_a_plain_one_warns(wo
         await world.store.commit(edit(asked, with_annotations(asked, {UNDO: "7 it is gone"})))
 
     world.nursery.start_soon(refuse)
-    said = await edgek("rollout", "undo", "sts/app", "--with-data", code=1)
+    said = await edgek("rollout", "undo", "sts/app", "--with-data", "--yes", code=1)
     assert "stops statefulset/app, and puts their versions and pvc/tables back" in said
     assert ("nothing was undone: it is gone" in said, images(world)) == (True, ["img:2"])
-    said = await edgek("rollout", "undo", "sts/app")
+    said = await edgek("rollout", "undo", "sts/app", "--yes")
     assert "the old version will run on the new version's data in pvc/tables" in said
 
 
