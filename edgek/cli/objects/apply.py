@@ -51,13 +51,13 @@ def apply(
     project with an open question about its data.
     """
     from edgek.client.http import Client
-    from edgek.procedures.manifests import apply_request
+    from edgek.procedures.apply import ask
     from edgek.procedures.manifests.prerequisites import lack_lines
 
     client = Client()
     printer = output.printer(form) if form else None
     note = " (dry run)" if dry_run else ""
-    response = apply_request.ask(client, reader, namespace, dryRun=dry_run)
+    response = ask(client, reader, namespace, dryRun=dry_run)
     outcomes, docs = response["items"], []
     for done in outcomes:
         kind = kinds.find(done["kind"])

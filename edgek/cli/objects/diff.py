@@ -40,10 +40,10 @@ def diff(reader: Reader, namespace: str) -> None:
     Exit code 0: nothing would change; 1: something would; 2: an error.
     """
     from edgek.client.http import Client
-    from edgek.procedures.manifests import apply_request
+    from edgek.procedures.apply import ask
 
     with errors_apart():
-        response = apply_request.ask(Client(), reader, namespace, dryRun=True)
+        response = ask(Client(), reader, namespace, dryRun=True)
     sys.exit(1 if show(changed(response)) else 0)
 
 

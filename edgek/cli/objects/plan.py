@@ -42,10 +42,10 @@ def plan(reader: Reader, namespace: str) -> None:
     change the exit code.
     """
     from edgek.client.http import Client
-    from edgek.procedures.manifests import apply_request
+    from edgek.procedures.apply import ask
 
     with diff.errors_apart():
-        response = apply_request.ask(Client(), reader, namespace, dryRun=True, plan=True)
+        response = ask(Client(), reader, namespace, dryRun=True, plan=True)
     changed = [it for it in diff.changed(response) if diff.changes(it["before"], it["after"], "")]
     rows, lacks = response["pods"], response["lacks"]
     summary = [*_answer(changed, rows, lacks), *lack_lines(lacks)]

@@ -20,6 +20,7 @@ from edgek.controllers.admission import chain
 from edgek.controllers.admission.podsecurity import ENFORCE
 from edgek.controllers.workloads import replicaset
 from edgek.errors import Forbidden, Invalid
+from edgek.procedures.apply import ask
 from edgek.procedures.manifests import apply_request
 from edgek.sources.filedrop import core
 from edgek.sources.filedrop.commits import Committer
@@ -231,7 +232,7 @@ async def test_the_cli_prints_every_warning(tmp_path, capsys):
     file.write_bytes(b"\n---\n".join(map(orjson.dumps, docs)))
     async with cluster(tmp_path) as world:
         client = Client(str(world.config.socket))
-        post = partial(apply_request.ask, client, reader_of(file), "default", dryRun=False)
+        post = partial(ask, client, reader_of(file), "default", dryRun=False)
         await trio.to_thread.run_sync(post)
         client.close()
     lines = capsys.readouterr().err.splitlines()
