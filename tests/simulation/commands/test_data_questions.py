@@ -27,7 +27,7 @@ WITH_SOURCE = [name for name, case in CASES.items() if case.has_source]
 # The commands of SIMULATED that have no case, by the reason why they meet no question about data.
 NO_QUESTION = {
     "It names what it removes or changes.": """
-        compose down, compose rm, delete, node remove, project delete-point, project dismiss,
+        compose rm, delete, node remove, project delete-point, project dismiss,
         project remove, volume chown, volume cp, volume delete-snapshot, volume purge, volume rm""",
     "It takes the present data along, and keeps what it leaves.": """
         drain, project move, volume move""",
