@@ -11,7 +11,9 @@ ESCAPE = re.compile(r"\x1b\[[\d;?]*[A-Za-z]")
 YES_OR_NO = re.compile(r"([^\n]*\?) \[[yY]/[nN]\]: \Z")
 WHICH = re.compile(r"((?:^  \w+  .*\n)+)Which\? .*: \Z", re.MULTILINE)
 # These ask only whether to do what the command names.
-CONSENT = re.compile(r"Go on\?|Update \S+ now\?|Undo the update of |Is \S+ switched off|Revoke ")
+CONSENT = re.compile(
+    r"Go on\?|Update \S+ now\?|Undo the update of |Is \S+ switched off|Remove node |Revoke "
+)
 
 
 def answer_to(screen: str, choice: str) -> str | None:

@@ -235,6 +235,10 @@ class Owner:
         is_recorded = self.source == "apply" and self.recorded == (self.tag, self.setting)
         return is_current and is_recorded and self.state != "down"
 
+    def yes(self) -> str:
+        """Return the flag for consent, for a command that lacks it in the releases."""
+        return "" if self.on_release else " --yes"
+
     def on_level_4(self) -> bool:
         """Return whether the hosts run 2026.12.3, without restore points or `edgek compose`."""
         return self.on_release and "older" in self.shape

@@ -145,7 +145,8 @@ def up(owner: Owner, flags: str = "-d") -> Done:
 
 
 def up_unchanged(owner: Owner) -> None:
-    done = up(owner)
+    with owner.terminal.choosing("the earlier version"):  # The tag may name an undone image.
+        done = up(owner)
     if not done.ok:
         owner.judge([Violation(5, "refused", f"`up`: {done.err.strip()}")])
     owner.note("recreated")

@@ -63,7 +63,8 @@ def restore_backup(owner: Owner) -> None:
         if copy is None or seconds(copy["time"]) < int(owner.backup.taken.since):
             owner.judge([Violation(5, "no-backup", f"the last backup of {claim} is not listed")])
             return
-        commands.append(f"recover {claim} --from {copy['id']} --node {owner.data_node()}")
+        source = f"--from {copy['id']} --node {owner.data_node()}"
+        commands.append(f"recover {claim} {source}{owner.yes()}")
     _put_back(owner, owner.backup, commands)
     owner.note("recovered")
 

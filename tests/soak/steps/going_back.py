@@ -178,11 +178,12 @@ def _up_with_retry(owner: Owner) -> None:
     if has_started:
         owner.means(owner.update.new, until=0)
         _judge(owner)
-    if has_started or "--retry" not in done.err:
+    if has_started or "retry what the file names" not in done.err:
         owner.judge(
             [Violation(5, "no-retry-advised", f"`up` on empty folders: {done.err.strip()}")]
         )
-    owner.must(compose.command(owner, "up -d --retry"))
+    with owner.terminal.choosing("retry what the file names"):
+        owner.must(compose.command(owner, "up -d"))
 
 
 def _undo(owner: Owner, update: Update) -> None:
@@ -196,7 +197,8 @@ def _restore_newest(owner: Owner, copied: float) -> None:
     """Ask for the newest good data. The owner knows of a copy of that time, and takes any later."""
     owner.means(owner.live_version(), copied)
     owner.copy_taken = min(owner.copy_taken, copied)
-    _restore(owner, "--at now")
+    with owner.terminal.choosing("the older copy"):
+        _restore(owner, "--at now")
     owner.note("data replaced")
     _judge(owner)
 

@@ -54,10 +54,10 @@ def replace_host(owner: Owner, node: str) -> None:
         if node == owner.data_node() and not _recover(owner):
             owner.hosts.boot(node)
             return
-        done = owner.edgek(f"node remove {node}")  # as the status advises
+        done = owner.edgek(f"node remove {node} --yes")  # as the status advises
         if not done.ok:
             owner.judge([Violation(4, "removal-refused", done.err.strip())])
-            owner.must(f"node remove {node} --force")
+            owner.must(f"node remove {node} --force --yes")
         owner.hosts.reinstall(node, owner.must("token create").out.strip())
     owner.lose_points(node)
     if node == owner.home:

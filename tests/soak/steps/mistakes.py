@@ -31,7 +31,8 @@ def mistake_in_two_projects(owner: Owner) -> None:
         upload.unlink()
     points.go_to(owner, owner.points[-1], owner.points[-1].name)
     owner.must(f"wait --settled {copies.SCHEDULE} --timeout 3m")
-    owner.must("project restore memo --at now --yes --timeout 4m")
+    with owner.terminal.choosing("the older copy"):
+        owner.must("project restore memo --at now --yes --timeout 4m")
     if not note.exists():
         owner.judge([Violation(8, "mistake-restored", "`--at now` has not brought the file back")])
     owner.must("project dismiss memo")

@@ -77,12 +77,7 @@ def undo(owner: Owner) -> None:
 
 @step(12, can_undo)
 def undo_rollout(owner: Owner) -> None:
-    _judge_undo(owner, owner.edgek(f"rollout undo {APP} --with-data{_yes(owner)}"))
-
-
-def _yes(owner: Owner) -> str:
-    """Return the flag for consent, which the releases' `rollout undo` lacks."""
-    return "" if owner.on_release else " --yes"
+    _judge_undo(owner, owner.edgek(f"rollout undo {APP} --with-data{owner.yes()}"))
 
 
 def _judge_undo(owner: Owner, done: Done) -> None:
@@ -129,7 +124,7 @@ def undo_by_hand(owner: Owner) -> None:
     lifecycle.stop(owner)
     for claim in owner.claims():
         owner.must(f"volume restore {claim} {snapshots[0]['name']}")
-    owner.must(f"rollout undo {APP}")
+    owner.must(f"rollout undo {APP}{owner.yes()}")
     owner.tag = owner.tag_of[last.old]
     owner.note("undone by hand")
     expect_undone(owner, last)
