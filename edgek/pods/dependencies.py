@@ -128,9 +128,11 @@ class Probing(Protocol):
         event: Callable[[str, str, str], None],
         unhealthy_s: float,
         started_at: float,
+        quote: Callable[[str], str],
     ) -> None:
         """`address` is called for each probe, because a hostNetwork pod's address can change.
-        `unhealthy_s` and `started_at` are as in `probes.schedule.Probes`."""
+        `unhealthy_s` and `started_at` are as in `probes.schedule.Probes`. `quote` returns what may
+        be stored of a probe's output."""
 
 
 @frozen

@@ -16,7 +16,7 @@ from edgek.api.container import Container, LifecycleHandler
 from edgek.errors import EdgekError
 from edgek.host.runtime.exec.nsexec import Zygote
 from edgek.host.runtime.exec.overrides import NONE, Overrides
-from edgek.pods.probes.runner import OUTPUT_CHARACTERS_MAX, ask_http
+from edgek.pods.probes.runner import ask_http
 
 
 class HookRunner:
@@ -50,7 +50,7 @@ class HookRunner:
             done = await self._zygote.run_hook(pid, argv, timeout_s=timeout_s, overrides=overrides)
         except EdgekError as error:
             return str(error)
-        output = done.output.decode(errors="replace").strip()[:OUTPUT_CHARACTERS_MAX]
+        output = done.output.decode(errors="replace").strip()
         if done.timed_out:
             return f"command did not finish within {timeout_s:g}s: {output}".rstrip(": ")
         if done.exit_code == 0:

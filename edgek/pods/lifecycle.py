@@ -125,12 +125,14 @@ class ContainerLifecycle:
             return ""
         try:
             steps = hooks.parse(state.pod.metadata.annotations).get(f"{name}/{moment}")
-            if not steps:
-                return await self._hooks.run(hook, spec, c.pid, state.address, timeout_s)
-            return await self._run_steps(steps, spec, c.pid, trio.current_time() + timeout_s)
+            if steps:
+                why = await self._run_steps(steps, spec, c.pid, trio.current_time() + timeout_s)
+            else:
+                why = await self._hooks.run(hook, spec, c.pid, state.address, timeout_s)
         except Exception as error:  # a broken hook must not affect other pods
             log.exception("hook.broke pod=%s container=%s", state.key, name)
-            return f"{type(error).__name__}: {error}"
+            why = f"{type(error).__name__}: {error}"
+        return state.quoted(why) if why else ""
 
     async def _run_steps(
         self, steps: list[hooks.Step], spec: Container, pid: int, deadline: float

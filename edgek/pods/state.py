@@ -24,6 +24,7 @@ from edgek.host.runtime.model import (
     Stopping,
     WaitingReason,
 )
+from edgek.pods import quoting
 from edgek.pods.exec.attach import FirstClient
 from edgek.pods.files import PodFiles
 from edgek.pods.plan import finished
@@ -92,6 +93,10 @@ class PodState:
 
     def running_ids(self) -> set[str]:
         return {c.id for c in self.observed.containers if c.phase is Phase.RUNNING}
+
+    def quoted(self, output: str) -> str:
+        """Return what may be stored of the output of one of its probes or hooks."""
+        return quoting.quoted(output, self.pod, self.objects.secret)
 
     def spec(self, name: str) -> Container | None:
         """Return the container's spec, or None if the pod is known only by its labels."""

@@ -43,7 +43,6 @@ _EXPANDING = Overrides(expands=True)
 
 PROBE_BODY_BYTES_MAX = 10 << 10  # As in the kubelet, the rest of a body is ignored.
 REDIRECTS_MAX = 10
-OUTPUT_CHARACTERS_MAX = 1024  # An Event quotes this much of a command's output.
 NOT_RUNNABLE = (126, 127)  # exit codes for a program that cannot be run or is not found
 TRY_AGAIN = (408, 425, 429)  # HTTP's client errors that do not blame the request
 
@@ -76,9 +75,11 @@ class Prober:
         emit: Callable[[str, str, str], None],
         unhealthy_s: float = float("inf"),
         started_at: float = float("-inf"),
+        quote: Callable[[str], str] = str,
     ) -> None:
         """Probe one run of a container until it fails or this is cancelled. `report` is called at
-        once and on every change, and `emit` with the type, reason and message of each Event."""
+        once and on every change, and `emit` with the type, reason and message of each Event.
+        `quote` makes of a failure's output the text for both."""
         age, now = process_age_s(pid), trio.current_time()
         was = self._before(pod, container, pid)
         probes = Probes(
@@ -93,7 +94,7 @@ class Prober:
             unhealthy_s=unhealthy_s,
         )
         expands = container.name in listed(pod.metadata.annotations, PROBE_VARIABLES)
-        loop = _ProbeLoop(self, probes, container, pid, address, expands)
+        loop = _ProbeLoop(self, probes, container, pid, address, expands, quote)
         await loop.run(report, emit)
 
     def known(self, pod: Pod, container: Container, pid: int) -> ProbeFacts:
@@ -157,7 +158,7 @@ class Prober:
         except EdgekError as error:
             # The pod worker sees a container's exit itself. Other errors are the agent's.
             return Result.UNKNOWN, str(error) if not isinstance(error, NotFound) else "gone"
-        output = done.output.decode(errors="replace").strip()[:OUTPUT_CHARACTERS_MAX]
+        output = done.output.decode(errors="replace").strip()
         if done.timed_out:
             return Result.FAILURE, f"command timed out after {timeout_s:g}s: {output}".rstrip(": ")
         if done.exit_code == 0:
@@ -176,6 +177,7 @@ class _ProbeLoop:
     _pid: int
     _address: Callable[[], str]
     _expands: bool  # as in `Prober.probe`
+    _quote: Callable[[str], str]  # as in `Prober.run`
     _finished: trio.Event = field(factory=trio.Event)
 
     async def run(
@@ -210,6 +212,7 @@ class _ProbeLoop:
         except Exception as error:  # A bug in one probe must not affect other pods.
             log.exception("probe.broke container=%s", self._container.name)
             result, message = Result.FAILURE, f"{type(error).__name__}: {error}"
+        message = "" if result is Result.SUCCESS else self._quote(message)
         for event in self._probes.finished(due.kind, result, message, trio.current_time()):
             emit(event.type, event.reason, f"{self._container.name}: {event.message}")
         self._finished.set()

@@ -52,6 +52,7 @@ class ProbeTasks:
                     context.event,
                     unhealthy_s,
                     c.since,
+                    state.quoted,
                 )
 
         context.background(run)
