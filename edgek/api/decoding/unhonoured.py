@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api.claimspec import PersistentVolumeClaimTemplate
+from edgek.api.kinds.gateway import Gateway
 from edgek.api.kinds.namespace import POD_SECURITY, POD_SECURITY_LEVELS, Namespace
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -52,6 +53,9 @@ def of(obj: Object) -> Iterator[FieldError]:
             yield from _account(obj)
         case Namespace():
             yield from _namespace(obj)
+        case Gateway():
+            for at, why, remedy in obj.unenforced():
+                yield _error(at, f"{at} keeps no client out: {why}", remedy)
 
 
 def _pod(at: str, pod: Pod | PodTemplateSpec) -> Iterator[FieldError]:

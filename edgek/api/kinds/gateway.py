@@ -293,8 +293,6 @@ def _validate_gateway(found: Findings, gateway: Gateway) -> None:
     found.unique(((f"{at}.name", each.name) for at, each in listeners), "the name")
     places = ((at, (each.port, each.protocol, each.hostname)) for at, each in listeners)
     found.unique(places, "the combination of port, protocol and hostname")
-    for at, why, remedy in gateway.unenforced():
-        found.forbidden(at, why, remedy)
     for at, listener in listeners:
         check_reference(found, at, listener)
         found.valid(f"{at}.protocol", listener.protocol, rules.qualified_problem)

@@ -9,6 +9,7 @@ from attrs import evolve
 from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Secret
+from edgek.api.decoding import unhonoured
 from edgek.api.kinds.gateway import (
     ALLOW_LIST,
     CONTROLLER,
@@ -58,8 +59,7 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
         parts += (
             certificate_verdict(s, lacking, snapshot, now) for s in secrets if isinstance(s, Secret)
         )
-    for path, why, remedy in gateway.unenforced():  # An earlier release has accepted it.
-        found.append(Problem("AccessUnsupported", f"{path} keeps no client out: {why}", remedy))
+    found += (Problem("AccessUnsupported", it.message, it.hint) for it in unhonoured.of(gateway))
     waits = unissued(gateway, snapshot, now)
     parts.append(apart := Settled(SETTLED, warnings=tuple(_not_apart(gateway, snapshot))))
     if problems := [each for each in _problems(found) if each.message not in waits]:

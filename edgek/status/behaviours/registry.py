@@ -191,8 +191,10 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
 
 
 def _unhonoured(obj: Object) -> list[Caution]:
-    """Warn of the values that an earlier release accepted, on the object that a person wrote."""
-    if obj.metadata.controller_ref() is not None:
+    """Warn of the values that an earlier release accepted, on the object that a person wrote.
+
+    A Gateway's own verdict has them."""
+    if obj.metadata.controller_ref() is not None or obj.KIND == "Gateway":
         return []
     edit = command("edit", obj.key)
     return [Caution(error.message, f"{error.hint}: {edit}") for error in unhonoured.of(obj)]

@@ -7,9 +7,11 @@ from attrs import evolve
 
 from edgek.api import levels
 from edgek.api.core import ConfigMap, Secret, Service
+from edgek.api.decoding import unhonoured
 from edgek.api.decoding.validation import warnings
 from edgek.api.kinds.gateway import Gateway, GatewayClass, ReferenceGrant
 from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute
+from edgek.api.manifest import load
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.cluster.store.api import Replace
@@ -303,12 +305,6 @@ def filtered(type_, fields, more=TO_WEB):
 PREFIX = "path: {type: ReplacePrefixMatch, replacePrefixMatch: /}"
 REFUSED = {
     "1 to 64 entries": manifest("Gateway", "web", "gatewayClassName: edgek"),
-    "cannot enforce": gateway(more="infrastructure: {annotations: {a.test/source-ranges: x}}"),
-    "client certificates": gateway(HTTPS.replace("tls: {", "tls: {options: {a: MUTUAL}, ")),
-    "addresses[0]": gateway(more="addresses: [{value: 192.168.1.9}]"),
-    "lb-scheme": gateway(more="infrastructure: {annotations: {a.test/lb-scheme: internal}}"),
-    "lb-internal": gateway(more="infrastructure: {annotations: {a.test/lb-internal: 'true'}}"),
-    "tls.options": gateway(HTTPS.replace("tls: {", "tls: {options: {a.test/client-ca: b}, ")),
     "is used twice": gateway(HTTP, HTTP),
     "certificateRefs": gateway("name: a, port: 443, protocol: HTTPS"),
     "expected Terminate": gateway(HTTPS.replace("tls: {", "tls: {mode: Passthrough, ")),
@@ -328,6 +324,23 @@ REFUSED = {
     "to one backend": filtered("RequestMirror", "backendRef: {name: web}"),
     "one of caCertificateRefs": tls_policy(trust=""),
 }
+
+
+UNENFORCED = {
+    "cannot enforce": gateway(more="infrastructure: {annotations: {a.test/source-ranges: x}}"),
+    "client certificates": gateway(HTTPS.replace("tls: {", "tls: {options: {a: MUTUAL}, ")),
+    "addresses[0]": gateway(more="addresses: [{value: 192.168.1.9}]"),
+    "lb-scheme": gateway(more="infrastructure: {annotations: {a.test/lb-scheme: internal}}"),
+    "lb-internal": gateway(more="infrastructure: {annotations: {a.test/lb-internal: 'true'}}"),
+    "tls.options": gateway(HTTPS.replace("tls: {", "tls: {options: {a.test/client-ca: b}, ")),
+}
+
+
+@pytest.mark.parametrize(("words", "text"), UNENFORCED.items())
+def test_a_limit_on_clients_that_cannot_be_enforced_is_found(words, text):
+    (found,) = load(text.encode(), "gateway.yaml")
+    (error,) = unhonoured.of(found.obj)
+    assert words in error.message
 
 
 def test_bad_manifests_are_refused_with_the_reason(cluster):
