@@ -15,6 +15,8 @@ RESTRICTIONS = ("nodev", "noexec", "nosuid")
 _HARMLESS = re.compile(
     r"defaults|rw|exec|suid|dev|async|_netdev|nofail|(no|rel|strict)?(dir)?atime|lazytime"
     r"|(no)?discard|hard|soft|(no)?(intr|lock|resvport)|tcp|udp|bg|fg|sec=sys"
+    r"|debug|nocto|(no)?(auto|fsc|rdirplus|sharecache)|x-systemd\..+"
+    r"|(actimeo|ac(reg|dir)(min|max))=[1-9][0-9]*"
     r"|((nfs|mount)?vers|minorversion|(mount)?(proto|port)|[rw]size|timeo|retrans|retry|nconnect)=.+"
 )
 

@@ -17,6 +17,7 @@ from edgek.projects.compose.reading.variables import SECRET_NAME, SECRET_VALUE
 
 _SIGNALS = {str(signal.value): signal.name for signal in Signals}
 _PULL = {"always": "Always", "never": "Never"}
+_FILE_DRIVERS = ("json-file", "local", "k8s-file", "db")  # The last are Podman's and Synology's.
 _UNCONFINED = "remove it if the service may run without the profile"
 _NEVER = 1_000_000  # Failures of a startup probe before a restart, which Compose never makes.
 
@@ -274,11 +275,13 @@ def _set_process_options(draft: Draft, unit: Unit) -> None:
 
 
 def _set_logging(draft: Draft, unit: Unit) -> None:
-    """Translate the driver `none`. Refuse those that send the output to another program."""
+    """Translate the driver `none`. Refuse those that send the output to a server."""
     driver = unit.node["logging"]["driver"]
     if driver.value == "none":
         unit.annotate(options.NO_LOG, unit.name)
-    elif driver and driver.value not in ("json-file", "local"):
+    elif driver.value == "journald":  # As in Docker, the output stays on the host.
+        draft.warn(driver, "the output does not reach the journal", "read it with `edgek logs`")
+    elif driver and driver.value not in _FILE_DRIVERS:
         hint = "remove it, and see `edgek help monitoring` for a program that ships the logs"
         draft.refuse(driver, "the output would not be sent there", hint)
 

@@ -86,7 +86,7 @@ def _unknown(_image: str, _pull: bool = False) -> None:
 
 @frozen
 class Host:
-    """The defaults know nothing, so bind mounts stay what they were before feature level 4."""
+    """The defaults know nothing, so no bind mount becomes a claim."""
 
     has_folder_claims: bool = False  # Every member of the cluster understands them.
     gives_grants: bool = False  # `edgek host folder` works on the host that has the files.

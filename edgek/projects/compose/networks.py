@@ -23,11 +23,6 @@ from edgek.projects.compose.draft import Draft, Node, Unit, dns_name
 _FAMILIES = {"0.0.0.0": "0.0.0.0/0", "::": "::/0"}  # A host port is open in both.
 _LAN = "see `edgek help lan` for an address on the LAN"
 _FALSE = ("false", "f", "0")
-# What each option of a bridge prevents when it is false, and how else to get that.
-_RESTRICTIONS = {
-    "com.docker.network.bridge.enable_icc": ("reach each other", "give each a network of its own"),
-    "com.docker.network.bridge.enable_ip_masquerade": ("reach the outside", "use `internal: true`"),
-}
 
 
 def connect(draft: Draft, unit: Unit) -> None:
@@ -87,7 +82,7 @@ def _join(draft: Draft, unit: Unit, key: str, at: Node) -> Doc:
     shared = _shared_name(draft, key)
     if network["driver"].value not in (None, "bridge", "overlay"):
         draft.refuse(network["driver"], "there are no network drivers", _LAN)
-    _check_driver_options(draft, network["driver_opts"])
+    _check_driver_options(draft, network)
     for address in filter(None, (at["ipv4_address"], at["ipv6_address"])):
         exact = rf"(?<![\w.]){re.escape(address.value)}(?![\w.])"
         uses = len(re.findall(exact, repr(draft.root["services"].value))) - 1
@@ -111,11 +106,16 @@ def _file_texts(draft: Draft) -> list[str]:
     return [at["data"].value.decode(errors="replace") for at in files if at["data"]]
 
 
-def _check_driver_options(draft: Draft, given: Node) -> None:
+def _check_driver_options(draft: Draft, network: Node) -> None:
     """Refuse the options with which a network of Docker's restricts or protects its traffic."""
-    for option, (effect, hint) in _RESTRICTIONS.items():
-        if (given[option].value or "").lower() in _FALSE:
-            draft.refuse(given[option], f"its services would still {effect}", hint)
+    given = network["driver_opts"]
+    peers = given["com.docker.network.bridge.enable_icc"]
+    outside = given["com.docker.network.bridge.enable_ip_masquerade"]
+    if (peers.value or "").lower() in _FALSE:
+        hint = "remove it, and give each a network of its own"
+        draft.refuse(peers, "its services would still reach each other", hint)
+    if (outside.value or "").lower() in _FALSE and not network["internal"]:
+        draft.refuse(outside, "its services would still reach the outside", "add `internal: true`")
     if given["encrypted"].value is not None:
         hint = "remove it, and set `network_encryption`: see `edgek help network`"
         draft.refuse(given["encrypted"], "only the traffic of all pods can be encrypted", hint)

@@ -113,6 +113,8 @@ ACCEPTED = [
     document("PersistentVolumeClaim", {CLASS: "nas"}, spec=CLAIM | {"storageClassName": "nas"}),
     document("PersistentVolume", spec=NFS | {"mountOptions": ["hard", "nfsvers=4.1,ro,noexec"]}),
     storage_class(mountOptions=["noatime", "nosuid"], parameters={"pathPattern": "x"}),
+    document("PersistentVolume", spec=NFS | {"mountOptions": ["actimeo=30", "nocto", "fsc"]}),
+    storage_class(mountOptions=["debug"]),
     document("Namespace", labels={LEVEL: "restricted"}),
 ]
 each_refused = pytest.mark.parametrize(("doc", "place", "word"), REFUSED)
@@ -173,6 +175,19 @@ async def test_an_edit_cannot_add_another_such_value():
         await store_as_a_release_did(world, storage_class(mountOptions=["sync"]))
         with pytest.raises(Invalid, match=r"mountOptions\[0\].*'noac'"):
             await admit(world, storage_class(mountOptions=["noac", "sync"]))
+
+
+async def test_a_stored_gateway_with_a_private_address_can_be_edited_and_restored():
+    listener = {"name": "http", "port": 80, "protocol": "HTTP"}
+    spec = {"gatewayClassName": "edgek", "listeners": [listener]}
+    doc = document("Gateway", spec=spec | {"addresses": [{"value": "192.168.1.9"}]})
+    async with serving() as world:
+        with pytest.raises(Invalid, match="keeps no client out"):
+            await admit(world, doc)
+        batch = Batch(world.store, world.config, world.cache)
+        assert await batch.admit(doc, None, was_stored=True)
+        await store_as_a_release_did(world, doc)
+        assert await admit(world, document("Gateway", labels={"team": "blue"}, spec=doc["spec"]))
 
 
 async def test_a_stored_workload_still_gets_its_pods():

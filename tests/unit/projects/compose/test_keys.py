@@ -216,7 +216,7 @@ def test_a_key_does_what_the_manual_says(steps, form):
         ("devices: ['/dev/sda:/dev/sda:r']", "", "could read and write it"),
         ("devices: ['/dev/sda:w']", "", "could read and write it"),
         ("devices: ['/dev/by-path/pci-0:1:2:/dev/a']", "", "{source: PATH, target: PATH}"),
-        ("logging: {driver: journald}", "", "would not be sent there"),
+        ("logging: {driver: loki}", "", "would not be sent there"),
         ("restart: never", "", "write no, always"),
         ("security_opt: ['apparmor=strict']", "", "no AppArmor profile"),
         ("security_opt: ['mask=/etc']", "", "mount a `tmpfs`"),
@@ -257,6 +257,7 @@ def test_a_value_that_would_lose_or_expose_something_is_refused(given, rest, wor
     "given",
     [
         "logging: {driver: json-file}",
+        "logging: {driver: k8s-file}",
         "devices: ['/dev/sda:/dev/sda:rw']",
         "devices: [{source: '/dev/serial/by-path/pci-0000:00:14.0-usb-0:2', target: /dev/ttyUSB0}]",
         "devices: [{source: '/dev/serial/by-id/usb-Board_02:00:AA-if00'}]",
@@ -266,6 +267,19 @@ def test_a_value_that_would_lose_or_expose_something_is_refused(given, rest, wor
 )
 def test_a_value_that_is_met_draws_no_word(given):
     assert not web(given).warnings
+
+
+def test_a_service_that_logs_to_the_journal_runs_with_a_warning():
+    (warning,) = web("logging: {driver: journald}").warnings
+    assert "does not reach the journal" in warning.message
+
+
+def test_a_network_without_masquerading_is_accepted_once_it_is_internal():
+    options = "driver_opts: {com.docker.network.bridge.enable_ip_masquerade: false}"
+    with pytest.raises(Invalid) as raised:
+        web("init: true", f"networks: {{default: {{{options}}}}}")
+    assert raised.value.errors[0].hint == "add `internal: true`"
+    assert web("init: true", f"networks: {{default: {{internal: true, {options}}}}}").container()
 
 
 def test_a_volume_on_a_host_path_is_read_only_if_its_options_say_so():
