@@ -168,6 +168,7 @@ class Watch:
         self._folders: dict[Path, Room] = {}
         self._threads: dict[Path, trio.CapacityLimiter] = {}
         self._lasting_thread = trio.CapacityLimiter(1)
+        self._on_disks: frozenset[Path] = frozenset()  # the places that were found to last
         self._reported: dict[str, Lack | None] = {}  # by part
         self._unnamed: set[str] = set()  # the parts whose report does not name the users yet
         self._named_at: dict[str, float] = {}  # by part
@@ -200,13 +201,16 @@ class Watch:
         self._folders = {path: room for path, room in found.items() if not room.is_read_only}
 
     async def check_lasting(self, places: Sequence[Path]) -> None:
-        """Report a place that is only in memory. A link in its path may lead to a hung server."""
-        if not places:
+        """Report a place that is only in memory. A link in its path may lead to a hung server.
+
+        Once all last, only a change of them is checked, since reading a path may wake a disk."""
+        if frozenset(places) == self._on_disks:
             return
         with trio.move_on_after(FOLDER_S), suppress(OSError):
             where = await trio.to_thread.run_sync(
                 volatile.find, places, abandon_on_cancel=True, limiter=self._lasting_thread
             )
+            self._on_disks = frozenset(() if where else places)
             reason = "InMemory" if where else ""
             self._health.report(LASTING, ok=not where, reason=reason, message=where, blocking=False)
 

@@ -202,3 +202,13 @@ async def test_a_place_in_memory_is_reported_until_it_is_gone():
     assert report.message == "/dev/shm/edgek/volumes is on a tmpfs"
     await watch.check_lasting([Path("/proc")])
     assert health.parts[LASTING].ok
+
+
+async def test_places_that_last_are_not_read_again_until_they_change(monkeypatch):
+    asked = []
+    monkeypatch.setattr(disks.volatile, "find", lambda places: asked.append(places) or "")
+    watch = disks.Watch(HealthRegistry(), read_room)
+    one, two = [Path("/a")], [Path("/a"), Path("/b")]
+    for places in (one, one, two, two):
+        await watch.check_lasting(places)
+    assert asked == [one, two]
