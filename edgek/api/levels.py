@@ -30,6 +30,7 @@ ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
 # empty list. With "=" and a JSON value, as in "hostUsers=false", only that value counts.
 # With "=relaxed", only a variable name that `_PLAIN_NAME` does not match counts.
 # With "=loopback", only a loopback address counts, and with "=qualified" only a name with "@".
+# With "=colon", only a path with ":" counts.
 _PLAIN_NAME = re.compile(r"[A-Za-z._-][A-Za-z0-9._-]*")
 
 # Paths in the spec of a pod or a pod template.
@@ -44,6 +45,7 @@ POD_FIELDS: Mapping[str, int] = {
     "automountServiceAccountToken": 2,
     "hostPID": 3,
     "results": 7,
+    "volumes.*.hostPath.path=colon": 8,
     "containers.*.ports.*.hostIP=loopback": 4,
     "initContainers.*.ports.*.hostIP=loopback": 4,
     **{f'securityContext.sysctls.*.name="{name}"': 3 for name in sysctls.UNSAFE},
@@ -56,6 +58,10 @@ POD_FIELDS: Mapping[str, int] = {
             "envFrom.*.prefix=relaxed",
         )
     },
+    **{
+        f"{group}.*.volumeMounts.*.mountPath=colon": 8
+        for group in ("containers", "initContainers", "ephemeralContainers")
+    },
 }
 # Paths that are newer in a pod template's spec than in a pod's.
 TEMPLATE_FIELDS: Mapping[str, int] = {"nodeName": 2}
@@ -65,6 +71,8 @@ KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
     "Gateway": {"spec.addresses": 4, "spec.infrastructure": 4, "spec.listeners.*.tls.options": 4},
     "GatewayClass": {"spec.parametersRef": 4},
     "Notifier": {"spec.email": 3, "spec.heartbeat": 3, "spec.namespaces": 3, "spec.remindEvery": 3},
+    "PersistentVolume": {"spec.hostPath.path=colon": 8, "spec.local.path=colon": 8},
+    "StorageClass": {"parameters.path=colon": 8},
     "WorkloadPolicy": {
         "spec.update": 2,
         'spec.update.order="OldestFirst"': 5,
@@ -201,6 +209,8 @@ def _values(root: Any, path: str) -> list[Any]:
         return [name for name in found if name and not _PLAIN_NAME.fullmatch(name)]
     if wanted == "qualified":
         return [name for name in found if "@" in name]
+    if wanted == "colon":
+        return [path for path in found if ":" in str(path)]
     if wanted == "loopback":
         return [address for address in found if hostports.is_loopback(str(address))]
     if wanted:

@@ -94,6 +94,8 @@ def build() -> MemoryStore:
     _add_restore_point(store)
     results = {"results": {"volume": "out", "claimName": "results", "folder": "fit/0"}}
     store.commit_now([Create(ObjectKey("Pod", "default", "level-7"), {"spec": results})])
+    colon = {"volumes": [{"name": "port", "hostPath": {"path": "/dev/serial/by-path/usb-0:2"}}]}
+    store.commit_now([Create(ObjectKey("Pod", "default", "level-8"), {"spec": colon})])
     _add_conflict(store)
     return store
 

@@ -79,6 +79,17 @@ def test_a_variable_name_that_the_releases_refuse_needs_a_level(name, level):
         assert levels.needed("Pod", {"spec": {"initContainers": [container]}}) == level
 
 
+@pytest.mark.parametrize(("path", "level"), [("/dev/by-path/a", 2), ("/dev/by-path/0:1", 8)])
+def test_a_path_with_a_colon_needs_a_level(path, level):
+    for kind, doc in (
+        ("Job", {"spec": {"template": {"spec": {"volumes": [{"hostPath": {"path": path}}]}}}}),
+        ("Pod", {"spec": TUNED | {"containers": [{"volumeMounts": [{"mountPath": path}]}]}}),
+        ("PersistentVolume", {"spec": {"local": {"path": path}}}),
+        ("StorageClass", {"parameters": {"path": path}}),
+    ):
+        assert levels.needed(kind, doc) == level
+
+
 def level_of_a_store_with(kind, doc):
     store = MemoryStore(cluster_id="c", node_key="n")
     store.commit_now([Create(ObjectKey(kind, "default", "x"), doc)])
