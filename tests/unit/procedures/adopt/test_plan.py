@@ -147,7 +147,7 @@ def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
     monkeypatch.setattr(record, "FOLDER", FIXTURE)
     records = record.read_all()
     monkeypatch.setattr(record, "FOLDER", tmp_path)
-    for name in ("wiki", "photos"):  # of versions 1 and 2
+    for name in ("wiki", "photos", "notes"):  # of versions 1, 2 and 3
         records[name].save(records[name].state)
         stored = json.loads((FIXTURE / f"{name}.json").read_text())
         assert json.loads((tmp_path / f"{name}.json").read_text()) == stored
