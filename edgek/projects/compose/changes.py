@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import NamedTuple
 
 from edgek.api.document import Doc, Document
 from edgek.api.podspec.options import ON_EVERY_HOST
+from edgek.projects.compose.names import application_of
 
 
 class Danger(NamedTuple):
@@ -48,7 +48,7 @@ def _writers(doc: Document) -> Iterator[_Writer]:
         elif "hostPath" in volume:
             places[volume["name"]] = volume["hostPath"]["path"]
     for container in pod["containers"]:
-        image = re.sub(r".*/|[:@].*", "", container["image"])
+        image = application_of(container["image"])
         for mount in container.get("volumeMounts", ()):
             place = places.get(mount["name"])
             if place and not mount.get("readOnly") and not ON_EVERY_HOST.match(place):

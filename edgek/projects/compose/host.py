@@ -50,6 +50,7 @@ class Mounted(NamedTuple):
     share: str = ""  # the SERVER:PATH of a file server
     is_read_only: bool = False
     has_started: bool = True  # The service has run with it, as far as its pods tell.
+    image: str = ""  # the service's
 
 
 class Unkept(NamedTuple):

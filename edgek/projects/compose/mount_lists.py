@@ -85,7 +85,9 @@ def of_files(project: Project, folder: str, host: Host) -> list[Mount]:
     for service, doc in project.doc["services"].items():
         for entry in doc.get("volumes", ()):
             target = _below("/", entry["target"])
-            mount = Mount(dns_name(service), target, Place(), not entry.get("read_only"))
+            is_writable = not entry.get("read_only")
+            image = doc.get("image", "")
+            mount = Mount(dns_name(service), target, Place(), is_writable, image=image)
             if entry["type"] == "bind":
                 mount = mount._replace(
                     place=_bound(folder, entry["source"], host),
@@ -133,7 +135,8 @@ def _placed(mounted: Iterable[Mounted], claims: Mapping[str, Held]) -> Iterator[
             place = Place(path=_below(it.host_path, it.sub_path), node=it.node)
         else:
             continue
-        yield Mount(it.service, it.target, place, not it.is_read_only, it.has_started)
+        is_writable = not it.is_read_only
+        yield Mount(it.service, it.target, place, is_writable, it.has_started, image=it.image)
 
 
 def _in_folder(held: Held, part: str) -> Place:

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER_NODE
 from edgek.projects.compose.host import SOURCE, Held
+from edgek.projects.compose.names import application_of
 
 
 class Place(NamedTuple):
@@ -42,6 +43,7 @@ class Mount(NamedTuple):
     source: str = ""  # the absolute path that the Compose file names, if that is at hand
     must_exist: bool = False  # The file has `create_host_path: false`.
     is_data: bool = True  # The file does not leave it out with `x-edgek.data`.
+    image: str = ""  # the service's
 
 
 class Disk(NamedTuple):
@@ -96,12 +98,11 @@ def compare(
     """Return the findings about each new mount: SAME, or else all that is wrong with it.
 
     `folders` are the project's claims on folders, by their names. A mount that the file no longer
-    has gives no finding, since nothing starts on it."""
-    before = {(mount.service, mount.target): mount for mount in old}
+    has gives no finding, unless a new one takes its role."""
     findings = []
     for mount in new:
         found = [
-            _left(before.get((mount.service, mount.target)), mount, disk),
+            *(_left(former, mount, disk) for former in _replaced_by(mount, old, new, disk)),
             _relocated(mount, folders.get(mount.place.volume), disk),
         ]
         if not any(it and it.state is State.LINKED for it in found):
@@ -120,9 +121,38 @@ def paths_to_inspect(
         yield from filter(None, (held.path, _home(held), as_written(held, project_folder)))
 
 
-def _left(old: Mount | None, new: Mount, disk: Disk) -> Finding | None:
+def _replaced_by(
+    mount: Mount, old: Sequence[Mount], new: Sequence[Mount], disk: Disk
+) -> list[Mount]:
+    """Return the old mounts whose role a new one has.
+
+    That is the service's at the same target. But one edit may also rename the service, or change
+    the target, as a new major version of a database does. So a mount of a place that is new to the
+    project replaces those of the same service, or of its former name, that nothing mounts any more.
+    """
+    same = [it for it in old if (it.service, it.target) == (mount.service, mount.target)]
+    if same or any(_is_same(it.place, mount.place, disk) for it in old):
+        return same[-1:]
+    services = {it.service for it in new}
+    targets = {(it.service, it.target) for it in new}
+    is_new_service = all(it.service != mount.service for it in old)
+
+    def is_former(it: Mount) -> bool:
+        if it.service in services:
+            return it.service == mount.service and (it.service, it.target) not in targets
+        is_same_application = application_of(it.image) == application_of(mount.image)
+        return is_new_service and bool(it.image) and is_same_application
+
+    def is_unmounted(it: Mount) -> bool:
+        return not any(_is_same(it.place, each.place, disk) for each in new)
+
+    dropped = [it for it in old if is_former(it) and is_unmounted(it)]
+    return [it for it in dropped if it.target == mount.target] or dropped
+
+
+def _left(old: Mount, new: Mount, disk: Disk) -> Finding | None:
     """Find a mount that gets another place to write to."""
-    if old is None or not (old.is_writable and new.is_writable and new.is_data):
+    if not (old.is_writable and new.is_writable and new.is_data):
         return None
     if _is_same(old.place, new.place, disk):
         return None

@@ -53,3 +53,8 @@ def dns_name(text: str) -> str:
 
     digest = hashlib.sha256(text.encode(errors="replace")).hexdigest()[:8]
     return f"{name[: NAME_CHARS_MAX - 9]}-{digest}"
+
+
+def application_of(image: str) -> str:
+    """Return an image's name without its registry and its tag, such as "postgres"."""
+    return re.sub(r".*/|[:@].*", "", image)

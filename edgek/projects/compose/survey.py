@@ -178,6 +178,7 @@ def mounts_of(workload: Document, pods: Sequence[Document]) -> Iterator[Mounted]
                 share=f"{nfs['server']}:{nfs['path']}" if nfs else "",
                 is_read_only=bool(mount.get("readOnly")),
                 has_started=has_started,
+                image=container.get("image", ""),
             )
 
 

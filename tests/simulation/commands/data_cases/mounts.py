@@ -87,6 +87,17 @@ def up_with_a_volume_in_place_of_the_folder(site):
     return _edited(site, f"{site.shop.compose} up -d", text, FILES)
 
 
+@case("compose up", WITHOUT, has_source=True)
+def up_with_another_volume_at_another_path(site):
+    return _edited(site, f"{site.shop.compose} up -d", RENAMED.replace(":/db", ":/db/18"))
+
+
+@case("compose up", WITHOUT)
+def up_with_the_service_and_its_volume_renamed(site):
+    command = f"{site.shop.compose} up -d --remove-orphans"
+    return _edited(site, command, RENAMED.replace(" app:", " web:"))
+
+
 @case("apply", WITHOUT)
 def apply_with_a_renamed_volume(site):
     return _edited(site, f"edgek apply -f {site.shop.path}")

@@ -108,6 +108,26 @@ def test_a_mount_that_the_file_drops_is_no_question():
     assert compare([folder()], [], {HELD.name: HELD}, disk(DATA)) == []
 
 
+@pytest.mark.parametrize(
+    ("new", "left"),
+    [
+        ([Mount("db", "/data/18", Place("new"))], ["old=new"]),
+        ([Mount("pg", "/data", Place("new"), image="lab/postgres:18")], ["old=new"]),
+        ([Mount("pg", "/data/18", Place("new"), image="postgres")], ["old=new"]),
+        ([Mount("db", "/data/18", Place("old"))], []),
+        ([Mount("pg", "/data", Place("old"), image="postgres")], []),
+        ([Mount("cache", "/data", Place("new"), image="redis")], []),
+        ([volume("old"), Mount("db", "/more", Place("new"))], []),
+        ([volume("old"), Mount("pg", "/data", Place("new"), image="postgres")], []),
+        ([Mount("db", "/was", Place("old")), Mount("db", "/data/18", Place("new"))], []),
+        ([Mount("db", "/etc/db", Place("new"), is_writable=False)], []),
+    ],
+)
+def test_one_edit_may_also_change_the_service_or_the_target(new, left):
+    findings = compare([volume("old", image="postgres:17")], new, {}, disk())
+    assert [it.switch() for it in findings if it.state is LEFT] == left
+
+
 def test_a_switch_names_both_places_and_the_nodes_if_only_they_differ():
     def switch(old, new):
         (finding,) = compare([old], [new], {}, disk())
