@@ -8,6 +8,7 @@ answers that.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple, Protocol
@@ -112,6 +113,8 @@ def decide(console: Console, question: Question, *, yes: bool, dry_run: bool) ->
     the command for each choice. The question may be unexpected, so it is asked only where it is
     seen."""
     if yes or dry_run or not (console.can_ask and console.is_live and question.choices):
+        if dry_run:
+            question = question._replace(choices=[*map(_after_dry_run, question.choices)])
         raise refusal(question)
     for fact in question.facts:
         console.note(one_line(fact))
@@ -129,6 +132,14 @@ def refusal(question: Question) -> Undecided:
         advice = one_line(question.otherwise)
         lines.append(f"Or {advice}." if question.choices else f"{_capitalised(advice)}.")
     return Undecided(f"nothing was changed: {first}", "\n  ".join(lines))
+
+
+def _after_dry_run(choice: Choice) -> Choice:
+    """A line of several steps acts from its first one, so it must not look like a dry run."""
+    if " && " not in choice.command:
+        return choice
+    command = re.sub(r" --dry-run(=\w+)?(?= |$)", "", choice.command)
+    return Choice(choice.key, f"{choice.text}, which is no dry run", command)
 
 
 def _ask(console: Console, question: Question) -> Choice | None:

@@ -90,3 +90,18 @@ def test_a_name_with_a_line_break_cannot_pass_for_a_command():
         decide(Person("", can_ask=False), question, yes=False, dry_run=False)
     commands = [line for line in str(refused.value).splitlines() if line.startswith("    ")]
     assert commands == ["    mkdir data"]
+
+
+def test_a_line_that_acts_does_not_look_like_a_dry_run():
+    choices = [
+        Choice("1", "start empty", "mkdir -p data && edgek compose --dry-run up -d"),
+        Choice("2", "retry", "edgek compose --dry-run up --retry"),
+    ]
+    with pytest.raises(Undecided) as refused:
+        decide(Person(""), Question(["Why."], choices), yes=False, dry_run=True)
+    assert str(refused.value).splitlines()[1:] == [
+        "  To start empty, which is no dry run:",
+        "    mkdir -p data && edgek compose up -d",
+        "  To retry:",
+        "    edgek compose --dry-run up --retry",
+    ]
