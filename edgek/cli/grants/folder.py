@@ -128,7 +128,7 @@ def _guarded(wanted: Folder, granted: list[Grant], confirm: common.Confirm) -> F
     try:
         grants.TYPE.check(wanted.grant(), granted)
     except grants.Exposed as exposed:
-        risk, remedy = str(exposed), "to accept that, add --trust-edgek"
+        risk, remedy = str(exposed), "to accept that, add --trust-edgek to `edgek host folder`"
         if wanted.keeps_owners:
             risk += " So could a user of this host, with a container's help."
         if above := exposed.closable:

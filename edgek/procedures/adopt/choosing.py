@@ -86,7 +86,7 @@ def choose_projects(
     if not projects:
         known = f"there are: {', '.join(sorted(folders))}" if folders else ""
         if not (known or undo):
-            known = "name the folder of a project that does not run"
+            known = "for a project that is down, run `sudo edgek adopt .` in its folder"
         raise Failure(f"found no {what}", known)
     for project in sorted(portainer.managing_projects(containers) & {*projects}):
         console.say(f"{project} manages Docker, so it stays there. Start no adopted stack in it.")

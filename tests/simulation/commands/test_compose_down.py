@@ -54,7 +54,7 @@ def test_down_v_trashes_the_volume_and_keeps_the_folder(site):
 def test_down_v_spares_an_external_volume_and_asks_without_the_file(site):
     shop = site.shop
     db = shop.data("db")
-    site.refuses("edgek compose -p shop down -v", "nothing was removed")
+    site.refuses("edgek compose -p shop down -v", "nothing was changed")
     external = COMPOSE_FILE.replace("  db:\n", "  db: {external: true}\n")
     (shop.folder("n1") / "compose.yaml").write_text(external)
 
