@@ -99,7 +99,7 @@ def test_a_project_that_is_back_from_its_backup_has_that_backup(site):
     site.run("edgek project remove shop --yes")
     shutil.rmtree(site.shop.folder("n1"))
     (backup,) = backups(site, "shop")
-    site.run(f"edgek project restore shop {backup['name']} --yes")
+    site.run(f"edgek project restore shop {backup['name']} --surviving replace --yes")
     containers = site.shop.containers()
 
     site.run(f"{site.shop.compose} up -d")

@@ -11,12 +11,13 @@ from collections.abc import Callable
 
 from edgek.api import levels
 from edgek.api.cluster import Member
+from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE
 from edgek.api.stored import update_record
 from edgek.api.stored.failovers import SWITCHED_OFF
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.updates import history
-from edgek.projects.updates.attempts import group_waits, groups, sole_host
+from edgek.projects.updates.attempts import group_waits, groups, partial_points, sole_host
 from edgek.projects.updates.leaders.group_leader import STARTING_S
 from edgek.projects.updates.points import point_requests
 from tests.simulation.cluster import manifests
@@ -143,6 +144,13 @@ def new_claim(world: LabWorld, bench: Agent) -> None:
     world.operators.apply(bench, manifests.claim("notes", "notes"), notes)
 
 
+def leave_out(world: LabWorld, bench: Agent) -> None:
+    """A person lets the benches' edit go on without a copy of the server's data."""
+    claims = (claim.key.name for claim in bench.snapshot.list(PersistentVolumeClaim, PROJECT))
+    result = terminal.run(bench, str(partial_points.leave_out_command(PROJECT, claims)))
+    expect(not result.failure, f"leaving the data out ends with {result}")
+
+
 def both_sides(world: LabWorld, meanwhile: Callable) -> None:
     """The server is cut off and updates. The benches get an edit that needs none of its data."""
     bench = world.machines[BENCHES[0]].agent
@@ -165,7 +173,8 @@ def both_sides(world: LabWorld, meanwhile: Callable) -> None:
 
 
 def removed_server(world: LabWorld) -> None:
-    """An edit waits for the dead server even after a failover, and its removal ends that wait."""
+    """An edit waits for the dead server even after a failover. After its removal, it waits only
+    for the word that its data is left out."""
     bench = world.machines[BENCHES[0]].agent
     world.apply_page(world.server.agent, "sound:0", bench.name)
     world.net.run(2 * STARTING_S)
@@ -178,6 +187,11 @@ def removed_server(world: LabWorld) -> None:
     remedy = next(group_waits.waits(attempt, bench.snapshot)).remedy
     expect(f"node remove {SERVER}" in remedy and "failover" not in remedy, f"it says {remedy}")
     world.remove(world.server, bench)
+    world.net.run(2 * STARTING_S)
+    attempt = groups.current(PROJECT, "images", bench.snapshot)
+    for wait in list(group_waits.waits(attempt, bench.snapshot)):
+        result = terminal.run(bench, str(wait.steps[-1].command))
+        expect(not result.failure, f"the step for {wait} ends with {result}")
     world.net.run(3 * STARTING_S)
     images = {pod.spec.containers[0].image for pod in bench.snapshot.on_node(bench.name)}
     expect("sound:1" in images, f"{images} run after the removal")

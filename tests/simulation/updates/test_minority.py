@@ -30,7 +30,14 @@ def test_a_server_leads_at_night_with_an_accident_at_any_step(trial, accident):
 
 @pytest.mark.parametrize(
     "meanwhile",
-    [minority.nothing, minority.failover, minority.new_replica, minority.move, minority.new_claim],
+    [
+        minority.nothing,
+        minority.failover,
+        minority.new_replica,
+        minority.move,
+        minority.new_claim,
+        minority.leave_out,
+    ],
     ids=name_of,
 )
 def test_the_majority_leaves_the_lead_to_the_server(meanwhile):
@@ -45,7 +52,7 @@ def test_the_checker_finds_a_majority_that_skips_the_server(monkeypatch):
         return [] if minority.SERVER in snapshot.presence.away else candidates(namespace, snapshot)
 
     monkeypatch.setattr(sole_host, "candidates", only_on_the_server)
-    assert minority.run(0, minority.both_sides, minority.nothing).startswith("one leader: ")
+    assert minority.run(0, minority.both_sides, minority.leave_out).startswith("one leader: ")
 
 
 @pytest.mark.parametrize("trial", [minority.older_bench, minority.with_replica], ids=name_of)

@@ -24,10 +24,10 @@ def test_it_fails_while_the_data_cannot_be_put_in_place(monkeypatch, capsys, for
     copy = {"id": "empty", "kind": "empty", "node": "attic", "time": None}
     done = {"op": "done", "from": copy, "risk": "", "changed": True, "majority": True, "kept": []}
     done |= {"folder": "/srv/data", "stalled": "the disk is full"}
-    monkeypatch.setattr(recover, "_listing", lambda *_: {"risk": "", "silent": []})
+    monkeypatch.setattr(recover, "_listing", lambda *_: {"items": [], "risk": "", "silent": []})
     monkeypatch.setattr(recover.snapshots, "records", lambda *_: [done])
     with pytest.raises(Failure, match=r"not in place yet.*the disk is full"):
-        recover.recover.callback("data", "empty", "", False, "default", form)
+        recover.recover.callback("data", "empty", "", False, False, "default", form)
     said = capsys.readouterr().out
     assert "attic" in said
     assert "The data is in" not in said
