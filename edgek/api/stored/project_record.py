@@ -26,6 +26,8 @@ ADOPTION = "edgek.dev/adoption"
 MOVING = "edgek.dev/moving"
 # On kube-system, while `edgek restore --kit` brings the projects back. It has the same form.
 RESTORING = "edgek.dev/restoring"
+# Beside RESTORING: the projects that wait for the choice of their backup, with spaces between them.
+LEFT_OUT = "edgek.dev/restoring-without"
 # Beside MOVING: the Unix time until which the command counts as running. The command renews it.
 MOVING_UNTIL = "edgek.dev/moving-until"
 VERSION = 1

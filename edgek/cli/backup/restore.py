@@ -59,6 +59,12 @@ edgek restore --schedule nightly --point 4be1d07a -n shop --claim db  one claim 
     help="With --kit: go on with the folders that are still on this host, or set them aside. "
     "The default is to keep them if they are newer than the backup.",
 )
+@click.option(
+    "--cluster",
+    metavar="ID",
+    default="",
+    help="With --kit: the cluster to go on from, if two of the site have run at the same time.",
+)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 @shared.passphrase_option
 @shared.source_options
@@ -92,6 +98,7 @@ def restore(
     path: str | None,
     kit: str | None,
     surviving: str | None,
+    cluster: str,
     yes: bool,
     passphrase_file: str | None,
     named: tuple[str | None, dict[str, str]],
@@ -111,6 +118,8 @@ def restore(
     point, points = named
     if points and (path is not None or namespace is not None):
         raise click.UsageError("--point PROJECT=ID is for the restore of a whole repository")
+    if cluster and (kit is None or point):
+        raise click.UsageError("--cluster needs --kit, and does not go with --point ID")
     if kit is not None:
         from edgek.procedures.kit import kits  # These are slow to import.
         from edgek.procedures.kit import restore as from_kit
@@ -118,7 +127,9 @@ def restore(
         if (path, passphrase_file, namespace, claim, source["schedule"]) != (None,) * 5:
             raise click.UsageError("--kit restores the whole site, and names the repository")
         given = kit, kits.read(Path(kit)), source["repository"], source["credentials"]
-        whole_site = from_kit.Options(*given, point, moves, surviving, partial, bytes_per_s, points)
+        whole_site = from_kit.Options(
+            *given, point, moves, surviving, partial, bytes_per_s, points, cluster
+        )
         _from_kit(whole_site, yes=yes, dry_run=dry_run)
         return
     if surviving:

@@ -7,8 +7,9 @@ from functools import cache, partial
 from typing import NamedTuple
 
 from edgek.api.answers.backups import RepositoryPoint
-from edgek.client import backups
-from edgek.client.console import Console, Undecided, say_lines
+from edgek.client import backups, caller
+from edgek.client.console import Choice as Answer
+from edgek.client.console import Console, Question, Undecided, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.cluster.security.authority import fingerprint
@@ -16,7 +17,7 @@ from edgek.procedures import chooser, local_time
 from edgek.procedures.backups import doubts, saved_projects
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.repository import Repository
-from edgek.procedures.kit import probing
+from edgek.procedures.kit import probing, unfinished
 from edgek.procedures.kit.kits import Kit
 from edgek.storage.offsite import layout, states
 
@@ -30,6 +31,7 @@ class Choice(NamedTuple):
     older: Mapping[str, Choice] = {}  # the origin of each project that is not of that point
     history: _History | None = None  # It is None if a person has named the point.
     is_chosen: bool = False  # A person has chosen this origin of one project.
+    rivals: Sequence[RepositoryPoint] = ()  # the last point of each cluster that ran beside its own
 
 
 def require_access(
@@ -58,8 +60,11 @@ def site_of(backup: Backup) -> str:
     return fingerprint(backup.authority["certificate"].encode()).hex()
 
 
-def choose(kit: Kit, source: Repository, wanted: str | None, ignored_cluster: str = "") -> Choice:
-    """Return the wanted point, or else the newest of the kit's site. Raises Failure.
+def choose(
+    kit: Kit, source: Repository, wanted: str | None, ignored_cluster: str = "", cluster: str = ""
+) -> Choice:
+    """Return the wanted point, or else the newest of the kit's site or of its `cluster`. Raises
+    Failure.
 
     Each restore gives the site another cluster id, and other sites may share the repository."""
     try:
@@ -76,11 +81,45 @@ def choose(kit: Kit, source: Repository, wanted: str | None, ignored_cluster: st
     points = [
         p for p in points if p["schedule"] == kit.schedule and p["cluster"] != ignored_cluster
     ]
-    history = _History(kit, source, points)
-    newest = next(filter(history.is_of_site, reversed(points)), None)
+    history = _History(kit, source, _leading_to(cluster, points) if cluster else points)
+    newest = next(filter(history.is_of_site, reversed(history.points)), None)
     if newest is None:
         raise Failure("the repository has no backup of the kit's site", _listing(points))
+    if cluster and newest["cluster"] != cluster:
+        raise Failure(f"the cluster {cluster} is of another site than the kit", _listing(points))
     return _completed(history, newest)
+
+
+def _leading_to(cluster: str, points: Sequence[RepositoryPoint]) -> list[RepositoryPoint]:
+    """Return a cluster's points, after those from before its first one. Raises Failure."""
+    own = [point for point in points if point["cluster"] == cluster]
+    if not own:
+        raise Failure(f"the repository has no backup of the cluster {cluster}", _listing(points))
+    return [*points[: points.index(own[0])], *own]
+
+
+def choose_cluster(choice: Choice, decide: chooser.Decide) -> str:
+    """Return the cluster that a person goes on from, if several of the site have run at the same
+    time. Each has writes that the others lack. Raises Undecided."""
+    offered = {}
+    for number, point in enumerate((choice.point, *choice.rivals), 1):
+        cluster = point["cluster"]
+        text = f"go on from the cluster {cluster}, {_described(choice, point)}"
+        offered[Answer(str(number), text, caller.current.again("--cluster", cluster))] = cluster
+    fact = (
+        f"{len(offered)} clusters of this site have made backups at the same time, as when the old "
+        "hosts ran on after a restore. Each lacks what another has written since."
+    )
+    return offered[decide(Question([fact], list(offered)))]
+
+
+def _described(choice: Choice, last: RepositoryPoint) -> str:
+    """Tell a cluster by the time of its backups, and by the host that has made the last one."""
+    assert choice.history is not None
+    first = next(point for point in choice.history.points if point["cluster"] == last["cluster"])
+    node = choice.history.contents(last["id"]).header["node"]
+    since, until = local_time.show(first["time"]), local_time.show(last["time"])
+    return f"with the host {node} and backups from {since} to {until}"
 
 
 class _History:
@@ -100,15 +139,19 @@ class _History:
 
 
 def _completed(history: _History, newest: RepositoryPoint) -> Choice:
-    """Take each project that the newest point lacks in part from its own newest whole point."""
+    """Take each project that the newest point lacks in part from its own newest whole point, and
+    likewise each that still waited for the choice of its backup when that point was made."""
     backup = history.contents(newest["id"])
     older = {}
-    for project in saved_projects.partial(newest, backup):
+    awaited = unfinished.left_out_of(backup).difference(saved_projects.with_data(backup))
+    for project in sorted({*saved_projects.partial(newest, backup), *awaited}):
         if whole := _newest_whole(history, project, backup):
             older[project] = whole
             backup = saved_projects.with_project(backup, whole.backup, project)
     backup = saved_projects.with_lacking_images(backup, history.points)
-    return Choice(newest, backup, _rivals(history, newest), older, history)
+    lacking = sorted(awaited.difference(older))
+    warnings = [f"an earlier restore has left out {name}, and so does this." for name in lacking]
+    return Choice(newest, backup, warnings, older, history, rivals=_rivals(history, newest))
 
 
 def past_doubts(
@@ -150,13 +193,12 @@ def _newest_whole(history: _History, project: str, newest: Backup) -> Choice | N
     return None
 
 
-def _rivals(history: _History, newest: RepositoryPoint) -> list[str]:
-    """Warn of each other cluster of the site that has made backups since this one began to."""
+def _rivals(history: _History, newest: RepositoryPoint) -> list[RepositoryPoint]:
+    """Return the last point of each other cluster of the site that went on after this one began."""
     first = next(point for point in history.points if point["cluster"] == newest["cluster"])
     last = {point["cluster"]: point for point in history.points}
     return [
-        "two clusters of this site have made backups at the same time, as when the old hosts ran "
-        f"on after a restore; for the other one: {_option(other)}"
+        other
         for other in last.values()
         if other is not newest and other["time"] > first["time"] and history.is_of_site(other)
     ]

@@ -60,6 +60,7 @@ class Options:
     partial: bool = False
     bytes_per_s: int = 0
     points: Mapping[str, str] = field(default_factory=dict)  # for single projects, by their names
+    cluster: str = ""  # the one to go on from, if several of the site have run at the same time
 
     @cached_property
     def kit(self) -> Kit:
@@ -77,6 +78,7 @@ class Options:
             "--repository": self.address and repository.address_of(self.address),
             "--credentials": self.credentials and os.path.abspath(self.credentials),
             "--point": self.point,
+            "--cluster": self.cluster,
             "--surviving": self.surviving,
             "--bandwidth": self.bytes_per_s,
         }
@@ -117,17 +119,21 @@ def plan(client: Client, options: Options, console: Console, *, yes: bool, dry_r
     # A run that was killed at its very end has already started this cluster's backups.
     is_unfinished = unfinished.is_marked(client)
     ignored_cluster = here["cluster"] if is_unfinished else ""
-    choice = kit_point.choose(kit, source, options.point, ignored_cluster)
-    if choice.point["cluster"] == here["cluster"]:
+    choose = partial(kit_point.choose, kit, source, options.point, ignored_cluster)
+    choice = choose(options.cluster)
+    if any(point["cluster"] == here["cluster"] for point in (choice.point, *choice.rivals)):
         hint = "`edgek project restore PROJECT` puts a project back, and `edgek status` helps"
         raise Failure("nothing was changed: this host is in the cluster that made the backup", hint)
+    ask = partial(decide, console, yes=yes, dry_run=dry_run)
+    if choice.rivals:
+        options = replace(options, cluster=kit_point.choose_cluster(choice, ask))
+        choice = choose(options.cluster)
     with ExitStack() as stack:  # This host needs no login that would have to stay open.
         target = home.this_host(stack, here["node"], console)
     due = saved_projects.with_data(choice.backup)
     chooser.require_known(options.points, due, "in the backup")
     if is_begun := _has_objects_of(client, choice.backup, here):
         due = [name for name in due if is_unfinished and not site.every(client, CLAIM, name)]
-    ask = partial(decide, console, yes=yes, dry_run=dry_run)
     choice, refusals = kit_point.past_doubts(choice, due, options.points, ask)
     kit_plan.require_folders(options.moves, choice.backup)
     make = partial(kit_plan.make, client, target, moves=options.moves, surviving=options.surviving)
@@ -172,6 +178,7 @@ def run(client: Client, plan: Plan, console: Console) -> list[str]:
         sending.send_authority(client, plan.steps.backup)
     for steps in plan.added if plan.is_begun else [plan.steps]:
         unread += _carry_out(client, plan, steps, console)
+    unfinished.note_left_out(client, plan.refusals)
     problems = _await_projects(client, console)
     is_changed = options.kit != options.saved_kit
     say_lines(console, resume_backups(client, plan.backup, options.kit, is_changed=is_changed))

@@ -268,9 +268,10 @@ def _built_in_namespaces(
             meta = have["metadata"]
             saved = docs[key]["metadata"]
             marks = {n: saved.get(n, {}) | meta.get(n, {}) for n in ("labels", "annotations")}
-            if project_record.RESTORING not in meta.get("annotations", {}):
-                # A restored site's first backup may begin before its restore has ended.
-                marks["annotations"].pop(project_record.RESTORING, None)
+            for name in (project_record.RESTORING, project_record.LEFT_OUT):
+                if name not in meta.get("annotations", {}):
+                    # A restored site's backups may begin before its restore has ended.
+                    marks["annotations"].pop(name, None)
             yield Replace(key, {**have, "metadata": {**meta, **marks}}, base=have)
 
 

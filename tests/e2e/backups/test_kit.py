@@ -163,6 +163,8 @@ def test_a_project_with_an_emptied_backup_waits_for_a_choice_and_the_other_goes_
             assert text_in(node, "blog") == "new"
             assert not node.json("get", "deploy,pvc", "-n", "photos")["items"]
             until(lambda: len(points(node)) == 3, "the new site has a backup", 200)
+            marks = node.json("get", "namespace/kube-system")["metadata"]["annotations"]
+            assert marks["edgek.dev/restoring-without"] == "photos"
             assert restore(node, *advised(node)).returncode == 1
             printed = re.search(r"last good copy.*\n.*edgek restore (.*)", done.stderr)[1]
 

@@ -183,7 +183,7 @@ def test_the_mark_of_an_earlier_restore_does_not_come_back(present):
         return {"apiVersion": "v1", "kind": "Namespace", "metadata": meta}
 
     plan = planning.make(
-        [system({"edgek.dev/restoring": "old --kit /a"})],
+        [system({"edgek.dev/restoring": "old --kit /a", "edgek.dev/restoring-without": "blog"})],
         node="new",
         namespace="",
         with_data=(),

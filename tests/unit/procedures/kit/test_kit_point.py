@@ -3,9 +3,11 @@
 import pytest
 
 from edgek.api.stored import project_record
+from edgek.cli.console import Terminal
+from edgek.client.console import Undecided
 from edgek.client.failure import Failure
 from edgek.procedures.backups.archive import Backup
-from edgek.procedures.kit import kit_point
+from edgek.procedures.kit import kit_point, restore, unfinished
 from edgek.procedures.kit.kits import Kit
 
 KIT = Kit("/repository", "offsite", "ours", {})
@@ -47,7 +49,7 @@ class Source:
         missing = {f"claim {claim}: gone": {"namespace": claim.split("/")[0]} for claim in lacks}
         objects = [each | {"point": int(id_)} for each in objects]
         parts = objects, list(saved.values()), volumes, list(missing), missing
-        self.backups[id_] = Backup({}, {"site": site}, *parts)
+        self.backups[id_] = Backup({"node": f"host-of-{cluster}"}, {"site": site}, *parts)
         point = {
             "id": id_,
             "time": f"2026-12-01T00:{len(self.listing) // 60:02}:{len(self.listing) % 60:02}Z",
@@ -171,3 +173,57 @@ def test_another_sites_points_are_not_taken():
     source.add("blog/posts", site="another")
     with pytest.raises(Failure, match="backup of the kit's site"):
         chosen(source)
+
+
+def two_at_once():
+    source = Source()
+    for cluster in ("old", "new", "new", "old"):
+        source.add("blog/posts", cluster=cluster)
+    return source
+
+
+def test_a_script_is_refused_if_two_clusters_have_run_at_the_same_time(monkeypatch):
+    monkeypatch.setattr(restore, "_this_agent", lambda _: {"cluster": "bare"})
+    monkeypatch.setattr(restore, "Repository", lambda *_: two_at_once())
+    monkeypatch.setattr(unfinished, "is_marked", lambda _: False)
+
+    with pytest.raises(Undecided, match="2 clusters of this site") as refused:
+        restore.plan(None, restore.Options("kit.txt", KIT), Terminal(), yes=True, dry_run=False)
+
+    for cluster in ("old", "new"):
+        assert f"host-of-{cluster}" in refused.value.hint
+        assert f"--cluster {cluster}" in refused.value.hint
+
+
+@pytest.mark.parametrize(("cluster", "number"), [("old", 3), ("new", 2)])
+def test_a_chosen_cluster_is_not_asked_about_again(cluster, number):
+    choice = kit_point.choose(KIT, two_at_once(), None, cluster=cluster)
+    assert (data(choice.backup), choice.rivals) == ({"posts": number}, [])
+
+
+def test_a_chosen_cluster_is_not_completed_with_what_the_other_has_written_since():
+    source, claims = Source(), ("blog/posts", "photos/files")
+    source.add(*claims, cluster="old")
+    source.add(*claims, cluster="new", lacks=["photos/files"])
+    source.add(*claims, cluster="old")
+    source.add(*claims, cluster="new", lacks=["photos/files"])
+    choice = kit_point.choose(KIT, source, None, cluster="new")
+    assert data(choice.backup) == {"posts": 3, "files": 0}
+    with pytest.raises(Failure, match="no backup of the cluster odl"):
+        kit_point.choose(KIT, source, None, cluster="odl")
+
+
+@pytest.mark.parametrize("is_given_up", [False, True])
+def test_a_project_that_an_earlier_restore_has_left_waiting_comes_back(monkeypatch, is_given_up):
+    system = doc("Namespace", "kube-system")
+    marks = system["metadata"]["annotations"] = {}
+    monkeypatch.setattr(unfinished, "_annotate", lambda _, changes: marks.update(changes))
+    if not is_given_up:
+        unfinished.mark(None, "cellar", ["--kit", "/kit.txt"])
+    unfinished.note_left_out(None, ["photos"])
+    source = Source()
+    source.add("blog/posts", "photos/files", "deleted/notes")
+    _, newest = source.add("blog/posts", cluster="restored")
+    newest.objects.append(system)
+
+    assert data(chosen(source)) == ({"posts": 1} if is_given_up else {"posts": 1, "files": 0})
