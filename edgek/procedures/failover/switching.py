@@ -22,16 +22,19 @@ def switch(
     *,
     keep: Sequence[str] = (),
     homes: Sequence[str] = (),
+    awaits_start: bool = True,
 ) -> Failover:
     """Say that the host is off, and return the state once the projects run or keep failing. The
-    projects in `homes` start in their folders, which must be prepared.
+    projects in `homes` start in their folders, which must be prepared. Without `awaits_start`, it
+    returns once their claims are switched.
 
     Raises Failure if it stops waiting. The agents go on."""
     patience = Deadline(FAILING_S)
+    awaited = ("Switching", "Starting") if awaits_start else ("Switching",)
 
     def pending(state: Failover) -> list[str]:
         nonlocal patience
-        busy = [item for item in state["projects"] if item["state"] in ("Switching", "Starting")]
+        busy = [item for item in state["projects"] if item["state"] in awaited]
         if not all(any(each["failing"] for each in item["unready"]) for item in busy):
             patience = Deadline(FAILING_S)
         return list(map(_awaited, busy)) if patience.left_s else []

@@ -18,16 +18,29 @@ from edgek.procedures.replace.copies import Volume
 from edgek.procedures.replace.new_host import Options
 
 
-def before_removal(
+def choose(
     client: Client,
     volumes: Sequence[Volume],
     history: History,
     replica: ProjectFailover | None,
     options: Options,
     console: Console,
+    *,
+    has_waited: bool,
 ) -> copies.Choice:
-    """Choose among a project's files, its backups and its item in a failover. Raises Undecided."""
+    """Choose among a project's files, its backups and its item in a failover. Raises Undecided.
+
+    If an earlier run has left it waiting, a replica that is away by now is no answer."""
     project, saved = history["project"], backups.in_history(history)
+    is_open = has_waited and project not in options.points
+    if is_open and replica is None and saved and chooser.is_good(chooser.newest(saved)):
+        chosen = chooser.offer(
+            [f"{project} has waited for the choice of a copy, and has no usable replica now."],
+            {"the backup": chooser.best(saved, is_lost=True)},
+            partial(decide, console, yes=options.yes, dry_run=options.dry_run),
+            lambda point: chooser.with_point(project, point["name"]),
+        )
+        return copies.choose_named(project, volumes, saved, chosen["name"])
     choice = _choose(project, volumes, _points(history, replica), options, console)
     if replica is None or not choice.replicated:
         return choice
@@ -56,29 +69,10 @@ def undecided(
     return copies.Choice(usual.kept, [], [*usual.replicated, *usual.lost], {})
 
 
-def after_join(
-    lost: Sequence[LeftVolume], history: History, options: Options, console: Console
-) -> copies.Choice:
-    """Choose for a project that an earlier run has left waiting. Raises Undecided."""
+def as_absent(volume: LeftVolume) -> Volume:
+    """Return a volume of which the new host has no files to go on from."""
     absent = Examined(changedAt=None, foundBytes=None, isKnownDisk=False, snapshots=[])
-    volumes = [Volume(**volume, **absent) for volume in lost]
-    replicas = (p for p in history["otherItems"] if p["store"] == copies.REPLICA)
-    points: list[Copy] = [p for p in replicas if "@" not in p["name"] and not p["problem"]]
-    project, saved = history["project"], backups.in_history(history)
-    points += saved
-    if project in options.points or not points or not chooser.is_good(chooser.newest(points)):
-        return _choose(project, volumes, points, options, console)
-    # The replica may still be damaged, which shows only once some claims have gone on from it.
-    offered = {"the newest copy": chooser.newest(points)}
-    if saved and offered["the newest copy"]["store"] == copies.REPLICA:
-        offered["the backup"] = chooser.best(saved, is_lost=True)
-    chosen = chooser.offer(
-        [f"{project} has waited for the choice of a copy since an earlier run."],
-        offered,
-        partial(decide, console, yes=options.yes, dry_run=options.dry_run),
-        lambda point: chooser.with_point(project, point["name"]),
-    )
-    return copies.choose_named(project, volumes, points, chosen["name"])
+    return Volume(**volume, **absent)
 
 
 def _points(history: History, replica: ProjectFailover | None) -> list[Copy]:

@@ -39,6 +39,8 @@ def run(client: Client, plan: Plan, console: Console) -> None:
         _await_removal(client, old)
         for volume in plan.lost_folders if new.name == old else ():
             _keep_from_starting_empty(client, volume)
+    elif plan.late and plan.fails_over:  # An earlier run has left these projects waiting.
+        with_losses = _fail_over(client, plan, console)
     if not new.is_member:
         node_add.join(new.commands, new.host, [f"--name={new.name}", *new.options.join_flags])
     node_add.wait_until_ready(new.commands, new.name, console)
@@ -58,7 +60,9 @@ def _fail_over(client: Client, plan: Plan, console: Console) -> set[str]:
     """Return the projects that go on from a replica which lacks their last writes."""
     old = plan.new.options.old
     step(console, f"Going on without {old}")
-    items = switching.switch(client, old, console, keep=plan.keep)["projects"]
+    # A project that has waited may be tied to the new host by now, and start only after its move.
+    state = switching.switch(client, old, console, keep=plan.keep, awaits_start=not plan.late)
+    items = state["projects"]
     for item in (item for item in items if item["problem"]):
         raise Failure(report.problem_line(item), "correct this, and run the command again")
     return {item["project"] for item in items if item["state"] != "Stays" and not item["final"]}

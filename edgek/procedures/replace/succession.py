@@ -6,7 +6,7 @@ from functools import partial
 
 from edgek.api.answers.failovers import LeftVolume
 from edgek.api.document import Doc
-from edgek.client import cluster, damage, failovers, following, kinds, volumes
+from edgek.client import cluster, failovers, following, kinds
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -120,33 +120,16 @@ class Succession:
             path = self._handover.homes.get(project, "")
             chosen = self._handover.backups.get(project, "")
             if late := self._late.get(project):
-                chosen, lost = late.backup(), [volume["claim"] for volume in late.lost]
-                for volume in late.replicated:
-                    self._recover(volume, late.points[volume["claim"]]["name"])
-            if lost:
-                good = project in self._handover.from_good
-                where = self._name, path, self._console
-                backups.restore(self._client, project, lost, *where, only_good=good, chosen=chosen)
+                chosen = late.backup()
+            good = project in self._handover.from_good
+            where = self._name, path, self._console
+            backups.restore(self._client, project, lost, *where, only_good=good, chosen=chosen)
             self._restored.add(project)
             for lost in following.poll(lost_claims, Deadline(WAIT_S)):
                 if not lost:
                     break
+        if project in self._restored or project in self._late:
             readiness.await_data(self._client, project)
-
-    def _recover(self, volume: LeftVolume, replica: str) -> None:
-        """Give a claim its replica's data. A failover would name the old host, whose name may now
-        be the new one's."""
-        place = volumes.Place("claim", volume["project"], volume["claim"], "")
-        node = replica.removeprefix("replica-")
-        listed = self._client.get(volumes.url("recover", place, backups="false"))["items"]
-        ids = [it["id"] for it in listed if (it["kind"], it["node"]) == ("replica", node)]
-        if not ids:
-            raise Failure(f"{node} no longer has a replica of {place.name}", "see: edgek status")
-        url = volumes.url("recover", place, **{"from": ids[0]}, node=node, force="true")
-        step(self._console, f"Recovering {place.namespace}/{place.name} from its replica")
-        damage.asking(
-            self._client, self._console, lambda: list(volumes.records("POST", url, lambda *_: None))
-        )
 
     def _move(self, project: str) -> None:
         """Advise no removal of a folder from an earlier failover, which may have lost writes."""

@@ -8,9 +8,9 @@ from tests.simulation.commands.site import FILES
 from tests.simulation.storage import drive
 
 
-def renew_replicas(site, project=None):
+def renew_replicas(site, project=None, interval="1m"):
     for claim in (FILES, "db"):
-        patch = """--type merge -p '{"spec": {"interval": "1m"}}'"""
+        patch = f"""--type merge -p '{{"spec": {{"interval": "{interval}"}}}}'"""
         site.run(f"edgek patch volumereplica {claim} -n {(project or site.shop).name} {patch}")
 
 

@@ -94,3 +94,29 @@ def test_a_replacement_goes_on_from_a_damaged_replica_later(site, monkeypatch):
 
     assert shop.running() == [f"sound:1 on {new.name}"]
     assert later <= shop.data()
+
+
+def test_a_replica_that_is_taken_later_gets_the_version_that_ran_on_it(site, monkeypatch):
+    shop, (wiki, written) = site.shop, second_project(site)
+    accidents.replicated_write(site)
+    accidents.renew_replicas(site, interval="6h")
+    site.up(COMPOSE_FILE.replace("sound:1", "sound:2"), "--wait")
+    new = installed_machine(site, monkeypatch)
+    site.switch_off("n1")
+    accidents.damage(site, "/replica-")
+    command = f"edgek node add pi@{new.place} --replace n1 --yes"
+
+    printed = refused_for_shop_alone(site, command, wiki, written)
+    site.run(printed["go on with this damaged copy"])
+
+    assert shop.running() == [f"sound:1 on {new.name}"]
+
+
+def test_no_project_waits_past_the_join_of_a_host_with_the_old_name(site, monkeypatch):
+    second_project(site)
+    accidents.empty_the_volume(site)
+    new = installed_machine(site, monkeypatch)
+    site.switch_off("n1")
+
+    command = f"edgek node add pi@{new.place} --replace n1 --name n1 --yes"
+    site.refuses(command, "The other projects wait too")
