@@ -109,6 +109,15 @@ def plan_restore(
     )
 
 
+def require_whole(
+    client: Client, plan: answers.RewindPlan, console: Console, *, discard: bool
+) -> None:
+    """Raise Undecided in a dry run if the restore would ask about a damaged copy."""
+    query: dict[str, str | bool] = {"point": plan["point"]["name"], "dryRun": "All", "damage": True}
+    ask = partial(call, client, "POST", plan["project"], "restore", discard=discard, **query)
+    damage.asking(client, console, ask, dry_run=True)
+
+
 def begin_restore(
     client: Client,
     plan: answers.RewindPlan | answers.BringBackPlan,

@@ -130,7 +130,9 @@ def _whole_project(
         plan = planning.plan(stack, client, wanted, console)
         common.show_plan(plan, form, dry_run=wanted.dry_run)
         if wanted.dry_run:
-            if not isinstance(plan, move_planning.Plan | rewind.Plan):
+            if isinstance(plan, rewind.Plan):
+                rewind.rehearse(client, plan, console)
+            elif not isinstance(plan, move_planning.Plan):
                 from edgek.procedures.restore import bring_back
 
                 bring_back.asks_whether_off(plan, console)

@@ -114,6 +114,12 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
     return Restored(result, request, deadline, lacks_image=bool(waiting))
 
 
+def rehearse(client: Client, plan: Plan, console: Console) -> None:
+    """Raise Undecided in a dry run if `run` would ask about the data."""
+    if not (plan.is_repeated or plan.answer["request"]):
+        projects.require_whole(client, plan.answer, console, discard=plan.options.discards)
+
+
 def _begin(client: Client, plan: Plan, console: Console) -> RewindPlan:
     """Ask the person and then the agent, and return its answer. Raises Failure."""
     answer, options = plan

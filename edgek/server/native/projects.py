@@ -13,6 +13,7 @@ GET    /NAME/starts                           a stream of how far each service h
 
 With `confirmed`, a person has agreed to the restore at a prompt, so it needs no dismissal.
 With `files`, the answer counts the files that change, except in a dry run before the fetch.
+With `damage`, a dry run reads the copy too, and refuses a damaged one as the restore would.
 
 A restore also takes a point of a replica or a backup, and then `takenAt`, which that must still
 have. It fetches the point before it answers, and reports a failure of that under "problem". If the
@@ -223,10 +224,11 @@ async def _restore(context: Context, name: str, request: Request) -> Answer:
     plan = restore_plan.of(point, project.snapshot)
     answer = reports.described_plan(project, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
+    if not request_id and _checks_damage(request):
+        await _require_whole(context, point, plan)
     if dry_run(request):
         answer = await _for_dry_run(answer, context, project, point, request)
     elif not request_id:
-        await _require_whole(context, point, plan)
         return Reply.json(await _count_and_ask(answer, context, project, point, request))
     return Reply.json({**answer, "request": request_id})
 
@@ -256,16 +258,16 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     plan = restore_plan.of(point, snapshot)
     answer = restore_other.fetch_plan(project, other, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
+    if not request_id and _checks_damage(request):
+        if project.snapshot.find(point.key):  # It was fetched earlier.
+            await _require_whole(context, point, plan)
+        elif other.store == REPLICA:
+            for claim in plan.claims:
+                await other_points.replica_damage(context, other, claim)
     if dry_run(request):
         answer = await _for_dry_run(answer, context, project, point, request)
     if request_id or dry_run(request):
         return Reply.json({**answer, "request": request_id})
-
-    if project.snapshot.find(point.key):  # It was fetched earlier.
-        await _require_whole(context, point, plan)
-    elif other.store == REPLICA:
-        for claim in plan.claims:
-            await other_points.replica_damage(context, other, claim)
 
     async def fetch_and_ask() -> answers.RewindPlan:
         await _history(context, project)
@@ -274,6 +276,10 @@ async def _restore_other(context: Context, project: Project, request: Request) -
         return await _count_and_ask(answer, context, project, point, request)
 
     return await slow_answer(fetch_and_ask)
+
+
+def _checks_damage(request: Request) -> bool:
+    return not dry_run(request) or request.query.flag("damage")
 
 
 async def _require_whole(context: Context, point: RestorePoint, plan: restore_plan.Plan) -> None:

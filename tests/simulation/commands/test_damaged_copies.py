@@ -79,6 +79,7 @@ def test_a_project_is_restored_without_its_damaged_files(site, store):
     later = shop.write()
     db = shop.data("db")
     command = f"edgek project restore shop {point}"
+    site.refuses(f"{command} --dry-run", "--accept-damage")
     refuses_without_a_person(site, command, "--yes")
     site.refuses(f"{command} --yes", NAMED, answer=lambda: "y")
     site.refuses(f"{command} --file db:{drive.CONTENT} --yes", NAMED)
