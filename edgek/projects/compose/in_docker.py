@@ -8,9 +8,12 @@ from collections.abc import Collection, Iterable, Mapping
 
 from edgek.api.document import Doc
 from edgek.api.files.documents import invalid
+from edgek.api.stored import data_switch
+from edgek.errors import Invalid
 from edgek.projects.compose.host import Host
 from edgek.projects.compose.names import dns_name, files_in
 from edgek.projects.compose.project import Project
+from edgek.util.classes import evolve
 
 SWITCH_FLAG = "--switch-data"
 _OF_LOGIN = ("HOME", "USER", "LOGNAME", "PWD")  # `edgek adopt` finds these by itself.
@@ -69,7 +72,7 @@ def refuse_empty_start(project: Project, host: Host, volumes: Mapping[str, str])
     if volumes and host.half_adopted:
         fact, remedy = half_adopted(project, host)
         hint = f"run `sudo edgek adopt` for it again, or {remedy}; then touch or sync the file"
-        raise invalid([project.error("volumes", fact, hint)], project.file)
+        raise _waiting(project, fact, hint)
     needed = new_claims(project, project.doc["services"], host)
     left = {name: claim for name, claim in needed.items() if name in volumes}
     if not left:
@@ -85,7 +88,13 @@ def refuse_empty_start(project: Project, host: Host, volumes: Mapping[str, str])
         f"in the folder from which Docker ran it, run `{keep}` to keep that data, "
         f"or `{empty}` to start empty; then touch or sync the file"
     )
-    raise invalid([project.error("volumes", message, hint)], project.file)
+    raise _waiting(project, message, hint)
+
+
+def _waiting(project: Project, message: str, hint: str) -> Invalid:
+    """Return an error whose code tells `edgek status` that nothing is wrong with the file."""
+    error = evolve(project.error("volumes", message, hint), code=data_switch.IN_DOCKER)
+    return invalid([error], project.file)
 
 
 def switch(volume: str, claim: str) -> str:

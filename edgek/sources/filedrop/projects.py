@@ -29,6 +29,7 @@ from attrs import Factory, define
 from edgek import __version__
 from edgek.api.kinds.node import MANIFEST_HELD, MANIFEST_PENDING
 from edgek.api.manifest import Manifest
+from edgek.api.stored import data_switch
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.config import Config
 from edgek.errors import Invalid
@@ -40,6 +41,7 @@ from edgek.sources.filedrop.commits import author_of
 from edgek.sources.filedrop.core import UNSURE, Applied, ManifestFile
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, KUSTOMIZATIONS, Read, explain, shown
 from edgek.sources.tree import Stamp, stamp
+from edgek.util.classes import evolve
 
 log = logging.getLogger(__name__)
 
@@ -241,6 +243,8 @@ class Projects:
                 if not message.startswith(shown(head)):
                     message = f"{shown(head)}: {message.removeprefix(f'{file.name}: ')}"
                 seen = ManifestFile("", error=message, mentions=None)
+                if data_switch.is_in_docker(built.errors):
+                    seen = evolve(seen, reason=data_switch.IN_DOCKER)
             if upgrade.is_older(self._config, head):
                 message = (
                     f"{shown(head)}: not applied, because it is older than the upgrade that lets "

@@ -1,7 +1,8 @@
-"""Decides which Compose projects of a commit keep their objects after an upgrade.
+"""Decides which Compose projects of a commit keep their objects, while the rest is applied.
 
-See `sources/upgrade_hold.py`. A held project has a fingerprint of its files in the record. A commit
-that leaves the fingerprint as it is applies everything else, and `edgek sync` ends every hold.
+A project that would leave its data waits for an answer (`sources/data_switch.py`), and has WAITS in
+the record. One that is held after an upgrade (`sources/upgrade_hold.py`) has a fingerprint of its
+files there. That hold lasts until a commit changes the fingerprint, or until `edgek sync`.
 """
 
 from __future__ import annotations
@@ -9,10 +10,34 @@ from __future__ import annotations
 import hashlib
 
 from edgek.api.kinds.gitsource import SYNC, GitSource
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cluster.store.api import Store
+from edgek.errors import EdgekError
 from edgek.sources import upgrade_hold
 from edgek.sources.gitsource.applier import Applier, Commit, project_of
+from edgek.util.classes import evolve
 from edgek.util.timeslice import TimeSlice
+
+WAITS = "waits"
+
+
+def past_unanswered(store: Store, commit: Commit) -> tuple[Commit, list[EdgekError]]:
+    """Return the commit with each project held that would leave its data, and their refusals."""
+    arriving = [m for m in commit.manifests.values() if not commit.is_held(m.doc)]
+    of_projects = (manifest for manifest in arriving if project_of(manifest.doc))
+    services = [m for m in of_projects if COMPOSE_SERVICE in m.obj.metadata.labels]
+    if not services:
+        return commit, []
+    from edgek.sources import data_switch
+
+    held, refusals = dict(commit.held), list[EdgekError]()
+    for namespace in sorted({manifest.key.namespace for manifest in services}):
+        try:
+            data_switch.check(store, arriving, [namespace])
+        except data_switch.Unanswered as refusal:
+            refusals.append(refusal)
+            held |= {project_of(m.doc): WAITS for m in services if m.key.namespace == namespace}
+    return evolve(commit, held=held) if refusals else commit, refusals
 
 
 async def find(store: Store, source: GitSource, applier: Applier, commit: Commit) -> dict[str, str]:

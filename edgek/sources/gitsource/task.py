@@ -216,9 +216,7 @@ class _Follower:
             head = await self._agent.git.head(source.spec, secret)
             about = f"commit {head[:12]} is not applied: "
             commit = await self._commit(source, head, secret)
-            if (applier := self._applier(source)).applied.hash != commit.digest:
-                applier.check_parts(commit)
-                self._report(await applier.apply(commit))
+            commit, waits = await self._apply(source, commit)
         except Unreachable as error:
             known = get_condition(self._conditions, kind.READY)
             if known is None or known.observed_generation != generation:
@@ -232,6 +230,8 @@ class _Follower:
             passing = False
         except EdgekError as error:
             reason = kind.PENDING if error.retryable else error.reason
+            if isinstance(error, Invalid) and data_switch.is_in_docker(error.errors):
+                reason = data_switch.IN_DOCKER
             facts = error.facts if reason == data_switch.REASON else {}
             self._note(kind.READY, "False", reason, about + self._hidden(_text(error)), **facts)
             passing = error.retryable
@@ -242,12 +242,32 @@ class _Follower:
         else:
             if commit is not self._good:
                 self._good, self._changed, self._drift = commit, set(commit.manifests), {}
-            self._note(
-                kind.READY, "True", kind.HELD if commit.held else "Applied", _applied(commit)
-            )
+            self._note_applied(commit, waits)
             passing = False
         self._note(kind.REACHABLE, "True", "Reachable", "")
         return passing
+
+    async def _apply(self, source: GitSource, commit: Commit) -> tuple[Commit, list[EdgekError]]:
+        """Apply what is new. Return the commit as it is applied, and why projects of it wait."""
+        applier = self._applier(source)
+        is_new = applier.applied.hash != commit.digest
+        if not is_new and held_projects.WAITS not in applier.held_projects.values():
+            return commit, []
+        commit, waits = held_projects.past_unanswered(self._agent.store, commit)
+        if is_new or commit.held != applier.held_projects:
+            applier.check_parts(commit)
+            self._report(await applier.apply(commit))
+        return commit, waits
+
+    def _note_applied(self, commit: Commit, waits: Sequence[EdgekError]) -> None:
+        if not waits:
+            reason = kind.HELD if commit.held else "Applied"
+            self._note(kind.READY, "True", reason, _applied(commit))
+            return
+        first = waits[0]  # The step of `edgek status` answers one project at a time.
+        names = ", ".join(wait.facts[data_switch.PROJECT] for wait in waits)
+        message = f"commit {commit.id[:12]} is applied without {names}: {self._hidden(str(first))}"
+        self._note(kind.READY, "False", data_switch.REASON, message, **first.facts)
 
     async def _commit(self, source: GitSource, head: str, secret: Data) -> Commit:
         """Fetches only if something has changed. A lasting error is remembered likewise."""

@@ -42,8 +42,8 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
     if ready.status != "True":
         push = Step("push a commit that corrects or reverts it")
         steps = [push, Step("remove the cause and run:", sync)]
-        if ready.reason == data_switch.REASON:
-            steps = data_switch.steps(ready.facts)
+        if ready.reason in data_switch.REASONS:
+            steps = data_switch.steps(ready.reason, ready.facts)
         elif ready.reason != "Invalid":
             wait = sync.plus("--wait")
             steps = [Step("check the server, the spec and the Secret, then run:", wait)]

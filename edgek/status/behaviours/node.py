@@ -178,9 +178,10 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
     files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
     if files is not None and files.status == "False":
         since_s = seconds_since(files.last_transition_time, now)
-        if files.reason == data_switch.REASON:
+        if files.reason in data_switch.REASONS:
             reason = f"a change in the manifests folder waits for you: {files.message}"
-            return Settled(UNSETTLED, reason, since_s, remedy=data_switch.steps(files.facts))
+            steps = data_switch.steps(files.reason, files.facts)
+            return Settled(UNSETTLED, reason, since_s, remedy=steps)
         what = _FILE_REMEDIES.get(files.reason or "", "correct or remove that file")
         remedy = f"{what} in the manifests folder of {node.metadata.name}"
         if files.reason != MANIFEST_PENDING:

@@ -9,7 +9,9 @@ from edgek.api.meta import ObjectKey
 from edgek.api.stored import data_switch
 from edgek.cli.console import Terminal
 from edgek.cluster.store.api import Delete, Replace
+from edgek.errors import FieldError
 from edgek.procedures.manifests import projects
+from edgek.sources import process
 from edgek.sources.filedrop.status import health
 from tests.fakes.slow_images import SlowImages
 from tests.shell.sources.filedrop.busy_folder import (
@@ -104,3 +106,14 @@ async def test_a_renamed_volume_waits_for_an_answer_that_holds_once(world, is_re
         await world.state_is("compose.yaml", "Applied")
         assert mounted() == "new"
         assert data_switch.ANSWER not in annotations_of(world.store.get(SHOP))
+
+
+async def test_a_project_whose_data_docker_has_is_not_reported_as_invalid(world, monkeypatch):
+    async def build(*_, **__):
+        error = FieldError("volumes", "Docker has its data", code=data_switch.IN_DOCKER)
+        return process.Built(errors=(error,))
+
+    monkeypatch.setattr(process, "build", build)
+    world.write("compose.yaml", WITH_VOLUME)
+    async with world.agent(DEADLINE_S):
+        await world.state_is("compose.yaml", data_switch.IN_DOCKER)

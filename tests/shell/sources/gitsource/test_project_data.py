@@ -2,9 +2,11 @@
 
 import json
 
+import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
+from edgek.api.stored import data_switch
 from edgek.cluster.store.api import Apply, Delete
 from edgek.projects.compose.host import Host
 from edgek.sources import objects
@@ -43,3 +45,66 @@ async def test_an_older_member_is_named(tmp_path, autojump_clock):
         await world.write(Apply(ObjectKey("Member", "", "attic"), member))
         await trio.sleep(POLL_S)
         assert world.store.get(SITE)["status"]["warnings"][0].endswith("app-db; upgrade attic")
+
+
+def projects(folder, image, **volumes):
+    """Return a commit with a project for each keyword, which mounts the volume of that name."""
+    docs = []
+    for name, volume in volumes.items():
+        service = {"image": image, "volumes": [f"{volume}:/db"]}
+        compose = {"name": name, "services": {"app": service}, "volumes": {volume: None}}
+        (folder / "compose.yaml").write_text(json.dumps(compose))
+        docs += (it.value for it in objects.read(str(folder), Tree(), [], objects.Options()))
+    return "\n---\n".join(map(json.dumps, docs))
+
+
+def running(world, project):
+    spec = world.store.get(ObjectKey("Deployment", project, "app"))["spec"]["template"]["spec"]
+    return spec["containers"][0]["image"], spec["volumes"][0]["persistentVolumeClaim"]["claimName"]
+
+
+async def take_step(world):
+    """Run the `edgek annotate` that the verdict names."""
+    (step,) = world.verdict().steps
+    _, _, namespace, answer, _ = str(step.command).split()
+    marks = {data_switch.ANSWER: answer.partition("=")[2]}
+    key = ObjectKey("Namespace", "", namespace.partition("/")[2])
+    await world.edit(key, lambda doc: doc["metadata"].setdefault("annotations", {}).update(marks))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_only_the_projects_that_would_leave_their_data_wait(
+    tmp_path, autojump_clock, restarts
+):
+    world = GitFollower()
+
+    async def answer_both():
+        await take_step(world)
+        assert [running(world, it) for it in ("blog", "shop")] == [("v2", "new"), ("v1", "db")]
+        await take_step(world)
+        assert running(world, "shop") == ("v2", "new")
+        assert world.verdict().state == "Settled"
+
+    async with world.agent():
+        world.git.push(projects(tmp_path, "v1", blog="db", shop="db", wiki="db"))
+        await world.apply(gitsource(prune=True))
+        await world.push(projects(tmp_path, "v2", blog="new", shop="new", wiki="db"))
+        assert running(world, "wiki") == ("v2", "db")
+        assert running(world, "blog") == running(world, "shop") == ("v1", "db")
+        assert "is applied without blog, shop" in world.verdict().reason
+        assert await world.rests()
+        if not restarts:
+            await answer_both()
+    if restarts:
+        async with world.agent():
+            await answer_both()
+
+
+async def test_a_commit_that_puts_the_mount_back_ends_the_wait(tmp_path, autojump_clock):
+    async with GitFollower().agent() as world:
+        world.git.push(projects(tmp_path, "v1", shop="db"))
+        await world.apply(gitsource(prune=True))
+        await world.push(projects(tmp_path, "v2", shop="new"))
+        assert world.verdict().state == "Unsettled"
+        await world.push(projects(tmp_path, "v2", shop="db"))
+        assert (running(world, "shop"), world.verdict().state) == (("v2", "db"), "Settled")

@@ -5,6 +5,7 @@ import os
 
 import pytest
 
+from edgek.api.stored import data_switch
 from edgek.client import caller
 from edgek.client.failure import Failure
 from edgek.errors import Invalid
@@ -137,4 +138,5 @@ def test_a_source_waits_until_the_claims_exist(machine):
     (error,) = refused.value.errors
     assert "without the data in Docker's shop_db, pictures, old" in error.message
     assert "edgek adopt ." in error.hint
+    assert data_switch.is_in_docker(refused.value.errors)
     machine.translate(Host(claims=["db", "pictures", "old"]), docker_volumes=in_docker)

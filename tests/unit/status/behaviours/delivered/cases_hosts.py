@@ -160,6 +160,11 @@ CASES = (
     ),
     Case(
         kind="Node", name="n2", field="folders and settings", when=TASK, healthy=applied(),
+        broken=node_says(MANIFESTS_APPLIED, "DataInDocker"), words="waits for you",
+        remedy="choose the project's data",
+    ),
+    Case(
+        kind="Node", name="n2", field="folders and settings", when=TASK, healthy=applied(),
         broken=node_says(BACKED_UP), words="the scheduled backup failed",
     ),
     Case(
