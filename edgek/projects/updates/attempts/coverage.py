@@ -6,7 +6,7 @@ nothing about backups, replicas or their warnings.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import PurePosixPath
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -23,6 +23,7 @@ from edgek.controllers.storage import places
 from edgek.controllers.storage.places import Place
 from edgek.controllers.workloads import snapshots
 from edgek.projects.project import updatable
+from edgek.projects.updates import history
 from edgek.projects.updates.attempts import data_kinds
 from edgek.util.classes import frozen
 
@@ -139,14 +140,42 @@ def next_point_id(namespace: str, snapshot: Snapshot) -> str:
     """Return the id of the project's next point, to which `--leave-out --once` is tied.
 
     It changes when a point is taken, and when the project asks for other images."""
-    moments = (point.spec.taken_at for point in snapshot.list(RestorePoint, namespace))
-    newest = max((times.to_epoch(moment) for moment in moments if moment), default=0.0)
+    return _id_after(snapshot.list(RestorePoint, namespace), namespace, snapshot)
+
+
+def _id_after(points: Iterable[RestorePoint], namespace: str, snapshot: Snapshot) -> str:
+    newest = max(map(_taken_at, points), default=0.0)
     images = set[str]()
     for workload in updatable(snapshot, namespace):
         template = digests.stamped(workload).template()
         images.update(container.image or "" for container in template.spec.every_container)
         images.update(template.metadata.annotations.get(digests.STAMP, "").split())
     return short_hash(newest, sorted(images), length=10)
+
+
+def _taken_at(point: RestorePoint) -> float:
+    return times.to_epoch(point.spec.taken_at) if point.spec.taken_at else 0.0
+
+
+def _open_occasions(namespace: str, snapshot: Snapshot) -> Iterator[str]:
+    """Yield the ids for which an answer with --once still holds.
+
+    A change that adds a service and updates another takes a point for each, so its answer lasts
+    while an image waits that the newest point was not taken for."""
+    yield next_point_id(namespace, snapshot)
+    own = history.of(namespace, snapshot)
+    points = sorted(snapshot.list(RestorePoint, namespace), key=_taken_at)
+    if own is None or not points or not points[-1].spec.next_images:
+        return
+    # An added service has its entry at once, but its image's id only after its first start.
+    ran = (image for entry in own.spec.workloads for image in entry.images if image.ids)
+    settled = (*ran, *history.started(own), *history.undone(own), *points[-1].spec.next_images)
+    for workload in (it for it in updatable(snapshot, namespace) if it.desired()):
+        template = digests.stamped(workload).template()
+        for image in history.images_in(template, digests.record_of(workload)):
+            if not history.is_among(image, settled):
+                yield _id_after(points[:-1], namespace, snapshot)
+                return
 
 
 def _restore_point_settings(namespace: str, snapshot: Snapshot) -> list[PolicyRestorePoints]:
@@ -158,7 +187,7 @@ def _left_out_once(namespace: str, snapshot: Snapshot) -> set[str]:
     """Return the places that the owner has left out of the next point alone."""
     names = set[str]()
     for answers in _restore_point_settings(namespace, snapshot):
-        if answers.leave_out_once and answers.occasion == next_point_id(namespace, snapshot):
+        if answers.leave_out_once and answers.occasion in [*_open_occasions(namespace, snapshot)]:
             names.update(answers.leave_out_once)
     return names
 

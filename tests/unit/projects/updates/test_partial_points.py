@@ -40,6 +40,28 @@ def test_an_edit_waits_for_an_answer_that_holds_for_this_change_alone():
     assert ("web:3" not in host.started, host.state().phase) == (True, "Waiting")
 
 
+def test_the_answer_lasts_until_a_service_that_the_change_adds_has_its_point_too():
+    class HoldingExtra(ProjectWithHistory):
+        """Its node starts no pod of `extra`, as while that waits for a point."""
+
+        holds = True
+
+        def why_held(self, pod):
+            is_held = self.holds and pod.metadata.labels["app"] == "extra"
+            return "a point comes first" if is_held else super().why_held(pod)
+
+    host = HoldingExtra(volume=DOCUMENTS)
+    host.up(service("web", 2, volume=DOCUMENTS), service("extra"))
+    host.leave_out_once("/home/pi/Documents")
+    assert host.lacked() == [("/home/pi/Documents",)]
+    assert not coverage.of("default", host.snapshot).unanswered()
+
+    host.holds = False
+    host.work()
+    assert "extra:1" in host.started
+    assert coverage.of("default", host.snapshot).unanswered()
+
+
 def test_an_edit_of_a_project_without_claims_waits_for_an_answer_about_its_folder():
     host = VersionedProject(service("web", volume=DOCUMENTS))
     host.up(service("web", 2, volume=DOCUMENTS))
