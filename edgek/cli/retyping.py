@@ -33,6 +33,11 @@ def other(ctx: click.Context, words: Sequence[str]) -> str:
     return _joined(["edgek", *chosen, *words])
 
 
+def sibling(ctx: click.Context, typed: Sequence[str], words: Sequence[str]) -> str:
+    """Return the line of another verb of the same group, for the same project and cluster."""
+    return other(ctx, [*typed[: _end_of_verb(ctx, typed) - 1], *words])
+
+
 def _joined(words: Sequence[str]) -> str:
     return shlex.join(["sudo", *words] if "SUDO_USER" in os.environ else words)
 

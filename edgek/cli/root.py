@@ -171,6 +171,12 @@ class _CommandLine(caller.Caller):
 
         return retyping.other(click.get_current_context(), words)
 
+    def sibling(self, *words: str) -> str:
+        from edgek.cli import retyping
+
+        context = click.get_current_context()
+        return retyping.sibling(context, context.meta[_TYPED], words)
+
     def has_yes(self) -> bool:
         return bool(click.get_current_context().params.get("yes"))
 

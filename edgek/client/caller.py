@@ -21,6 +21,10 @@ class Caller:
         """Return the line of another edgek command, for the same user and the same cluster."""
         return shlex.join(["edgek", *words])
 
+    def sibling(self, *words: str) -> str:
+        """Return the line of another verb of this one's group, with the options of that group."""
+        return shlex.join([*self.name().split()[:-1], *words])
+
     def has_yes(self) -> bool:
         """Return whether the running command has --yes."""
         return False

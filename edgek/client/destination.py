@@ -47,14 +47,6 @@ def _load(paths: str, context: str, asked: bool) -> Remote | None:
     return found if asked or found.is_edgek else None
 
 
-def flags() -> list[str]:
-    """The options that send another command to the same agent as this one."""
-    given = {flag: os.environ[name] for flag, name in FLAGS.items() if os.environ.get(name)}
-    if "--socket" in given:
-        return [f"--socket={given['--socket']}"]
-    return [f"{flag}={value}" for flag, value in given.items()]
-
-
 def namespace(default: str = "default") -> str:
     """The namespace of the context. A bad kubeconfig is reported at the first request."""
     try:

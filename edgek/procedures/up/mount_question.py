@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Collection, Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 from edgek.api.document import Doc, Document
@@ -131,11 +132,12 @@ class MountPlan:
                 remedies.append("put the file back")
             elif self._disk.real(place.path) != place.path and os.path.islink(place.path):
                 remedies.append(f"bring back {self._disk.real(place.path)}, to which it links")
+        verb = partial(caller.current.other, "compose", "-p", self._namespace)
         if self.linked and not follows_links:
-            up = shlex.join(["edgek", "compose", "up", "-d", *_switch_options(self.linked)])
+            up = verb("up", "-d", *_switch_options(self.linked))
             remedies.append(f"to use the data there, run `{up}` in the project's folder")
         if self._is_open([it.place for it in (*self.missing, *self.linked)]):
-            stop = f"edgek compose -p {self._namespace} stop"
+            stop = verb("stop")
             remedies.append(
                 f"a service still has the old folder open, so put that back, or first run `{stop}`"
             )

@@ -48,7 +48,7 @@ def undone_question(
         return None
     facts = [_problem(it, is_empty=it in empty) for it in undone]
     if is_run:
-        return Question(facts, (), "first run `edgek compose up -d --retry`")
+        return Question(facts, (), f"first run `{caller.current.sibling('up', '-d', '--retry')}`")
     again = caller.current.again
     command = again("--retry", without=["--no-retry"])
     choices = [Choice(RETRY, "retry what the file names, after a restore point", command)]

@@ -177,7 +177,7 @@ def test_a_folder_that_has_become_a_link_is_followed_after_one_question(site):
     before = shop.data(FILES)
     target = move_and_link(site)
     site.refuses(f"{shop.compose} up -d --yes", "nothing was changed", answer=yes)
-    site.refuses(f"edgek apply -f {shop.path}", "edgek compose up -d --switch-data", answer=yes)
+    site.refuses(f"edgek apply -f {shop.path}", "compose -p shop up -d --switch-data", answer=yes)
     site.run(f"{shop.compose} up -d", answer=lambda: questions.append(1) or "y")
     assert len(questions) == 1
     assert shop.directory(FILES) == target

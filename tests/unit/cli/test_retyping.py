@@ -31,18 +31,30 @@ from edgek.client import caller
     ],
 )
 def test_again(monkeypatch, typed, without, expected):
+    lines = printed(monkeypatch, lambda: caller.current.again("--x", "a b", without=without))
+    assert root.run(shlex.split(typed)) == 0
+    assert lines == [f"edgek {expected}"]
+    monkeypatch.setenv("SUDO_USER", "owner")
+    root.run(shlex.split(typed))
+    assert lines[1] == f"sudo edgek {expected}"
+
+
+def test_another_verb_of_compose_is_for_the_same_project(monkeypatch):
+    lines = printed(monkeypatch, lambda: caller.current.sibling("up", "-d"))
+    assert root.run(shlex.split("compose -p run -f prod.yaml run --rm app ls")) == 0
+    assert lines == ["edgek compose -p run -f prod.yaml up -d"]
+
+
+def printed(monkeypatch, line):
+    """Return a list that gets this line in place of each verb's work."""
     lines = []
     invoke = click.Command.invoke
 
     def record(command, ctx):
         if isinstance(command, click.Group):
             return invoke(command, ctx)
-        return lines.append(caller.current.again("--x", "a b", without=without))
+        return lines.append(line())
 
     monkeypatch.delenv("SUDO_USER", raising=False)
     monkeypatch.setattr(click.Command, "invoke", record)
-    assert root.run(shlex.split(typed)) == 0
-    assert lines == [f"edgek {expected}"]
-    monkeypatch.setenv("SUDO_USER", "owner")
-    root.run(shlex.split(typed))
-    assert lines[1] == f"sudo edgek {expected}"
+    return lines

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -16,7 +15,7 @@ from edgek.cli.compose.services import Service
 from edgek.cli.console import Terminal
 from edgek.cli.objects.delete import delete_all
 from edgek.cli.output.formats import warn
-from edgek.client import caller, destination, kinds
+from edgek.client import caller, kinds
 from edgek.client.console import Choice, Question, decide
 from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.compose.names import dns_name
@@ -85,9 +84,8 @@ def chosen_without_files(context: Context, claims: Sequence[Doc]) -> list[Doc]:
     keep = Choice("k", "keep the volumes", caller.current.again(without=["--volumes"]))
     targets = [f"pvc/{name}" for name in names]
     targets += [f"volumereplica/{_name(doc)}" for doc in _replicas(context, names)]
-    delete = ["edgek", "delete", *destination.flags(), "-n", context.namespace, *targets]
-    sudo = "sudo " if keep.command.startswith("sudo ") else ""
-    remove = Choice("r", "remove them too", f"{keep.command} && {sudo}{shlex.join(delete)}")
+    delete = caller.current.other("delete", "-n", context.namespace, *targets)
+    remove = Choice("r", "remove them too", f"{keep.command} && {delete}")
     question = Question([fact], [keep, remove], "name a readable file with -f")
     choice = decide(Terminal(), question, yes=False, dry_run=context.dry_run)
     return list(claims) if choice == remove else []
