@@ -8,11 +8,13 @@ from collections.abc import Collection, Iterator, Sequence
 
 import click
 
+from edgek.api.steps import Command, Expanded
 from edgek.client import destination
 from edgek.client.caller import ARGUMENTS
 
 # The values of these are NAME=VALUE, and may be passwords. What is printed may reach a log.
 _HIDDEN = frozenset({"--env", "--set", "--build-arg"})
+_UNTYPED = "${VALUE:?type it again}"  # A shell refuses the line until a person has replaced this.
 
 
 def line(
@@ -39,7 +41,7 @@ def sibling(ctx: click.Context, typed: Sequence[str], words: Sequence[str]) -> s
 
 
 def _joined(words: Sequence[str]) -> str:
-    return shlex.join(["sudo", *words] if "SUDO_USER" in os.environ else words)
+    return str(Command(("sudo", *words) if "SUDO_USER" in os.environ else tuple(words)))
 
 
 def _end_of_verb(ctx: click.Context, typed: Sequence[str]) -> int:
@@ -86,7 +88,7 @@ def _arguments(command: click.Command, rest: list[str], without: Collection[str]
         if _HIDDEN.intersection(option.opts):
             value = words[1] if word == name else word.removeprefix(name).removeprefix("=")
             key, equals, _ = value.partition("=")
-            words = [name, f"{key}=VALUE" if equals else key]
+            words = [name, Expanded(f'{shlex.quote(key)}="{_UNTYPED}"') if equals else key]
         if set(without).isdisjoint(option.opts):
             yield from words
     if ARGUMENTS not in without:

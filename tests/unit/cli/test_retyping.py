@@ -8,6 +8,8 @@ import pytest
 from edgek.cli import root
 from edgek.client import caller
 
+HIDDEN = '"${VALUE:?type it again}"'
+
 
 @pytest.mark.parametrize(
     ("typed", "without", "expected"),
@@ -26,7 +28,7 @@ from edgek.client import caller
         (
             "compose run -e A=secret -eB=secret --env=C=secret -e D app ls -e",
             [],
-            "compose run --x 'a b' -e A=VALUE -e B=VALUE --env C=VALUE -e D app ls -e",
+            f"compose run --x 'a b' -e A={HIDDEN} -e B={HIDDEN} --env C={HIDDEN} -e D app ls -e",
         ),
     ],
 )
