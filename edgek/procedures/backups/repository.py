@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import json
+import math
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from pathlib import Path
 
 from edgek.api.answers.backups import RepositoryPoint
+from edgek.api.document import Doc
 from edgek.client import backups
 from edgek.client.backups import Access
 from edgek.client.console import Bar, Console
@@ -31,12 +35,14 @@ class Repository:
         self._access = access
         self._console = console
         self._sizes = dict[str, str]()  # of the listed snapshots, which the agent may forget
+        self._times = dict[str, float]()  # of the listed points
 
     def points(self) -> list[RepositoryPoint]:
         with self._progress("Listing") as bar:
             points = backups.points(self._client, self._access, bar.show)
         for point in points:
             self._sizes |= point.get("sizes", {})
+            self._times[point["id"]] = datetime.fromisoformat(point["time"]).timestamp()
         return points
 
     def up_to(self, point: str | None, claim: str | None) -> list[RepositoryPoint]:
@@ -60,9 +66,24 @@ class Repository:
             header["paths"] = about["paths"]
             header["projectTimes"] = [p.get("takenAt") for p in about.get("projects", {}).values()]
             parts = images, about["volumes"], about["missing"], about.get("missingFacts", {})
-            return Backup(header, keys["authority"], objects, *parts)
+            return Backup(header, keys["authority"], self._with_gaps(point, objects), *parts)
         except (ValueError, KeyError, TypeError) as error:
             raise Failure(f"the snapshot {point} is not an edgek backup") from error
+
+    def _with_gaps(self, point: str, objects: list[Doc]) -> list[Doc]:
+        """Note in each project's history that this point's data lacks what the later ones have."""
+        from edgek.projects.recovery import portable_history  # It is slow to import.
+
+        since = self._times.get(point, math.inf)
+        later = [moment for moment in self._times.values() if since < moment <= time.time()]
+        if not later:
+            return objects
+        return [
+            portable_history.passing_over(doc, since, max(later))
+            if doc["kind"] == "ProjectHistory"
+            else doc
+            for doc in objects
+        ]
 
     def file(self, what: str, snapshot: str, name: str) -> Iterator[bytes]:
         with self._progress(what) as bar:

@@ -173,6 +173,8 @@ def test_a_project_with_an_emptied_backup_waits_for_a_choice_and_the_other_goes_
             assert [text_in(node, name) for name in ("blog", "photos")] == ["new", "old"]
             assert (photos / "compose.yaml").exists()
             assert not advised(node)
+            node.edgek("project", "restore", "photos", "--at=now", "--yes")
+            assert text_in(node, "photos") == "old"
 
 
 def test_status_names_the_command_that_finishes_a_killed_restore():
