@@ -9,7 +9,7 @@ from typing import NamedTuple
 from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.answers.moves import AddressChange
 from edgek.api.answers.projects import History
-from edgek.client import failovers, projects
+from edgek.client import caller, failovers, projects
 from edgek.client.console import Choice, Console, Question, Undecided, decide, require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -69,17 +69,21 @@ def _require_chosen(
 ) -> None:
     """Raise Undecided if the project's replica is doubtful, unless a person chooses it."""
     project = item["project"]
-    replica = replica_copy(item, projects.history(client, project, "replica"))
+    history = projects.history(client, project, "replica")
+    replica = replica_copy(item, history)
     stated = options.points.get(project)
     if stated not in (None, replica["name"]):
         message = f"nothing was changed: {project} can fail over only to {replica['name']}"
-        raise Failure(message, f"for a backup, run: edgek project restore {project} POINT")
+        raise Failure(message, f"for another copy, then run: edgek project restore {project} POINT")
     if stated or replica.get("standing") != "Doubtful":
         return
     why = f"The replica of {project} is in doubt: {STANDINGS['Doubtful'].meaning}."
     command = chooser.with_point(project, replica["name"])
     take = Choice("1", f"take the replica, {chooser.described(replica)}", command)
     otherwise = f"restore a good backup that `edgek project history {project}` lists"
+    if good := list(filter(chooser.is_good, history["otherItems"])):  # It was set aside.
+        restore = caller.current.other("project", "restore", project, chooser.best(good)["name"])
+        otherwise = f"take the replica, and then go back to its last good data with `{restore}`"
     decide(console, Question([why], [take], otherwise), yes=options.yes, dry_run=options.dry_run)
 
 

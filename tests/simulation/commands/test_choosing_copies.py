@@ -5,6 +5,7 @@ import re
 import pytest
 
 from tests.simulation.commands import accidents
+from tests.simulation.commands.data_cases import copies
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 
 
@@ -88,3 +89,29 @@ def test_a_person_goes_on_from_the_newer_folder_of_a_removed_project(site):
     site.wait(lambda: shop.running() == ["sound:1 on n1"])
     assert later | unreplicated <= shop.data()
     assert shop.directory(FILES) == shop.folder("n1") / "files"
+
+
+@pytest.mark.parametrize("command", [copies.NOW, "edgek restore --schedule nightly -n shop"])
+def test_a_backup_that_a_restore_has_passed_over_is_not_taken_by_the_next(site, command):
+    is_whole = copies.deleted_after_an_emptying(site)["the last good copy"]
+    refusal = site.attempt(command).failure
+    emptied = re.search(r"the newest copy, (\S+)", refusal)[1]
+    site.run(command, answer=iter(["2", "y"]).__next__)
+    is_whole()
+
+    listed = site.read("edgek project history shop")["otherItems"]
+
+    assert [it["standing"] for it in listed if it["name"] == emptied] == ["TakenBack"]
+    assert [it["standing"] for it in listed if it["store"] == "backup"].count("TakenBack") == 1
+    site.run(copies.NOW, answer=iter(["2", "y"]).__next__)  # not the new replica
+    is_whole()
+
+
+def test_the_advice_of_a_failover_leads_to_the_replica_from_before_an_emptying(site):
+    situation = copies.emptied_replica_of_a_dead_host(site)
+    refusal = site.attempt(f"{situation.command} --yes").failure
+
+    site.run(re.search(r"^ +(edgek node failover .*)", refusal, re.MULTILINE)[1])
+    site.run(re.search(r"last good data with `(.*)`", refusal)[1] + " --yes")
+
+    situation.outcomes["the last good copy"]()
