@@ -85,7 +85,7 @@ def _grant(
         real = local_files.real_path(path)
         # A hostPath need not say that it names a file, so edgek may have printed the file's path.
         path = real.parent if real.is_file() else path
-        missing_data.refuse_to_create(real)
+        missing_data.refuse_to_create(real, [it.path for it in Folders(granted)])
         if keep_owners:
             wanted = grants.describe_keeping(path, granted)
         else:

@@ -8,11 +8,12 @@ from __future__ import annotations
 import json
 import os
 import shlex
+from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.client import kinds
+from edgek.client import cluster, kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.install.grants.refusals import settings
@@ -20,18 +21,36 @@ from edgek.host.install.system import STATE
 from edgek.util.files import FILE_BYTES_MAX
 
 
-def refuse_to_create(path: Path) -> None:
-    """Raise Failure if creating this path, which has no links, would create such a folder."""
+def refuse_to_create(path: Path, granted: Collection[Path]) -> None:
+    """Raise Failure if creating this path, which has no links, would create such a folder. The
+    `granted` folders did exist."""
     missing = [str(each) for each in (path, *path.parents) if not os.path.lexists(each)]
-    projects = _used_folders() if missing else {}
+    if not missing:
+        return
+    removed = [folder for folder in granted if str(folder) in missing]
+    projects = _mounted_folders(removed) | _used_folders()
     for folder in filter(projects.__contains__, missing):
         project = projects[folder]
         raise Failure(
             f"nothing was changed: {folder} had the data of {project}, and is missing",
-            f"if you have renamed the project's folder, run `edgek project move {project} "
-            f":NEW-PATH`; to restore it or to start empty, stop the project and run "
-            f"`sudo mkdir -p {shlex.quote(folder)}` first",
+            f"put it back; if you have renamed the project's folder, run "
+            f"`edgek project move {project} :NEW-PATH`; to restore it or to start empty, stop the "
+            f"project and run `sudo mkdir -p {shlex.quote(folder)}` first",
         )
+
+
+def _mounted_folders(folders: Collection[Path]) -> dict[str, str]:
+    """Return the project of each of these folders in which a pod of this host has a host path."""
+    found = {}
+    with suppress(Failure):
+        client = Client()
+        node = cluster.get(client, "cluster")["node"] if folders else ""
+        pods = client.get(kinds.find("Pod").path())["items"] if node else ()
+        for pod in (it for it in pods if it["spec"].get("nodeName") == node):
+            for volume in (it for it in pod["spec"].get("volumes", ()) if "hostPath" in it):
+                tops = filter(Path(volume["hostPath"]["path"]).is_relative_to, folders)
+                found |= dict.fromkeys(map(str, tops), pod["metadata"]["namespace"])
+    return found
 
 
 def _used_folders() -> dict[str, str]:

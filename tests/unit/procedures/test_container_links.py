@@ -72,7 +72,7 @@ def test_such_a_link_is_not_granted(link, monkeypatch):
     os.lchown(link, CONTAINER_ID, CONTAINER_ID)
     monkeypatch.setattr(folder, "exclusive", nullcontext)
     monkeypatch.setattr(folder.ledger, "recorded", list)
-    monkeypatch.setattr(folder.missing_data, "refuse_to_create", lambda _: pytest.fail("followed"))
+    monkeypatch.setattr(folder.missing_data, "refuse_to_create", lambda *_: pytest.fail("followed"))
     with pytest.raises(Failure, match="which a container may have made"):
         folder._grant(link, True, "", (), False, None)
 
