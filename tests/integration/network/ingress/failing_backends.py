@@ -41,7 +41,9 @@ def endpoints(name, *ready, unready=()):
 def annotated(**given):
     site = ingress(root="web")
     named = {f"nginx.ingress.kubernetes.io/{k.replace('_', '-')}": v for k, v in given.items()}
-    return evolve(site, metadata=evolve(site.metadata, annotations=named))
+    return evolve(
+        site, metadata=evolve(site.metadata, annotations={**site.metadata.annotations, **named})
+    )
 
 
 async def listen(nursery, address, handle, context=None):

@@ -52,7 +52,8 @@ async def answer_slowly(stream):
 async def test_only_the_ingress_that_a_sensor_names_is_counted(world):  # noqa: F811
     for obj in (service("web", WEB), service("slow", SLOW), ingress(root="web", slow="slow")):
         world.put(obj)
-    world.put(attrs.evolve(ingress(other="web"), metadata=meta("other")))
+    other = ingress(other="web")
+    world.put(attrs.evolve(other, metadata=attrs.evolve(other.metadata, name="other", uid="other")))
     with trio.fail_after(DEADLINE_S):
         async with world.agent(), trio.open_nursery() as nursery:
             await nursery.start(serve, WEB, "web")
