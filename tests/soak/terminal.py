@@ -76,9 +76,12 @@ class Terminal:
         return done
 
     def _run_attended(self, arguments: str) -> Done:
-        with Keyboard(self._choice) as keyboard, self._start(arguments, keyboard.device) as process:
-            done = self._finish(process, arguments, "")
-        self._log(keyboard.screen())
+        keyboard = Keyboard(self._choice)
+        try:
+            with keyboard, self._start(arguments, keyboard.device) as process:
+                done = self._finish(process, arguments, "")
+        finally:
+            self._log(keyboard.screen())
         self._note_spans(keyboard.screen())
         return Done(done.ok, done.out, keyboard.screen())
 

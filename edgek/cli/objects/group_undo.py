@@ -192,4 +192,4 @@ def _claims(group: Group) -> str:
 
 def _ask(warning: str, *, yes: bool) -> None:
     output.warn(f"{warning}.")
-    require_consent(Terminal(asks_on_stdout=True), yes=yes)
+    require_consent(Terminal(), yes=yes)
