@@ -41,7 +41,7 @@ def refuse_to_create(path: Path, granted: Collection[Path]) -> None:
 
 def _mounted_folders(folders: Collection[Path]) -> dict[str, str]:
     """Return the project of each of these folders in which a pod of this host has a host path."""
-    found = {}
+    found: dict[str, str] = {}
     with suppress(Failure):
         client = Client()
         node = cluster.get(client, "cluster")["node"] if folders else ""
