@@ -15,10 +15,10 @@ from tests.support.services.git_follower import POLL_S, SITE, GitFollower
 from tests.support.services.gitkit import gitsource
 
 
-def project(folder, service):
+def project(folder, service, image_volumes=("/db",)):
     text = f"name: shop\nservices: {{{service}: {{image: db, volumes: ['./data:/data']}}}}"
     (folder / "compose.yaml").write_text(text)
-    host = Host(volumes_of=lambda *_: ["/db"])
+    host = Host(volumes_of=lambda *_: list(image_volumes))
     found = objects.read(str(folder), Tree(), [], objects.Options(survey=lambda _: host))
     return "\n---\n".join(json.dumps(it.value) for it in found)
 
@@ -26,14 +26,23 @@ def project(folder, service):
 async def test_a_renamed_service_waits_for_an_old_one_that_is_not_pruned(tmp_path, autojump_clock):
     new = ObjectKey("Deployment", "shop", "new")
     async with GitFollower().agent() as world:
-        await world.apply(project(tmp_path, "old"))
-        world.git.push(project(tmp_path, "new"))
+        await world.apply(project(tmp_path, "old", ()))
+        world.git.push(project(tmp_path, "new", ()))
         await world.apply(gitsource(prune=True))
         assert "new would run beside old" in str(world.store.get(SITE)["status"])
         assert not world.store.get(new)
         await world.write(Delete(ObjectKey("Deployment", "shop", "old")))
         await trio.sleep(POLL_S)
         assert world.store.get(new)
+
+
+async def test_a_renamed_service_waits_before_it_leaves_its_image_volume(tmp_path, autojump_clock):
+    async with GitFollower().agent() as world:
+        await world.apply(project(tmp_path, "old"))
+        world.git.push(project(tmp_path, "new"))
+        await world.apply(gitsource(prune=True))
+        assert "new leaves its data in the volume old-db" in world.verdict().reason
+        assert not world.store.get(ObjectKey("Deployment", "shop", "new"))
 
 
 async def test_an_older_member_is_named(tmp_path, autojump_clock):
