@@ -123,7 +123,7 @@ def decide(
         has_public = is_public(peer.address) or is_public(own_address)
         is_public_way = has_public and not is_near
         if not peer.live and peer.name not in before.kept:
-            # Its address, or this host's own, may be unknown for now.
+            # Its address, or this host's own, may be unknown while it is away.
             is_public_way = peer.name in before.public
         if is_public_way:
             public.add(peer.name)

@@ -75,7 +75,9 @@ def chain_of(chain_id: int) -> str:
     count, seconds, guard = _parts(chain_id)
     hold = Hold(chain_id >> _HOLD_AT)
     name = hold.name.lower() if hold else f"n{count}"
-    return name + f"-{seconds}s" * bool(seconds) + _GUARD_SUFFIXES[guard]
+    if seconds:
+        name += f"-{seconds}s"
+    return name + _GUARD_SUFFIXES[guard]
 
 
 def chain_id_of(chain: str) -> int | None:

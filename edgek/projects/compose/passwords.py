@@ -1,7 +1,7 @@
 """Keeps passwords out of the objects that the role `view` can read. Pure.
 
-Variables, commands, health checks, hooks and files have their passwords in a Secret. No Secret can
-stand in for any other value, so a password in one is refused.
+Variables, commands, health checks, hooks and files have their passwords in a Secret. No other value
+can come from a Secret, so a password in one is refused.
 """
 
 from __future__ import annotations
