@@ -24,6 +24,7 @@ from edgek.api.registry import KINDS
 from edgek.api.stored.decisions import ACCEPT, EXTEND
 
 LEVEL = 8  # of this agent
+LEVEL_MIN = 7  # of the previous release, the oldest that this agent runs beside
 ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
 
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an
