@@ -374,13 +374,8 @@ def _rolls_out(doc: Doc) -> bool:
     return "updateStrategy" in (doc.get("spec") or {})
 
 
-def _is_revisioned(kind: kinds.Kind) -> bool:
-    """Agents up to 2026.12.1 do not say so in discovery, so this version's kinds are asked too."""
-    return kind.revisioned or any(k.revisioned for k in kinds.compiled_in() if k.name == kind.name)
-
-
 def _no_rollouts(target: Target) -> Failure:
-    if _is_revisioned(target.kind):
+    if target.kind.revisioned:
         hint = "to hold back template changes, set spec.updateStrategy.type to OnDelete"
         return Failure(f"{target} cannot be paused or resumed; only a Deployment can", hint)
     hint = "name a Deployment, DaemonSet or StatefulSet"
@@ -389,7 +384,7 @@ def _no_rollouts(target: Target) -> Failure:
 
 def _with_history(args: tuple[str, ...]) -> Target:
     target = targets.one(args)
-    if not _is_revisioned(target.kind):
+    if not target.kind.revisioned:
         raise _no_rollouts(target)
     return target
 

@@ -7,8 +7,7 @@ import re
 import shlex
 import sys
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import click
 from click.shell_completion import CompletionItem
@@ -20,7 +19,7 @@ from edgek.cli.output.bar import progress_bar
 from edgek.cli.pod_arguments import default_of_several
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import session
-from edgek.client.failure import Failure, escaped, explaining_older_agent
+from edgek.client.failure import Failure, escaped
 from edgek.client.file_sessions import is_local
 from edgek.client.http import Client
 from edgek.client.volumes import Place
@@ -41,20 +40,16 @@ _user_option = click.option(
 _place_options = options.stacked(_container_option, _user_option, options.namespace_option)
 
 
-@contextmanager
-def _place(text: str, namespace: str, container: str, user: str) -> Iterator[Place]:
-    """Yield the place that an argument names, and explain it if an agent is too old for it."""
+def _place(text: str, namespace: str, container: str, user: str) -> Place:
+    """Return the place that an argument names."""
     place = places.parse(text, namespace)
     if place.kind != "pod":
         if container or user:
             raise Failure("--container and --user are only for pod/NAME:PATH")
-        yield place
-        return
+        return place
     with closing(Client()) as client:
         container = container or default_of_several(client, namespace, place.name)
-    message = "the agent here or on the pod's host is too old to reach a container's files"
-    with explaining_older_agent(message, "upgrade both, or use `edgek cp`"):
-        yield place._replace(path=place.path or "/", container=container, user=user)
+    return place._replace(path=place.path or "/", container=container, user=user)
 
 
 def parse_owner(_ctx: click.Context, _param: click.Parameter, text: str | None) -> Owner | None:
@@ -95,8 +90,7 @@ def ls(target: str, container: str, user: str, namespace: str, everywhere: bool,
     if not target:
         status.show("", namespace, everywhere, form)
         return
-    with _place(target, namespace, container, user) as place:
-        entries = _entries("ls", place)
+    entries = _entries("ls", _place(target, namespace, container, user))
     if form != "text":
         _show(entries, form)
         return
@@ -115,7 +109,7 @@ def ls(target: str, container: str, user: str, namespace: str, everywhere: bool,
 @_place_options
 def cat(target: str, container: str, user: str, namespace: str) -> None:
     """Print a file."""
-    with _place(target, namespace, container, user) as place, session("download", place) as records:
+    with session("download", _place(target, namespace, container, user)) as records:
         if records.receive()["op"] != "file":
             flags = {"-n": "" if namespace == "default" else namespace, "-c": container, "-u": user}
             given = [word for flag in flags.items() if flag[1] for word in flag]
@@ -130,8 +124,7 @@ def cat(target: str, container: str, user: str, namespace: str) -> None:
 @reports.form_option
 def du(target: str, container: str, user: str, namespace: str, form: str) -> None:
     """Measure the disk space of a directory and its entries."""
-    with _place(target, namespace, container, user) as place:
-        entries = _entries("du", place)
+    entries = _entries("du", _place(target, namespace, container, user))
     if form != "text":
         _show(entries, form)
         return
@@ -176,13 +169,11 @@ def cp(
     if not source or not target:
         raise Failure("the local path is empty", "write . for the current directory")
     if is_local(source):
-        with _place(target, namespace, container, user) as place:
-            upload(source, place, owner)
+        upload(source, _place(target, namespace, container, user), owner)
     elif owner is not None:
         raise Failure("--chown is only for copies into a volume")
     else:
-        with _place(source, namespace, container, user) as place:
-            download(place, target)
+        download(_place(source, namespace, container, user), target)
 
 
 @click.command(

@@ -16,7 +16,7 @@ from edgek.cli.volumes import snapshots
 from edgek.cli.volumes.places import warn_of_silent
 from edgek.client import caller
 from edgek.client.console import Choice, Question, decide, require_consent
-from edgek.client.failure import Failure, escaped, explaining_older_agent
+from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.volumes import Place, url
 from edgek.procedures.points import STANDINGS
@@ -92,7 +92,7 @@ def recover(
         decide(terminal, Question([f"{listing['risk']}."], [go_on]), yes=yes, dry_run=False)
         force = True
     query = {
-        "from": _released_id(chosen),
+        "from": chosen["id"],
         "node": node or chosen["node"],
         "force": str(force).lower(),
     }
@@ -113,9 +113,7 @@ def _replaces_live(chosen: Item, listing: Item) -> bool:
 
 
 def _listing(place: Place, backups: bool) -> Item:
-    message = "this agent is of an older version, which has no `edgek volume recover`"
-    hint = "upgrade it and restart it, or use `edgek volume promote`, `restore` or `undelete`"
-    with explaining_older_agent(message, hint), closing(Client()) as client:
+    with closing(Client()) as client:
         return client.get(url("recover", place, backups=str(backups).lower()))
 
 
@@ -179,7 +177,7 @@ def _has_gap(item: Item) -> bool:
 
 
 def _whose(item: Item) -> str:
-    """Return the mark of a backup that this cluster has not made. An older agent does not tell."""
+    """Return the mark of a backup that this cluster has not made."""
     if item.get("foreign"):
         return f" (of another cluster, {item['cluster'][:8]})"
     return " (from before this cluster's restore)" if item.get("cluster") else ""
@@ -203,17 +201,11 @@ def _no_copy(listing: Item, name: str) -> Failure:
     return Failure(f"the claim {name} has no usable copy{where}", hint)
 
 
-def _released_id(item: Item) -> str:
-    """Return the name by which the agents of every release know a copy."""
-    is_backup = item.get("kind") == BACKUP
-    return f"{BACKUP}-{item['name'].rpartition('/')[2]}" if is_backup else str(item["id"])
-
-
 def _choose(listing: Item, source: str, node: str) -> Item:
     items = [
         item for item in listing["items"] if node in ("", item["node"]) or item["kind"] == BACKUP
     ]
-    found = [item for item in items if source in (item["id"], _released_id(item))] or [
+    found = [item for item in items if source == item["id"]] or [
         item for item in items if source.removeprefix("pv/") in (item["kind"], item["name"])
     ]
     if source == BACKUP:  # Another cluster's is taken only by its own name.

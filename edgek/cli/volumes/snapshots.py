@@ -180,7 +180,6 @@ def atomicity(snapshot: Record) -> str:
 
 def trash_note(place: Place, done: Record) -> str:
     claim = place.name if place.namespace == "default" else f"{place.namespace}/{place.name}"
-    name = done.get("spareName") or f"{place.name}-old"  # An older node suggests none.
     if folder := escaped(done.get("folder", "")):
         replaced = (
             f"The files in {folder} were replaced, also those that you had added or edited. They "
@@ -191,7 +190,7 @@ def trash_note(place: Place, done: Record) -> str:
         replaced = (
             "Its previous data stays in the trash for a day, or for at least an hour if the disk "
             f"runs short. To get it back:\n  edgek volume undelete {claim} "
-            f"--entry {done['oldVolume']} --as {name}\n"
+            f"--entry {done['oldVolume']} --as {done['spareName']}\n"
         )
     note = escaped(done.get("note", ""))
     return f"{replaced}{note}\n" if note else replaced

@@ -200,17 +200,17 @@ def _removal(entry: Entry) -> str:
 
 
 def _is_volume(entry: Entry) -> bool:
-    return bool(entry.get("kind", "volume") == "volume")
+    return bool(entry["kind"] == "volume")
 
 
 def _described(entry: Entry) -> str:
     time = f" with the data of {entry['time']}" if entry.get("time") else ""
-    return f"a {entry.get('kind', 'volume')}{time}"
+    return f"a {entry['kind']}{time}"
 
 
 def _newest(entries: list[Entry]) -> Entry:
     """Epochs compare only within one incarnation of a claim, so the time chooses between those."""
-    if not all(e.get("time") for e in entries):  # An older node tells only the order of deletion.
+    if not all(e.get("time") for e in entries):  # Then only the order of deletion is known.
         return max(entries, key=_is_volume)
     last = max(entries, key=lambda e: (bool(e.get("claimExists")), e["time"]))
     own = (e for e in entries if e["claimUid"] == last["claimUid"])

@@ -171,7 +171,8 @@ def _restore_step(
 
     A restore comes before anything else, even if the workload has moved on since."""
     is_undone = update.state == ROLLED_BACK and update.data
-    served = exposed or (is_undone and update.was_ready)  # An older agent noted only readiness.
+    # The marks that an earlier release has stored may not say that the pod was ready.
+    served = exposed or (is_undone and update.was_ready)
     owed = {
         item.claim: evolve(item, taken=evolve(t, served=t.served or served))
         for item in items

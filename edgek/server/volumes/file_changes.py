@@ -29,8 +29,8 @@ ANSWER_BYTES_MAX = 1 << 20
 async def count(
     context: Context, point: RestorePoint, claims: Collection[str]
 ) -> FileChanges | None:
-    """Return the sum for these claims of a local point, or None if a node cannot tell, as an older
-    one. That hinders no restore, which explains any real problem itself."""
+    """Return the sum for these claims of a local point, or None if a node cannot tell. That
+    hinders no restore, which explains any real problem itself."""
     project, name = point.key.namespace, point.key.name
     total = FileChanges(back=0, changed=0, gone=0, first={})
     for claim in (claim for claim in point.spec.claims if claim.name in claims):

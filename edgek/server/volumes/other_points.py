@@ -88,7 +88,7 @@ async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> Non
             await _fetch_here(context, other, point.key.name, only_stages)
             continue
         answers.require_reachable(context, node, "the project's data", "")
-        pairs = {"source": orjson.dumps(encode(other)).decode(), "name": point.key.name}
+        pairs = {"source": orjson.dumps(asdict(other)).decode(), "name": point.key.name}
         query = Query((*pairs.items(), ("stage", str(only_stages))))
         call = Call("POST", f"{PATH}/{other.project}/fetch", query)
         answer = orjson.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
@@ -106,9 +106,8 @@ async def damaged_paths(
     if node != context.config.node_name:
         query = Query((("point", point), ("time", str(time))))
         call = Call("GET", f"{PATH}/{project}/replica/{claim}/damage", query)
-        with suppress(NotFound), progress.step("Checking the copy"):  # An older node cannot.
+        with progress.step("Checking the copy"):
             return list(json.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX)))
-        return []
     local = await node_volumes(context)
     if point:
         key = ObjectKey(PersistentVolumeClaim.KIND, project, claim)
@@ -174,15 +173,12 @@ def require_administrator(context: Context, what: str) -> None:
         raise Forbidden(f"only a cluster administrator reads {what}")
 
 
-def encode(other: OtherPoint) -> Document:
-    """Return a point for another member. An older one refuses a field that it does not know."""
-    return {key: value for key, value in asdict(other).items() if key != "after_restore_of"}
-
-
 def decode(doc: Mapping[str, Any]) -> OtherPoint:
     """Return the point that another member has sent."""
     parts = {claim: Part(**part) for claim, part in doc["parts"].items()}
-    return OtherPoint(**{**doc, "parts": parts, "lacks": tuple(doc["lacks"])})
+    restores = tuple(doc.get("after_restore_of", ()))  # 2026.12.6 does not send them.
+    converted = {"parts": parts, "lacks": tuple(doc["lacks"]), "after_restore_of": restores}
+    return OtherPoint(**{**doc, **converted})
 
 
 async def own_share(context: Context, other: OtherPoint) -> Fetch:
@@ -232,7 +228,7 @@ async def _own_replica(context: Context, project: str, former: str) -> Document:
             point = other_points.of_replicas(kept.point)
             workloads = kept.workloads
     ran = RestorePoint(spec=RestorePointSpec(workloads=workloads))
-    return {"point": encode(point), "versions": unstructure(ran)}
+    return {"point": asdict(point), "versions": unstructure(ran)}
 
 
 async def _pack(context: Context, project: str, claim: str, time: int, send: Send) -> None:

@@ -33,7 +33,7 @@ class Backup:
     command: str  # brings back the claim itself
 
     def is_named(self, name: str) -> bool:
-        """Releases up to 2026.12.4 name it after its own snapshot, and not after its point."""
+        """The command of 2026.12.6 asks for it by its own snapshot, and not by its point."""
         return name in (short_name(self.copy), f"{BACKUP}-{self.snapshot}")
 
 

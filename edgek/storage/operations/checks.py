@@ -25,7 +25,7 @@ from edgek.util import progress
 async def of_cluster(context: Context, others: Others) -> Document:
     """Return an item for each snapshot and replica, also for those that no node has checked."""
     own = partial(of_node, context)
-    items, silent = await gather(context, own, others, older="it runs an older version of edgek")
+    items, silent = await gather(context, own, others)
     snapshot = context.cache.snapshot
     reasons = {each["node"]: f"node {each['node']}: {each['message']}" for each in silent}
     done = {(item["project"], item["name"]) for item in items if item["kind"] == "replica"}

@@ -84,10 +84,10 @@ async def node_volumes(context: Context) -> NodeVolumes:
 
 
 async def gather(
-    context: Context, own: Ask, others: Others, late: str = "it did not answer", older: str = ""
+    context: Context, own: Ask, others: Others, late: str = "it did not answer"
 ) -> tuple[Items, Items]:
     """Return the items of all nodes, and the nodes that gave no answer. `late` is the reason for a
-    node that does not answer in time, and `older` for one that lacks the route."""
+    node that does not answer in time."""
     asks = {context.config.node_name: own, **others}
     away = context.cache.snapshot.presence.away
     silent = {node: "it is unreachable" if node in away else late for node in asks}
@@ -102,8 +102,7 @@ async def gather(
                     items.extend(await asks[node]())
                     del silent[node]
         except EdgekError as error:
-            is_older = error.facts.get("cause") == "UnknownRoute"
-            silent[node] = older if older and is_older else error.message
+            silent[node] = error.message
 
     async with trio.open_nursery() as nursery:
         for node in silent.keys() - set(away):

@@ -11,8 +11,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
@@ -25,8 +23,6 @@ from edgek.storage.layout.on_disk import TRASH
 from edgek.storage.operations.context import Context, node_volumes
 from edgek.util.classes import evolve
 
-LEVEL = 6  # An older member cannot send or fetch such a point.
-
 
 class Files(NamedTuple):
     path: Path
@@ -35,8 +31,6 @@ class Files(NamedTuple):
 
 def points(project: str, snapshot: Snapshot) -> Iterator[OtherPoint]:
     """Yield a point for the claims that were emptied together. It lacks the project's others."""
-    if levels.lacking(LEVEL, snapshot.list(Member)):
-        return
     together = defaultdict[tuple[str, int], dict[str, Part]](dict)
     for claim, loss in _emptyings(project, snapshot):
         together[loss.node, int(loss.until)][claim] = Part(time=int(loss.until))

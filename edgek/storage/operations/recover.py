@@ -62,7 +62,6 @@ from edgek.util.classes import evolve, frozen
 
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.
-_OLDER = "it runs an older version of edgek, which cannot recover a claim; upgrade it"
 
 
 @frozen
@@ -97,9 +96,7 @@ async def listing(
     async with trio.open_nursery() as nursery:
         if with_backups:
             nursery.start_soon(off_site)
-        items, silent = await gather(
-            context, partial(own_items, context, key), others, older=_OLDER
-        )
+        items, silent = await gather(context, partial(own_items, context, key), others)
     snapshot = context.cache.snapshot
     now = context.now()
     claim = _claim(context, key)

@@ -64,12 +64,12 @@ async def listing(context: Context, others: Others) -> Document:
 
 def _claim_facts(item: Document, items: Items, snapshot: Snapshot) -> Document:
     """Return the fields that say whether a trash entry's claim exists, which intact volume it has,
-    and whether the entry is its last copy. An older node's entry lacks the claim's uid."""
-    uid = item.get("claimUid", "")
+    and whether the entry is its last copy."""
+    uid = item["claimUid"]
     claim = retention.claim_with(uid, snapshot)
     intact = retention.intact_of(uid, snapshot)
     stored = known_copies.of(claim, snapshot) if claim is not None else []
-    has_other_entry = any(other is not item and other.get("claimUid") == uid for other in items)
+    has_other_entry = any(other is not item and other["claimUid"] == uid for other in items)
     is_alone = not has_other_entry and not any(copy.is_usable() for copy in stored)
     return {
         "claimExists": claim is not None,

@@ -143,8 +143,8 @@ def test_rollouts_need_an_update_strategy(agent, edgek):
 
 @pytest.mark.parametrize(
     ("kind", "categories", "known"),
-    [("Flock", ["revisioned"], True), ("Flock", [], False), ("StatefulSet", [], True)],
-)  # Agents up to 2026.12.1 give a StatefulSet no such category.
+    [("Flock", ["revisioned"], True), ("Flock", [], False)],
+)
 def test_which_kinds_have_a_history(agent, edgek, kind, categories, known):
     def row(name, **more):
         return {**FLOCK_ROW, "responseKind": {**FLOCK_ROW["responseKind"], "kind": name}, **more}

@@ -1,16 +1,11 @@
 """What `edgek volume recover` prints and asks, with the agent's answers given."""
 
-import json
-
 import pytest
 
 from edgek.cli import options
 from edgek.cli.root import run
 from edgek.cli.volumes import recover
-from edgek.server.streams import forward
-from edgek.server.volumes import serve as route
 from tests.integration.cli.helpers import put_claim
-from tests.support.objects.memberkit import member
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 
@@ -113,20 +108,6 @@ async def test_without_a_copy_it_says_how_to_go_on(tmp_path):
         assert "no node" in await edgek(
             "volume", "recover", "data", "--from=empty", "--node=x", code=1
         )
-
-
-async def test_older_agents_are_named(tmp_path, monkeypatch):
-    async def older(*_):
-        raise forward._refusal("old", 404, b'{"message": "find path: no such path"}')
-
-    async with serving(remote=older) as world:
-        edgek = Edgek(world, tmp_path)
-        await world.store.commit([member("old")])
-        said = await edgek("volume", "recover", "data", "-o", "json")
-        (silent,) = json.loads(said.partition("\nWarning")[0])["silent"]
-        assert (silent["node"], "older version" in silent["message"]) == ("old", True)
-        monkeypatch.setattr(route, "_recover", older)
-        assert "this agent is of an older" in await edgek("volume", "recover", "data", code=1)
 
 
 @pytest.mark.parametrize(("answer", "recovered"), [("n", 0), ("y", 1)])
