@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterator
 
 from attrs import evolve
 
-from edgek.api import released_texts
 from edgek.api.codec import unstructure_part
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
@@ -26,6 +25,7 @@ from edgek.errors import EdgekError
 log = logging.getLogger(__name__)
 
 REASON = "HostStarted"
+MESSAGE = "this host was started anew: its containers do not run yet"
 
 
 async def correct_stale_statuses(
@@ -74,9 +74,7 @@ def not_running(status: PodStatus, now: float) -> PodStatus:
     """Return the status with no container running, keeping restart counts and ids."""
     conditions = status.conditions
     for type_ in ("ContainersReady", "Ready"):
-        condition = Condition(
-            type=type_, status="False", reason=REASON, message=released_texts.HOST_STARTED
-        )
+        condition = Condition(type=type_, status="False", reason=REASON, message=MESSAGE)
         conditions = set_condition(conditions, condition, times.from_epoch(now))
     every = tuple(_waits(c) for c in status.container_statuses)
     return evolve(status, conditions=conditions, container_statuses=every)
@@ -86,6 +84,6 @@ def _waits(c: ContainerStatus) -> ContainerStatus:
     if c.state.running is None:
         return c
     waits = ContainerStateWaiting(
-        reason="ContainerCreating", message=released_texts.HOST_STARTED, facts={"cause": REASON}
+        reason="ContainerCreating", message=MESSAGE, facts={"cause": REASON}
     )
     return evolve(c, state=ContainerState(waiting=waits), ready=False, started=False)

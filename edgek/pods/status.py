@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from edgek.api import released_texts
 from edgek.api.container import Container
 from edgek.api.kinds.pod import HEALTHY, PROBE_NOT_RUN, PROBE_REJECTED, PROBES_PASSING
 from edgek.api.kinds.pod_state import COMPLETED, LEASED, has_ended
@@ -221,14 +220,14 @@ def _in_hook(c: ObservedContainer) -> ContainerStateWaiting:
     since = times.epoch_to_wire(c.started_at)
     return ContainerStateWaiting(
         reason="ContainerCreating",
-        message=released_texts.IN_HOOK + since,
+        message=f"its postStart hook has been running since {since}",
         facts={"cause": "PostStartHook", "since": since},
     )
 
 
 def _waiting(name: str, inputs: StatusInputs) -> ContainerStateWaiting:
     waiting = inputs.waiting.get(name) or WaitingReason("ContainerCreating", "")
-    # A message without facts would be read as an older node's.
+    # 2026.12.6 would guess the facts of a message that has none.
     default = {"cause": "Other"} if waiting.message else {}
     return ContainerStateWaiting(
         reason=waiting.reason,
@@ -345,6 +344,8 @@ def _conditions(
 def _with_devices(have: tuple[Condition, ...], inputs: StatusInputs) -> tuple[Condition, ...]:
     """Set the condition for closed devices. It keeps what an earlier agent has found."""
     old = get_condition(have, DEVICES_ACCESSIBLE)
+    if not inputs.closed_devices:
+        return have  # No container has been checked since. A stored condition may have no facts.
     every = {**closed_by_container(old), **inputs.closed_devices}
     found = {name: closed for name, closed in sorted(every.items()) if closed.message}
     message = "; ".join(closed.message for closed in found.values())

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from edgek.api import released_texts
 from edgek.api.core import ConfigMap, Namespace, Node, Secret, Service
 from edgek.api.kinds.gateway import (
     CONTROLLER,
@@ -72,7 +71,7 @@ def _class_status(class_: GatewayClass, snapshot: Snapshot, now: float) -> Gatew
     old = class_.status.conditions
     if not class_.is_ours():
         return GatewayClassStatus() if _is_signed(old) else class_.status
-    note = "" if class_.spec.controller_name == CONTROLLER else f"{released_texts.SERVED} it"
+    note = "" if class_.spec.controller_name == CONTROLLER else "edgek serves it"
     accepted = Condition(
         type="Accepted",
         status="True",
@@ -85,9 +84,7 @@ def _class_status(class_: GatewayClass, snapshot: Snapshot, now: float) -> Gatew
 
 def _is_signed(conditions: Conditions) -> bool:
     accepted = get_condition(conditions, "Accepted")
-    if accepted is not None and accepted.facts:
-        return accepted.facts.get("servedBy") == "edgek"
-    return accepted is not None and released_texts.is_served_by_edgek(accepted.message or "")
+    return accepted is not None and accepted.facts.get("servedBy") == "edgek"
 
 
 def _gateway_status(gateway: Gateway, snapshot: Snapshot, now: float) -> GatewayStatus:
@@ -112,7 +109,7 @@ def _gateway_status(gateway: Gateway, snapshot: Snapshot, now: float) -> Gateway
         type="Accepted",
         status=str(bool(served)),
         reason="Accepted" if len(served) == len(listeners) else "ListenersNotValid",
-        message=f"{released_texts.SERVED} {len(served)} of {len(listeners)} listeners",
+        message=f"edgek serves {len(served)} of {len(listeners)} listeners",
         facts={"servedBy": "edgek"},
     )
     hosts = tuple(GatewayStatusAddress(value=ip) for ip in addresses(snapshot))

@@ -384,7 +384,6 @@ def _with_announced(
     if not epochs:
         return tuple(c for c in have if c.type != ANNOUNCING)
     facts = {address: str(epoch) for address, epoch in sorted(epochs.items())}
-    # Older members read the epochs from this text.
     text = ", ".join(f"{address} (epoch {epoch})" for address, epoch in facts.items())
     listed = Condition(
         type=ANNOUNCING, status="True", reason="LoadBalancers", message=text, facts=facts
