@@ -48,7 +48,7 @@ async def _ask(
 ) -> tuple[float, str] | None:
     from edgek.images.tags.registry import Registries
 
-    registries = Registries()
+    registries = Registries(pauses_s=())  # Podman has repeated the request already.
     with trio.move_on_after(within_s), suppress(EdgekError):
         tag = await registries.look(image_names.full(reference), [login] if login else [], {})
         await tag.architectures()  # A registry may limit only GET, and `look` sends HEAD.

@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterable, Sequence
 import trio
 from attrs import define, evolve
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node, Secret
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.image import Image
@@ -29,7 +27,7 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Store, Write
 from edgek.controllers.scheduling.images import architecture
-from edgek.errors import EdgekError, Unsupported
+from edgek.errors import EdgekError
 from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import Credentials, credentials_for
 from edgek.images.architectures import OWN
@@ -80,10 +78,6 @@ class Checker:
     async def ask(self, workloads: Iterable[Workload], *, scheduled: bool) -> list[Use]:
         """Only a scheduled check records a problem, because only that is sure to be repeated."""
         snapshot, now = self.cache.snapshot, self.wall() // 1
-        if older := levels.lacking(4, snapshot.list(Member), self.node):
-            raise Unsupported(
-                "image updates need feature level 4", hint=f"upgrade {', '.join(older)}"
-            )
         imported = set(self._imported())
         found = {workload.key: _uses(workload, snapshot, imported) for workload in workloads}
         uses, by_registry = [use for each in found.values() for use in each], dict[str, _Tags]()

@@ -1,11 +1,15 @@
 """Reads from Podman's own files where a pull would go. They include agent.toml's settings
 (`runtime/podman/registry_config.py`). The functions block.
 
+Podman 6 adds the folders for rootless users and those below /usr/share. They are read whatever the
+version, since only that version's packages and users make them.
+
 Source: containers-registries.conf(5), containers-registries.conf.d(5), containers-certs.d(5).
 """
 
 from __future__ import annotations
 
+import os
 import re
 import ssl
 import tomllib
@@ -15,7 +19,7 @@ from edgek.errors import Forbidden
 from edgek.util.classes import frozen
 from edgek.util.http_client import unverified_tls, verified_tls
 
-ETC = Path("/etc")
+ETC, SHARE = Path("/etc"), Path("/usr/share")
 
 
 @frozen
@@ -37,12 +41,8 @@ def places(name: str, own: Path) -> list[Place]:
 
 
 def _places(name: str, own: Path) -> list[Place]:
-    folders = [own] if (own / "registries.conf").exists() else [ETC / "containers", own]
-    files = [*folders[0].glob("registries.conf")]
-    files += [file for it in folders for file in sorted(it.glob("registries.conf.d/*.conf"))]
-    listed = (
-        table for file in files for table in tomllib.loads(file.read_text()).get("registry", ())
-    )
+    documents = (tomllib.loads(file.read_text()) for file in _files(own))
+    listed = (table for document in documents for table in document.get("registry", ()))
     tables = {(table.get("prefix") or table["location"]).rstrip("/"): table for table in listed}
     table, head = {}, ""
     for prefix in sorted(tables, key=len):  # The longest one counts.
@@ -60,9 +60,30 @@ def _places(name: str, own: Path) -> list[Place]:
     return found
 
 
+def _files(own: Path) -> list[Path]:
+    """Return the files of settings. Each overrides those before it."""
+    own_drop_ins = sorted(own.glob("registries.conf.d/*.conf"))
+    if (own / "registries.conf").exists():
+        return [own / "registries.conf", *own_drop_ins]
+    main = [*ETC.glob("containers/registries.conf"), *SHARE.glob("containers/registries.conf")]
+    drop_ins: dict[str, Path] = {}
+    for folder in _system_folders("registries", "conf.d"):
+        for file in folder.glob("*.conf"):
+            drop_ins.setdefault(file.name, file)
+    return [*main[:1], *(drop_ins[name] for name in sorted(drop_ins)), *own_drop_ins]
+
+
+def _system_folders(name: str, suffix: str) -> list[Path]:
+    """Return the system's folders for one kind of setting. Each overrides those after it."""
+    rootless = f"{name}.rootless.{suffix}"
+    below = (f"{rootless}/{os.getuid()}", rootless, f"{name}.{suffix}")
+    return [top / "containers" / folder for top in (ETC, SHARE) for folder in below]
+
+
 def _tls(host: str, insecure: bool, own: Path) -> ssl.SSLContext:
-    folders = (it / "certs.d" / host for it in (own, ETC / "containers", ETC / "docker"))
-    if (folder := next(filter(Path.is_dir, folders), None)) is None:
+    folders = (own / "certs.d", *_system_folders("certs", "d"), ETC / "docker" / "certs.d")
+    folder = next((it / host for it in folders if (it / host).is_dir()), None)
+    if folder is None:
         return unverified_tls() if insecure else verified_tls()
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN

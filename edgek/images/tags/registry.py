@@ -3,7 +3,8 @@
 Messages never quote an answer, and their words stay the same while a problem lasts.
 
 Source: the OCI distribution and image specifications; the token protocol of Docker's registry;
-docker_image_src.go of containers/image, which gives a mirror on another host no credentials.
+docker_image_src.go of containers/image, which gives a mirror on another host no credentials; Docker
+Hub's usage and limits.
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ REDIRECTS_MAX = 3
 PAGE_TAGS = 1000  # the most that Amazon's registry allows
 CREATED_MIN = 1e9  # Reproducible builds state a time in 1970 or 1980.
 WAIT_S, WAIT_MAX_S = 600.0, 86400.0  # after a 429 that names no time, and the longest obeyed
+RETRY_PAUSES_S = (0.5, 2.0, 5.0)  # GHCR often sends a 429 that passes within a millisecond.
 _ACCEPT = (
     "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, "
     "application/vnd.docker.distribution.manifest.list.v2+json, "
@@ -47,6 +49,7 @@ _ACCEPT = (
 _DIGEST = re.compile("sha256:[0-9a-f]{64}")
 _BEARER = re.compile(r'(?:^|,) *(bearer (?:[ ,]*\w+=(?:"[^"]*"|[^ ,]*))+)', re.IGNORECASE)
 _NEXT = re.compile(r'<([^<>\s]*)>[^<]*\brel *= *"?next\b', re.IGNORECASE)
+_COUNT = re.compile("[0-9]{1,9}")
 _MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 
 Platforms = dict[str, list[str]]  # by architecture, the digests that a host would choose from
@@ -66,11 +69,18 @@ class Passing(EdgekError):
         self.wait_s = wait_s
 
 
-class Registries:
-    """What this node remembers of registries, which saves requests. `own` is as for `places`."""
+class FewPulls(Passing):
+    """Half of the pulls that a registry allows are used up, and the rest is kept for pods."""
 
-    def __init__(self, own: Path | None = None) -> None:
+
+class Registries:
+    """What this node remembers of registries, which saves requests. `own` is as for `places`.
+
+    A request that gets a 429 is repeated after each of the pauses."""
+
+    def __init__(self, own: Path | None = None, pauses_s: Sequence[float] = RETRY_PAUSES_S) -> None:
         self._own = own or Path.home() / ".config" / "containers"
+        self.pauses_s = pauses_s
         self.plain: set[str] = set()  # the insecure hosts that have answered without TLS
         self.challenges: dict[str, str] = {}  # by host
         self.limited: dict[tuple[str, Credentials | None], float] = {}  # until when, monotonic
@@ -107,10 +117,13 @@ class Tag:
         self._shared, self._place, self._login, self._down = shared, place, login, down
         self._host, self._authorization = place.host, ""
         self._documents: dict[str, bytes | EdgekError] = {}
+        self._has_few_pulls = False
 
     async def resolve(self) -> Tag:
         path = f"manifests/{self._place.tag}"
-        self.digest = (await self._ask("HEAD", path)).headers.get("docker-content-digest", "")
+        answer = await self._ask("HEAD", path)
+        self.digest = answer.headers.get("docker-content-digest", "")
+        self._has_few_pulls = _is_half_used(answer)
         if not _DIGEST.fullmatch(self.digest):  # The header is optional for older registries.
             body = (await self._ask("GET", path)).body
             self.digest = f"sha256:{hashlib.sha256(body).hexdigest()}"
@@ -130,12 +143,15 @@ class Tag:
         return built.get(self.digest, [])
 
     async def origin(self, tag: str) -> Origin:
-        """Describe the image of any tag in this repository. Raises EdgekError."""
+        """Describe the image of any tag in this repository. Raises EdgekError or FewPulls."""
         other = Tag(self._shared, evolve(self._place, tag=tag), self._login, self._down)
         other._authorization = self._authorization
         await other.resolve()
         if other.digest not in self._shared.origins:
+            if other._has_few_pulls:
+                raise FewPulls(f"half of the pulls that {self._host} allows are used up")
             self._shared.origins[other.digest] = await other._read_origin()
+        self._authorization = other._authorization  # It may have been renewed.
         return self._shared.origins[other.digest]
 
     async def _read_origin(self) -> Origin:
@@ -234,12 +250,15 @@ class Tag:
             raise self._limit(left_s)
         try:
             used = shared.challenges.pop(host, "")  # It is forgotten if it leads nowhere.
+            may_have_expired = self._authorization.startswith("Bearer ")
             if used and not self._authorization:
                 await self._log_in(used)
             answer = await self._request(method, path)
             asked = _preferred(answer.headers.get("www-authenticate", used))
-            if answer.status == 401 and not (used and _realm(asked) == _realm(used)):
-                await self._log_in(used := asked)
+            is_new_challenge = not used or _realm(asked) != _realm(used)
+            if answer.status == 401 and (is_new_challenge or may_have_expired):
+                used = asked
+                await self._log_in(used)
                 answer = await self._request(method, path) if self._authorization else answer
             shared.challenges[host] = used
             return self._accepted(answer)
@@ -265,6 +284,17 @@ class Tag:
         return answer
 
     async def _fetch(self, method: str, url: str, authorization: str, form: str = "") -> Response:
+        """Repeat the request after a 429, unless that names a longer wait than any pause."""
+        pauses_s = self._shared.pauses_s
+        for pause_s in pauses_s:
+            answer = await self._follow(method, url, authorization, form)
+            named_s = _retry_after_s(answer) or 0.0
+            if answer.status != 429 or named_s > max(pauses_s):
+                return answer
+            await trio.sleep(max(pause_s, named_s))
+        return await self._follow(method, url, authorization, form)
+
+    async def _follow(self, method: str, url: str, authorization: str, form: str) -> Response:
         """A redirect to another server takes no credentials along."""
         first = urlsplit(url)[:2]
         for _ in range(REDIRECTS_MAX + 1):
@@ -309,16 +339,15 @@ class Tag:
             }
             answer = await self._fetch("POST", realm, "", urlencode(query))
         else:
-            answer = await self._fetch(
-                "GET", f"{realm}{'?&'['?' in realm]}{urlencode(query)}", basic
-            )
+            separator = "&" if "?" in realm else "?"
+            answer = await self._fetch("GET", f"{realm}{separator}{urlencode(query)}", basic)
         doc = orjson.loads(self._accepted(answer).body)
         self._authorization = "Bearer " + (doc.get("token") or doc["access_token"])
 
     def _accepted(self, answer: Response) -> Response:
         host, status = self._host, answer.status
         if status == 429:
-            wait_s = _retry_after_s(answer.headers.get("retry-after", ""))
+            wait_s = _retry_after_s(answer) or WAIT_S
             self._shared.limited[host, self._login] = trio.current_time() + wait_s
             raise self._limit(wait_s)
         if status >= 500:
@@ -352,14 +381,25 @@ def _realm(challenge: str) -> tuple[str, str]:
     return stated.get("realm", ""), stated.get("service", "")
 
 
-def _retry_after_s(text: str) -> float:
+def _retry_after_s(answer: Response) -> float | None:
+    """Return the wait that the answer names, if it names one in a standard form."""
+    text = answer.headers.get("retry-after", "")
     try:
         wait_s = (
             int(text) if text.isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
         )
     except (ValueError, OverflowError):
-        wait_s = WAIT_S
+        return None
     return max(1.0, min(wait_s, WAIT_MAX_S))
+
+
+def _is_half_used(answer: Response) -> bool:
+    """Docker Hub states its allowance of pulls as in `ratelimit-limit: 100;w=21600`."""
+    allowed = _COUNT.match(answer.headers.get("ratelimit-limit", ""))
+    remaining = _COUNT.match(answer.headers.get("ratelimit-remaining", ""))
+    if allowed is None or remaining is None:
+        return False
+    return int(remaining[0]) <= int(allowed[0]) / 2
 
 
 def _platforms(index: Any, architectures: Collection[str]) -> Platforms:

@@ -2,7 +2,8 @@
 
 Only `edgek update` searches. The tags come from the first mirror or registry that lists any.
 Each registry gets one request at a time. A higher number alone proves nothing, since projects
-change their numbering, so a version counts only if its image was built later.
+change their numbering, so a version counts only if its image was built later. Docker Hub counts
+reading that date as a pull, so the search leaves half of the allowed pulls to the pods.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from attrs import define, field
 from edgek.errors import EdgekError
 from edgek.host.runtime.credentials import Credentials
 from edgek.images.tags import versions
-from edgek.images.tags.registry import PAGE_TAGS, Registries, Tag
+from edgek.images.tags.registry import PAGE_TAGS, FewPulls, Passing, Registries, Tag
 from edgek.util import progress
 
 PAGES_MAX = 100  # of one list
@@ -40,6 +41,7 @@ class Newer:
     major: str = ""  # the one of `tags` that is a new major version
     source: str = ""  # a web address
     problem: str = ""  # why `tags` may be incomplete
+    is_passing: bool = False  # The problem is a limit or an outage.
     pages: int = 0  # how many were read
     unchecked: list[str] = field(factory=list)  # higher versions, whose images may be older
     listed_by: Tag | None = None
@@ -83,6 +85,8 @@ class VersionSearch:
             found[question] = await self._list(question, down)
         for question in questions:  # The images come last, because they can meet a limit on pulls.
             await _compare(found[question], question[0].rpartition(":")[2])
+            if found[question].is_passing:
+                self._kept.pop(question, None)
 
     async def _list(self, question: Question, down: dict[str, str]) -> Newer:
         if question in self._kept:
@@ -131,7 +135,7 @@ async def _read(candidate: Tag, tag: str) -> Newer:
                     continue
             names, following = await candidate.page(following)
     except EdgekError as error:
-        newer.problem = error.message
+        newer.problem, newer.is_passing = error.message, isinstance(error, Passing)
         return newer
     newer.unchecked = higher
     newer.problem = IRREGULAR if versions.is_irregular(tag) and not higher else ""
@@ -159,8 +163,12 @@ async def _compare(newer: Newer, tag: str) -> None:
                     doubtful.append(other)
             else:
                 doubtful += level[SERIES_MAX : SERIES_MAX + 1]
+    except FewPulls as error:
+        highest = ", ".join(level[0] for level in levels if level[0] not in newer.tags)
+        newer.problem = f"edgek has not compared it with {highest}, because {error.message}"
+        newer.is_passing = True
     except EdgekError as error:
-        newer.problem = error.message
+        newer.problem, newer.is_passing = error.message, isinstance(error, Passing)
     if doubtful and not newer.problem:
         newer.problem = (
             f"edgek cannot compare it with {', '.join(doubtful)}: "

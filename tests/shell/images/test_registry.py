@@ -1,6 +1,7 @@
 """The registry client: whom it asks, with which credentials, and what counts as an update."""
 
 import base64
+import os
 
 import pytest
 import trio
@@ -25,9 +26,16 @@ def hosts(monkeypatch, tmp_path):
     made = Hosts()
     monkeypatch.setattr(registry, "fetch", made.fetch)
     monkeypatch.setattr(mirrors, "ETC", tmp_path / "etc")
+    monkeypatch.setattr(mirrors, "SHARE", tmp_path / "share")
     made.client, made.old = Registries(tmp_path), made.push("web", amd64="1", arm64="1", s390x="1")
     made.configure = (tmp_path / "registries.conf").write_text
     return made
+
+
+async def unresolved(hosts):
+    """Shortens the pauses, because reading Podman's settings in a thread makes the clock real."""
+    hosts.client.pauses_s = [pause_s / 100 for pause_s in registry.RETRY_PAUSES_S[:-1]] + [1.0]
+    return (await hosts.client.candidates(WEB, [], {}))[0]
 
 
 def with_tokens(realm):
@@ -167,6 +175,72 @@ async def test_a_limit_and_an_outage_spare_the_registry_further_requests(hosts):
             await hosts.client.look(WEB, [], {})
         assert raised.value.wait_s == pytest.approx(7200, abs=30)
     assert hosts.methods() == ["HEAD", "HEAD"]
+
+
+@pytest.mark.parametrize("named", [None, "1.16676ms", "0"])
+async def test_a_429_that_passes_at_once_fails_no_check(hosts, named):
+    limit = Response(429, {"retry-after": named} if named else {}, b"")
+    hosts.answer = lambda *_: limit if len(hosts.asked) < 3 else None
+    tag = await unresolved(hosts)
+    assert (await tag.resolve()).digest == hosts.old
+    assert (hosts.methods(), hosts.client.limited) == (["HEAD"] * 3, {})
+
+
+async def test_a_429_that_lasts_is_waited_out(hosts):
+    hosts.answer = lambda *_: Response(429, {}, b"")
+    tag = await unresolved(hosts)
+    for _ in range(2):
+        with pytest.raises(Passing, match="limits the rate") as raised:
+            await tag.resolve()
+        assert raised.value.wait_s == pytest.approx(registry.WAIT_S, abs=30)
+    assert hosts.methods() == ["HEAD"] * (len(registry.RETRY_PAUSES_S) + 1)
+
+
+async def test_a_token_that_has_expired_is_renewed_once(hosts):
+    valid = {"issued": "first", "accepted": "first"}
+
+    def answer(_, url, headers):
+        if "auth.test" in url:
+            return Response(200, {}, b'{"token": "%s"}' % valid["issued"].encode())
+        if headers.get("Authorization") != f"Bearer {valid['accepted']}":
+            return Response(401, {"www-authenticate": 'Bearer realm="https://auth.test/t"'}, b"")
+        return None
+
+    hosts.answer = answer
+    tag = await hosts.client.look(WEB, [], {})
+    valid.update(issued="second", accepted="second")
+    assert (await tag.resolve()).digest == hosts.old
+    valid.update(accepted="none")
+    hosts.asked = []
+    with pytest.raises(EdgekError, match="refuses a client"):
+        await tag.resolve()
+    assert hosts.methods() == ["HEAD", "GET", "HEAD"]
+
+
+@pytest.mark.parametrize("top", ["etc", "share"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "registries.conf",
+        "registries.conf.d/a.conf",
+        "registries.rootless.conf.d/a.conf",
+        f"registries.rootless.conf.d/{os.getuid()}/a.conf",
+    ],
+)
+async def test_each_place_of_podmans_settings_is_read(hosts, tmp_path, top, name):
+    file = tmp_path / top / "containers" / name
+    file.parent.mkdir(parents=True)
+    file.write_text('[[registry]]\nprefix = "reg.test"\nblocked = true\n')
+    with pytest.raises(EdgekError, match="blocked"):
+        await hosts.client.look(WEB, [], {})
+
+
+async def test_a_file_in_etc_hides_the_distributions_file_of_that_name(hosts, tmp_path):
+    for top, text in ("etc", ""), ("share", '[[registry]]\nprefix = "reg.test"\nblocked = true\n'):
+        folder = tmp_path / top / "containers" / "registries.conf.d"
+        folder.mkdir(parents=True)
+        (folder / "a.conf").write_text(text)
+    assert (await hosts.client.look(WEB, [], {})).digest == hosts.old
 
 
 async def test_a_registrys_own_authority_is_trusted(hosts, tmp_path, monkeypatch):

@@ -122,6 +122,32 @@ async def test_a_limit_is_obeyed_and_holds_up_no_update(site):
     assert (await site.client.look("reg.test/web:1.0", [], {})).digest == site.index
 
 
+async def test_half_of_the_allowed_pulls_are_left_to_pods(site):
+    remaining = {"pulls": 56}
+    site.pages = {FIRST: page("1.1", following="?more"), "more": page("2.0")}
+    site.created["2.0"] = "2026-02-02"
+
+    def answer(method, url, headers):
+        if method == "GET" and "/manifests/" in url:
+            remaining["pulls"] -= 1
+        if method != "HEAD":
+            return site.usual(method, url, headers)
+        allowance = {"ratelimit-limit": "104;w=21600"}
+        allowance["ratelimit-remaining"] = f"{remaining['pulls']};w=21600"
+        return Response(200, site.usual(method, url, headers).headers | allowance, b"")
+
+    site.answer = answer
+    found = await site.find()
+    assert (found.tags, remaining["pulls"]) == (["1.1"], 52)
+    assert found.problem == (
+        "edgek has not compared it with 2.0, "
+        "because half of the pulls that reg.test allows are used up"
+    )
+    remaining["pulls"] = 104
+    found = await site.find()
+    assert (found.tags, found.problem, remaining["pulls"]) == (["1.1", "2.0"], "", 102)
+
+
 async def test_the_limit_that_a_check_has_met_is_obeyed(site):
     site.answer = lambda *_: LIMIT
     with pytest.raises(registry.Passing):
