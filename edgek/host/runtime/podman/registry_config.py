@@ -18,6 +18,7 @@ from pathlib import Path
 from edgek.config import Config
 from edgek.host.runtime import registries
 from edgek.util import atomic
+from edgek.util.safe_text import decoded
 
 log = logging.getLogger(__name__)
 
@@ -27,13 +28,13 @@ _CREDENTIALS = struct.Struct("iII")  # struct ucred: pid, uid, gid
 
 
 def apply(config: Config) -> None:
-    """Write the settings and reload Podman. This blocks. A failure is only logged, because pods
-    with local images must still run."""
+    """Write the settings and restart Podman's service. This blocks. A failure is only logged,
+    because pods with local images must still run."""
     if not config.http_proxy:
         set_proxy(config, {}, restart=True)
     try:
         if write(config, Path.home() / ".config" / "containers") and not config.podman_spawn:
-            _signal(config.podman_socket, signal.SIGHUP)
+            _end_service(config.podman_socket)
     except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home
         log.warning("podman.registry_settings_not_applied error=%s", error)
 
@@ -41,7 +42,7 @@ def apply(config: Config) -> None:
 def set_proxy(config: Config, variables: Mapping[str, str], restart: bool) -> None:
     """Give Podman these variables, and keep them from its containers. This blocks.
 
-    A service reads them only once. With `restart` it is ended, and its socket starts the next."""
+    A service reads them only once. With `restart` it is ended."""
     entries = json.dumps([f"{name}={value}" for name, value in variables.items()])
     text = f"{_HEAD}[containers]\nhttp_proxy = false\n[engine]\nenv = {entries}\n"
     wanted = text.encode() if variables else b""
@@ -55,7 +56,7 @@ def set_proxy(config: Config, variables: Mapping[str, str], restart: bool) -> No
         else:
             path.unlink()
         if restart and not config.podman_spawn:
-            _signal(config.podman_socket, signal.SIGTERM)
+            _end_service(config.podman_socket)
     except (OSError, RuntimeError) as error:
         log.warning("podman.proxy_setting_not_applied error=%s", error)
 
@@ -68,7 +69,7 @@ def write(config: Config, folder: Path) -> bool:
         wanted[conf] = (_HEAD + text).encode()
     for host, file in map(registries.authority, config.registry_cas):
         path = folder / "certs.d" / host / "edgek.crt"
-        pem = file.read_bytes().removeprefix(b"\xef\xbb\xbf")
+        pem = decoded(file.read_bytes(), "replace").encode()
         wanted[path] = wanted.get(path, b"") + pem + b"\n"
     old = [*folder.glob("registries.conf.d/edgek.conf"), *folder.glob("certs.d/*/edgek.crt")]
     found = {path: path.read_bytes() for path in old}
@@ -83,9 +84,11 @@ def write(config: Config, folder: Path) -> bool:
     return found != wanted
 
 
-def _signal(path: Path, number: signal.Signals) -> None:
-    """Signal a running service; SIGHUP makes it reread its registries. systemd created the socket,
-    so only the credentials attached to a response identify the process."""
+def _end_service(path: Path) -> None:
+    """End a running service, since Podman 6 cannot reload its settings. Its socket starts the next.
+
+    systemd created the socket, so only the credentials attached to a response identify the
+    process."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asking:
         asking.settimeout(PING_TIMEOUT_S)
         asking.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
@@ -98,4 +101,4 @@ def _signal(path: Path, number: signal.Signals) -> None:
     for _, _, data in extra:
         pid = _CREDENTIALS.unpack(data)[0]
         if pid > 0 and b"\0system\0service\0" in Path(f"/proc/{pid}/cmdline").read_bytes():
-            os.kill(pid, number)
+            os.kill(pid, signal.SIGTERM)
