@@ -6,7 +6,8 @@ otherwise the agent starts it without capabilities.
 
 HAProxy checks a new configuration before it replaces the old one. The files always change first, so
 a proxy that restarts also has what was sent through the runtime API. The master ignores SIGUSR2
-while it starts, so its socket is queried before the signal, and afterwards to confirm the reload.
+while it starts, so its socket is queried before the signal. From HAProxy 3.1, the master answers
+again before the new worker has loaded, so only that worker's own answer confirms a reload.
 Sources: HAProxy management guide §4, proc(5).
 """
 
@@ -22,7 +23,7 @@ import signal
 import subprocess
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -52,7 +53,7 @@ CHECK_S = 20.0
 # A reload leaves the old worker running until its last connection ends, which for a WebSocket can
 # take days. Together they may keep half of the MemoryMax of edgek-ingress.service.
 OLD_WORKERS_BYTES_MAX = 128 << 20
-ASK_S = 1.0  # for a worker to list its requests
+ASK_S = 1.0  # for a worker to answer
 STDERR_CHARS_MAX = 300
 # The agent's capability is inherited by what it starts; the proxy needs none.
 _WITHOUT_RIGHTS = ("setpriv", "--inh-caps=-all", "--ambient-caps=-all", "--no-new-privs")
@@ -64,6 +65,11 @@ class Missing(Unavailable):
 
 class Refused(Unavailable):
     """HAProxy finds a fault in a configuration."""
+
+
+class _Reloads(NamedTuple):
+    count: int
+    failed: int  # since the last one that succeeded
 
 
 def program() -> str | None:
@@ -254,11 +260,25 @@ class Proxy:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGUSR2)
         with trio.move_on_after(START_S):
-            while (now := await self._reloads(pid)) == before:  # noqa: ASYNC110 (it tells nobody)
+            while before is not None:
+                now = await self._reloads(pid)
+                if now is None or now.failed > before.failed:
+                    break
+                if now.count > before.count and not now.failed and await self._worker_answers():
+                    return
                 await trio.sleep(ASK_AGAIN_S)
-            if now is not None and now[1] == 0:
-                return
         raise Unavailable("reload the proxy: HAProxy did not load the new configuration")
+
+    async def _worker_answers(self) -> bool:
+        """Whether the worker of the last reload has loaded its configuration."""
+        listed = await _ask(self.directory / MASTER, b"show proc\n")
+        found = _WORKER.search(listed.partition(b"# old workers")[0])
+        if found is None or int(found[2]):
+            return False
+        said = b""
+        with trio.move_on_after(ASK_S):
+            said = await _ask(self.directory / MASTER, b"@!%s show info\n" % found[1])
+        return b"\nPid: %s\n" % found[1] in said
 
     async def _bound_old_workers(self) -> None:
         """End old workers while they exceed their memory: first those with the fewest requests in
@@ -266,7 +286,8 @@ class Proxy:
         listed = b""
         with trio.move_on_after(START_S):
             listed = await _ask(self.directory / MASTER, b"show proc\n")
-        old = _WORKER.findall(listed.partition(b"# old workers")[2])
+        workers = sorted(_WORKER.findall(listed), key=lambda worker: int(worker[1]))
+        old = workers[1:]  # After a failed reload, 3.1 lists even the one that serves as old.
         sizes = {int(pid): _memory_bytes(int(pid)) for pid, _ in old}
         if sum(sizes.values()) <= OLD_WORKERS_BYTES_MAX:
             return
@@ -285,13 +306,13 @@ class Proxy:
             listed = await _ask(self.directory / MASTER, b"@!%d show sess\n" % worker)
         return listed.count(b" fe=ingress ")
 
-    async def _reloads(self, pid: int) -> tuple[int, int] | None:
-        """(so far, failed since the last that did not) of the master; None if it has ended."""
+    async def _reloads(self, pid: int) -> _Reloads | None:
+        """Return the master's counts, or None if it has ended."""
         with trio.move_on_after(START_S):
             while not _has_ended(pid):
                 said = _RELOADS.search(await _ask(self.directory / MASTER, b"show proc\n"))
                 if said is not None:
-                    return int(said[1]), int(said[2])
+                    return _Reloads(int(said[1]), int(said[2]))
                 await trio.sleep(ASK_AGAIN_S)
         return None
 

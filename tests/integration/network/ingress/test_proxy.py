@@ -6,13 +6,16 @@ Services are programs of the test on loopback addresses; the dataplane has tests
 import base64
 import os
 import signal
+import socket
 import stat
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 import attrs
+import pytest
 import trio
 
+from edgek.errors import Unavailable
 from edgek.network.ingress import proxy, task
 from edgek.network.ingress.default_certificate import COMMON_NAME
 from edgek.network.ingress.haproxy import Files
@@ -112,6 +115,26 @@ async def test_a_master_that_reloads_is_never_taken_for_gone(world: ProxiedObjec
 
         (world.proxy.directory / proxy.PID).unlink()  # as for some microseconds of each reload
         assert await world.proxy.pid() == master
+
+
+async def test_a_reload_whose_worker_cannot_start_has_failed(world: ProxiedObjects):
+    """The check passes, and the new worker tries the port for a second before it gives up."""
+    world.put(service("web", "127.81.1.10"))
+    world.put(ingress(root="web"))
+    with trio.fail_after(DEADLINE_S), socket.create_server(("127.81.1.10", 0)) as taken:
+        async with world.agent():
+            await until(world.is_serving)
+        running = world.proxy.directory / proxy.RUNNING
+        config = running.read_text()
+        others = {p.name: "" for p in world.proxy.directory.iterdir()}  # stay as they are
+        more = f"{config}\nfrontend more\n  bind 127.81.1.10:{taken.getsockname()[1]}\n"
+        for _ in range(2):
+            with pytest.raises(Unavailable, match="did not load the new configuration"):
+                await world.proxy.apply(Files(more, others))
+            assert running.read_text() == config
+        taken.close()
+        await world.proxy.apply(Files(more, others))
+        assert running.read_text() == more
 
 
 async def test_secrets_are_private_and_go_with_the_last_ingress(world: ProxiedObjects):
