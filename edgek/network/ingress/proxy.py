@@ -68,7 +68,7 @@ class Refused(Unavailable):
 
 
 class _Reloads(NamedTuple):
-    count: int
+    total: int
     failed: int  # since the last one that succeeded
 
 
@@ -264,7 +264,7 @@ class Proxy:
                 now = await self._reloads(pid)
                 if now is None or now.failed > before.failed:
                     break
-                if now.count > before.count and not now.failed and await self._worker_answers():
+                if now.total > before.total and not now.failed and await self._worker_answers():
                     return
                 await trio.sleep(ASK_AGAIN_S)
         raise Unavailable("reload the proxy: HAProxy did not load the new configuration")
