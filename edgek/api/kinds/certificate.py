@@ -101,7 +101,7 @@ class CertificateSpec:
     common_name: str | None = None  # At most 64 characters.
     subject: CertificateSubject | None = None
     dns_names: tuple[str, ...] = ()  # Host names, which may begin with "*.".
-    ip_addresses: tuple[str, ...] = ()  # Not with an acme issuer.
+    ip_addresses: tuple[str, ...] = ()  # With an acme issuer, only IPv4.
     uris: tuple[str, ...] = ()  # Not with an acme issuer.
     email_addresses: tuple[str, ...] = ()  # Not with an acme issuer.
     duration: Duration | None = None  # The default is 2160h. An ACME CA chooses it itself.

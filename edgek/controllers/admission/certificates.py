@@ -67,6 +67,8 @@ def _of_certificate(certificate: Certificate, view: Snapshot) -> Iterator[tuple[
         for path, name in names.items():  # The proxy would answer the challenges for it.
             if not own and any(sharing(like, name.lower(), view)):
                 yield path, f"{name} is a host name of another namespace"
+        if spec.ip_addresses and not own:
+            yield "spec.ipAddresses", "an address belongs to the whole site"
         return
     for path, value in (
         ("isCA", spec.is_ca),

@@ -156,16 +156,18 @@ def _fitting(secret: Secret, spec: CertificateSpec, wanted: str) -> Validity | N
 def _order(certificate: Certificate, issuer: AnyIssuer, snapshot: Snapshot) -> Order:
     spec, acme = certificate.spec, issuer.spec.acme
     assert acme is not None
-    if spec.is_ca or spec.ip_addresses or spec.uris or spec.email_addresses:
-        remedy = "remove isCA, ipAddresses, uris and emailAddresses, or use a ca issuer"
-        raise Unusable(f"{issuer.key} uses ACME, which certifies only host names", remedy)
+    has_ipv6 = any(":" in address for address in spec.ip_addresses)
+    if spec.is_ca or has_ipv6 or spec.uris or spec.email_addresses:
+        reason = f"{issuer.key} uses ACME, where edgek orders only host names and IPv4 addresses"
+        remedy = "remove isCA, IPv6 addresses, uris and emailAddresses, or use a ca issuer"
+        raise Unusable(reason, remedy)
     nodes = (node for node in snapshot.list(Node) if node.key.name not in snapshot.presence.away)
     addresses = (a.address for n in nodes for a in n.status.addresses if a.type == "InternalIP")
     http = Http01(tuple((address, HTTP) for address in addresses if ":" not in address))
     chosen: dict[str, Http01 | Dns01] = {}
     for name, solver in solvers(certificate, issuer).items():
         if solver is None:
-            remedy = "add a solver for it; a wildcard needs dns01"
+            remedy = "add a solver for it; a wildcard needs dns01, and an address http01"
             raise Unusable(f"{issuer.key} has no solver for {name!r}", remedy)
         chosen[name] = issuers.dns_of(issuer, solver.dns01, snapshot) if solver.dns01 else http
     account = issuers.account_of(issuer, snapshot)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -81,10 +82,17 @@ def key_for(spec: CertificateSpec, old: str = "") -> str:
     return str(key.private_bytes(pem.Encoding.PEM, form, pem.NoEncryption()).decode())
 
 
-def request(names: tuple[str, ...], common_name: str | None, key: str) -> str:
-    subject = [x509.NameAttribute(NameOID.COMMON_NAME, common_name.lower())] if common_name else []
+def request(spec: CertificateSpec, names: Iterable[str], key: str) -> str:
+    """`names` are the host names and addresses to certify. A CA refuses an address as subject."""
+    subject = []
+    if spec.common_name and spec.common_name not in spec.ip_addresses:
+        subject.append(x509.NameAttribute(NameOID.COMMON_NAME, spec.common_name.lower()))
+    alternatives = [
+        x509.IPAddress(ip_address(name)) if name in spec.ip_addresses else x509.DNSName(name)
+        for name in names
+    ]
     builder = x509.CertificateSigningRequestBuilder(x509.Name(subject))
-    builder = builder.add_extension(x509.SubjectAlternativeName(map(x509.DNSName, names)), False)
+    builder = builder.add_extension(x509.SubjectAlternativeName(alternatives), False)
     return _signed(builder, _key(key, checked=True))
 
 

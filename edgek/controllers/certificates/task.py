@@ -51,7 +51,7 @@ class Jobs:
         key = await run(signing.key_for, spec, job.old_key, limiter=self._thread)
         if not isinstance(signer, Order):
             return await run(signing.sign, spec, key, signer, time.time(), limiter=self._thread)
-        csr = await run(signing.request, tuple(signer.solvers), spec.common_name, key)
+        csr = await run(signing.request, spec, signer.solvers, key)
         async with self._orders:
             issued = await process.run(evolve(signer, csr=csr))
         return signing.Bundle(issued.chain, key, warnings=issued.warnings)

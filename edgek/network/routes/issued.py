@@ -41,13 +41,14 @@ def solvers(certificate: Certificate, issuer: AnyIssuer) -> dict[str, ACMESolver
     """Choose for each name as cert-manager does: by name, longest zone, most labels, order."""
     spec, labels = certificate.spec, certificate.metadata.labels
     found: dict[str, ACMESolver | None] = {}
-    for name in map(str.lower, filter(None, (spec.common_name, *spec.dns_names))):
+    names = (spec.common_name, *spec.dns_names, *spec.ip_addresses)
+    for name in map(str.lower, filter(None, names)):
         ranked = []
         for solver in issuer.spec.acme.solvers if issuer.spec.acme else ():
             only = solver.selector or SolverSelector()
             zones = [len(zone) for zone in only.dns_zones if f".{name}".endswith(f".{zone}")]
             named = name in only.dns_names or zones or not (only.dns_names or only.dns_zones)
-            able = solver.dns01 or not name.startswith("*")
+            able = name not in spec.ip_addresses if solver.dns01 else not name.startswith("*")
             if named and able and only.match_labels.items() <= labels.items():
                 rank = name in only.dns_names, max(zones, default=0), len(only.match_labels)
                 ranked.append((rank, solver))

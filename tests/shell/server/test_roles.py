@@ -680,6 +680,7 @@ async def test_acme_issuers_and_their_secrets_are_for_administrators():
         await it.refuses("ed", doc("Secret", "account"), "Issuer shop/x")
         await it.refuses("ed", certificate("Issuer", secretName="account"), "Issuer shop/x")
         await it.refuses("ed", certificate("Issuer", dnsNames=["bank.test"]), "another namespace")
+        await it.refuses("ed", certificate("Issuer", ipAddresses=["192.0.2.1"]), "whole site")
         assert (await it.create("ed", certificate("Issuer"))).status == 201
 
 

@@ -103,7 +103,9 @@ def _challenge(server: Server, request: Order, url: str) -> _Challenge | None:
     authorization = server.post(url).json()
     if authorization["status"] == "valid":
         return None
-    name = "*." * authorization.get("wildcard", False) + authorization["identifier"]["value"]
+    name = authorization["identifier"]["value"]
+    if authorization.get("wildcard"):
+        name = f"*.{name}"
     solver = request.solvers[name.lower()]
     kind = "http-01" if isinstance(solver, Http01) else "dns-01"
     for offered in authorization["challenges"]:

@@ -3,6 +3,7 @@
 import base64
 import itertools
 import time
+from ipaddress import ip_address
 from types import SimpleNamespace
 
 import attrs
@@ -11,12 +12,15 @@ import trio
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from edgek.api.kinds.certificate import CertificateSpec, IssuerReference
+from edgek.controllers.certificates import signing
 from edgek.controllers.certificates.acme import child, orders, process
 from edgek.controllers.certificates.acme.model import (
     AcmeFailed,
     AskRenewal,
     Dns01,
     Http01,
+    Order,
     Register,
 )
 from edgek.controllers.certificates.acme.records import published
@@ -60,6 +64,24 @@ def test_http01_waits_until_the_proxy_answers(ca):
     again = order_of(account, Http01(), "web.example.test", preferred_chain=preferred)
     assert names_under(ca.root(1), child.answer(again)["chain"]) == {"web.example.test"}
     assert run(AskRenewal(account, issued.chain)).retry_after_s >= 60
+
+
+def test_an_address_is_certified(ca):
+    account = account_at(ca)
+    thumbprint = run(Register(account)).thumbprint
+    spec = CertificateSpec(
+        secret_name="s",
+        issuer_ref=IssuerReference(name="ca"),
+        common_name="127.0.0.1",
+        ip_addresses=("127.0.0.1",),
+    )
+    solvers = {"127.0.0.1": Http01((("127.0.0.1", 80),))}
+    csr = signing.request(spec, solvers, signing.key_for(spec, ""))
+    with serving(lambda request: (200, f"{request.path.rpartition('/')[2]}.{thumbprint}"), 80):
+        issued = run(Order(account, csr, solvers))
+    first = x509.load_pem_x509_certificates(issued.chain.encode())[0]
+    names = first.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    assert list(names) == [x509.IPAddress(ip_address("127.0.0.1"))]
 
 
 def test_a_failed_validation_has_the_words_of_the_ca(ca):

@@ -256,6 +256,20 @@ def test_other_names_or_another_server_give_a_new_certificate():
         assert stored(it) != old
 
 
+def test_an_ipv4_address_is_proved_by_http_and_an_ipv6_address_is_refused():
+    it = bench(acme(DNS01, HTTP01))
+    it.apply(secret("dns", "cert-manager", token="t"), certificate(ipAddresses=["192.0.2.1"]))
+    it.advance(1)
+    solvers = it.ca.orders[0][1].signer.solvers
+    assert {name: type(each) for name, each in solvers.items()} == {
+        "web.test": Dns01,
+        "192.0.2.1": Http01,
+    }
+    assert routes(it.snapshot).challenges == (Challenge("192.0.2.1", "thumb-print"),)
+    it = bench(acme(), certificate(ipAddresses=["2001:db8::1"]))
+    assert "only host names and IPv4 addresses" in verdict(it).reason
+
+
 def test_each_name_gets_the_most_specific_solver():
     zone = {**DNS01, "selector": {"dnsZones": ["lan.test"]}}
     named = {**HTTP01, "selector": {"dnsNames": ["www.lan.test"]}}
