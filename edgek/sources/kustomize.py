@@ -70,7 +70,8 @@ def build(folder: str, tree: Tree, warnings: list[FieldError]) -> list[Written]:
     lines = [line for line in said.splitlines() if line.strip() and not line.startswith("# Warn")]
     if done.returncode:
         cause = " ".join(lines[:5]).removeprefix("Error: ").removeprefix("error: ")[-1000:]
-        hint = "edgek runs neither Helm nor plugins" * bool(re.search("enable-helm|plugin", cause))
+        needs_more = re.search("enable-helm|plugin", cause)
+        hint = "edgek runs neither Helm nor plugins" if needs_more else ""
         raise refusal(file, f"kustomize failed: {cause or f'code {done.returncode}'}", hint)
     warnings += [FieldError("", f"{file}: {line}") for line in lines[:5]]
     found = read_all(done.stdout, f"the output of {file}", bytes_max=8 * FILE_BYTES_MAX)
@@ -99,7 +100,9 @@ def parts(folder: str, tree: Tree) -> set[str]:
 
 def _run(folder: str, file: str, *, confined: bool) -> subprocess.CompletedProcess[bytes]:
     install = packages.install_command([packages.KUSTOMIZE])
-    hint = f"{install}, or kubectl 1.21 or newer" + "; then save the file again" * confined
+    hint = f"{install}, or kubectl 1.21 or newer"
+    if confined:
+        hint += "; then save the file again"
     program = shutil.which("kustomize") or shutil.which("kubectl")
     if program is None:
         raise refusal(file, "kustomize is not installed", hint)
@@ -180,9 +183,8 @@ class _Inputs:
                     if self._tree.root:  # A command lets kustomize fetch a remote base.
                         raise OSError(0, "the agent fetches nothing, so copy it into the tree")
                 elif key in _INLINE and ":" in text:
-                    self._take(
-                        key, self._parse(text.encode(), file) * (key in _PLUGINS), folder, ""
-                    )
+                    inline = self._parse(text.encode(), file)
+                    self._take(key, inline if key in _PLUGINS else [], folder, "")
                 else:
                     self._path(key, text, folder, namespace)
             except OSError as error:

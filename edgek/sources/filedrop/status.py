@@ -105,7 +105,8 @@ def _kept(
     for key in sorted(held):
         reasons.setdefault(awaited(key), []).append(key)
     told = [f"{_first(keys)} kept until {until}" for until, keys in reasons.items()]
-    return "; ".join(told[:REASONS_SHOWN_MAX]) + "; and more" * (len(told) > REASONS_SHOWN_MAX)
+    more = "; and more" if len(told) > REASONS_SHOWN_MAX else ""
+    return "; ".join(told[:REASONS_SHOWN_MAX]) + more
 
 
 def _first(keys: Collection[ObjectKey]) -> str:

@@ -77,7 +77,7 @@ async def checkout(spec: GitSourceSpec, secret: Mapping[str, bytes], into: Path)
 def _remote(url: str) -> list[str]:
     """git would refuse a local repository that belongs to another user than the agent's."""
     local = "--upload-pack=git -c safe.directory='*' -c pack.threads=1 upload-pack"
-    return [local] * url.startswith("file://") + ["--", url]
+    return [local, "--", url] if url.startswith("file://") else ["--", url]
 
 
 def _ref(spec: GitSourceSpec) -> str:

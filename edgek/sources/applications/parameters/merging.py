@@ -177,7 +177,9 @@ def _single(shape: Single, given: Any, path: str, origin: Origin, errors: list[F
         hint = fields.did_you_mean(given, choices)
         if not is_text and _parses(shape, given):
             message += ", got a string"
-            hint = f"write it without quotes{' or leading zeros' * given.startswith('0')}"
+            hint = "write it without quotes"
+            if given.startswith("0"):
+                hint += " or leading zeros"
         elif not is_text and shape.types[0].name in ("integer", "number", "boolean"):
             message += ", got a string"
     else:
