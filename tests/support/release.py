@@ -20,7 +20,9 @@ from typing import Any
 # 2026.12.0 to 2026.12.6, by their feature levels
 COMMITS = "53b5fe1", "66ab367", "80deffb", "f31e0e0", "320f7daa", "784faac8", "ccbb7f917"
 LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7 = COMMITS
-LAST = COMMITS[-1]  # A test names a level only if it is about what that release has or lacks.
+LAST = COMMITS[-1]  # A test names a level only if it is about what that release has stored.
+LIVE = LAST  # The only release that runs beside this edgek, or whose command asks it.
+STORED_ONLY = COMMITS[:-1]  # What these have stored still opens, but they are kept out as members.
 ROOT = Path(__file__).parents[2]
 
 
@@ -29,7 +31,7 @@ def level_of(commit: str) -> int:
 
 
 def since(commit: str) -> tuple[str, ...]:
-    """That release and all later ones."""
+    """That release and all later ones, for a test of what they have stored."""
     return COMMITS[COMMITS.index(commit) :]
 
 
