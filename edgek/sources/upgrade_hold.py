@@ -5,7 +5,8 @@ applied, and that would now come out differently or be refused, keeps its object
 changes it. So an upgrade restarts no service and gives none another volume.
 
 A source's record names the release that has applied it, or has found that nothing differs.
-`filedrop/projects.py` and `gitsource/held_projects.py` decide which projects are held.
+`filedrop/projects.py` and `gitsource/held_projects.py` decide which projects are held. A project
+that another release refused does not start by itself either (for files, see `filedrop/upgrade.py`).
 """
 
 from __future__ import annotations

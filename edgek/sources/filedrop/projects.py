@@ -222,6 +222,8 @@ class Projects:
             cluster=None if file.name in KUSTOMIZATIONS else self._cluster,
             pulls=False,
         )
+        applied = self._applied(head)
+        is_new = applied is None or applied.hash in ("", UNSURE)
         awaited = () if has_pulled else built.missing
         if not awaited:
             for warning in built.warnings[:ERRORS_SHOWN_MAX]:
@@ -245,7 +247,7 @@ class Projects:
                 seen = ManifestFile("", error=message, mentions=None)
                 if data_switch.is_in_docker(built.errors):
                     seen = evolve(seen, reason=data_switch.IN_DOCKER)
-            if upgrade.is_older(self._config, head):
+            elif is_new and upgrade.is_older(self._config, head):
                 message = (
                     f"{shown(head)}: not applied, because it is older than the upgrade that lets "
                     f"edgek build it; to apply it, run `sudo touch {shlex.quote(shown(str(file)))}`"

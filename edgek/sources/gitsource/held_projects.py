@@ -9,16 +9,24 @@ from __future__ import annotations
 
 import hashlib
 
-from edgek.api.kinds.gitsource import SYNC, GitSource
+from edgek import __version__
+from edgek.api.kinds.gitsource import READY, SYNC, GitSource
+from edgek.api.meta import get_condition
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.cluster.store.api import Store
-from edgek.errors import EdgekError
+from edgek.errors import EdgekError, Invalid
 from edgek.sources import upgrade_hold
 from edgek.sources.gitsource.applier import Applier, Commit, project_of
 from edgek.util.classes import evolve
 from edgek.util.timeslice import TimeSlice
 
 WAITS = "waits"
+REFUSED_BY = "release"  # a fact of the condition Ready; 2026.12.6 and earlier releases lack it
+
+
+def refusal_of(commit_id: str) -> str:
+    """Return the words with which every release begins the message about a refused commit."""
+    return f"commit {commit_id[:12]} is not applied: "
 
 
 def past_unanswered(store: Store, commit: Commit) -> tuple[Commit, list[EdgekError]]:
@@ -43,10 +51,12 @@ def past_unanswered(store: Store, commit: Commit) -> tuple[Commit, list[EdgekErr
 async def find(store: Store, source: GitSource, applier: Applier, commit: Commit) -> dict[str, str]:
     """Return the fingerprint of each project that is held if this commit is applied."""
     request = source.metadata.annotations.get(SYNC)
-    if not applier.is_of_another_release:
+    if _another_release_refused(source, commit):
+        unchanged = {record.project for record in commit.own_files}
+    elif not applier.is_of_another_release:
         held = applier.held_projects.items()
         return {name: then for name, then in held if _fingerprint(commit, name, request) == then}
-    if commit.digest == applier.applied.hash:
+    elif commit.digest == applier.applied.hash:
         dropped = (store.get(key) for key in applier.listed if key not in commit.manifests)
         unchanged = {project_of(doc) for doc in dropped if doc} - {""}
         unchanged |= {record.project for record in commit.own_files}
@@ -63,6 +73,19 @@ async def find(store: Store, source: GitSource, applier: Applier, commit: Commit
         for name in sorted(unchanged)
         if await _comes_out_differently(store, source, applier, commit, name)
     }
+
+
+def _another_release_refused(source: GitSource, commit: Commit) -> bool:
+    """Return whether it refused this very commit, and nobody has asked for it since."""
+    ready = get_condition(source.status.conditions, READY)
+    if ready is None or ready.reason != Invalid.reason:
+        return False
+    return (
+        ready.facts.get(REFUSED_BY) != __version__
+        and (ready.message or "").startswith(refusal_of(commit.id))
+        and ready.observed_generation == source.metadata.generation
+        and source.status.last_handled_sync == source.metadata.annotations.get(SYNC)
+    )
 
 
 async def _comes_out_differently(

@@ -15,13 +15,11 @@ from hashlib import blake2b
 
 import trio
 
-from edgek.api import levels
-from edgek.api.cluster import Member
+from edgek import __version__
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Secret
 from edgek.api.kinds import gitsource as kind
 from edgek.api.kinds.gitsource import GitSource, GitSourceStatus
-from edgek.api.kinds.persistentvolumeclaim import IMAGE_VOLUME
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, ObjectKey, get_condition, set_condition
 from edgek.api.podspec.spec import LocalObjectReference
@@ -35,7 +33,6 @@ from edgek.controllers.partition.home import may_act
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice
 from edgek.errors import EdgekError, Invalid
-from edgek.projects.compose.host import SOURCE
 from edgek.sources import upgrade_hold
 from edgek.sources.filedrop.core import may_release
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
@@ -53,7 +50,6 @@ log = logging.getLogger(__name__)
 PAUSE_S = 0.25  # between steps, so that a burst of changes is compared once
 RETRY_S = 1.0  # for what no event announces; it doubles up to the interval after a failure
 LISTED_MAX = 20  # entries of each list in the status
-SURVEY_LEVEL = 5  # Members of this feature level read a Compose project with the claims it has.
 # What the releases have put at the end of a commit's digest. The first one is written today.
 _DIGEST_ENDINGS = (b"4sc", b"4s", b"4", b"sc", b"s", b"")
 
@@ -172,8 +168,7 @@ class _Follower:
         if self._good:
             objects = (m.obj for m in self._good.manifests.values())
             notes = map(self._hidden, marks.warnings(objects, agent.cache.snapshot.find))
-            older = self._older_member_warnings(self._good)
-            warnings = (*older, *self._good.warnings, *_listed([*notes]))
+            warnings = (*self._good.warnings, *_listed([*notes]))
         status = GitSourceStatus(
             commit=applier.commit or None,
             objects=len(applier.listed),
@@ -192,29 +187,13 @@ class _Follower:
             await agent.store.commit(events)
         return self._poll_at
 
-    def _older_member_warnings(self, commit: Commit) -> list[str]:
-        """Warn if an older member, as the home node, would read the commit without some claims."""
-        members = self._agent.cache.snapshot.list(Member)
-        older = levels.lacking(SURVEY_LEVEL, members, self._agent.config.node_name)
-        if not older:
-            return []
-        claims = [
-            key
-            for key, manifest in commit.manifests.items()
-            if manifest.obj.metadata.annotations.keys() & {SOURCE, IMAGE_VOLUME}
-        ]
-        if not claims:
-            return []
-        danger = f"an older member that becomes the home node takes services off {claims[0]}"
-        return [f"{danger}; upgrade {', '.join(older)}"]
-
     async def _poll(self, source: GitSource) -> bool:
         """Applies the newest commit. Returns whether a failure is worth an early retry."""
         generation, about = source.metadata.generation, ""
         try:
             secret = self._data(source.spec.secret_ref)
             head = await self._agent.git.head(source.spec, secret)
-            about = f"commit {head[:12]} is not applied: "
+            about = held_projects.refusal_of(head)
             commit = await self._commit(source, head, secret)
             commit, waits = await self._apply(source, commit)
         except Unreachable as error:
@@ -233,6 +212,8 @@ class _Follower:
             if isinstance(error, Invalid) and data_switch.is_in_docker(error.errors):
                 reason = data_switch.IN_DOCKER
             facts = error.facts if reason == data_switch.REASON else {}
+            if reason == Invalid.reason:
+                facts = {held_projects.REFUSED_BY: __version__}
             self._note(kind.READY, "False", reason, about + self._hidden(_text(error)), **facts)
             passing = error.retryable
         except Exception as error:  # A repository must not stop one agent after another.

@@ -6,6 +6,7 @@ import re
 import pytest
 from attrs import evolve
 
+from edgek import __version__
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import project_record
 from edgek.cluster.store.api import Create, Delete
@@ -114,17 +115,23 @@ async def test_parts_are_not_applied_when_all_that_was_built_is_kept_anyway(worl
 
 
 @pytest.mark.parametrize(
-    ("version", "applied", "waits"),
-    [("2026.12.1", "False", True), ("2026.12.1", "True", False), ("2026.12.2", "False", False)],
+    ("version", "has_refused", "waits"),
+    [
+        ("2026.12.0", False, True),
+        ("2026.12.1", True, True),
+        ("2026.12.6", True, True),
+        ("2026.12.6", False, False),
+        (__version__, True, False),
+    ],
 )
 async def test_a_project_from_before_the_upgrade_waits_until_it_is_saved(
-    world, tmp_path, version, applied, waits
+    world, tmp_path, version, has_refused, waits
 ):
     world.config = evolve(world.config, state_dir=tmp_path)
     world.write("blog.yaml", "services: {web: {image: nginx}}")
     status = {
         "nodeInfo": {"kubeletVersion": f"edgek-{version}"},
-        "conditions": [{"type": "ManifestsApplied", "status": applied}],
+        "conditions": [{"type": "ManifestsApplied", "status": "False"}] if has_refused else [],
     }
     upgrade.note(world.config, {ObjectKey("Node", "", "n"): {"status": status}})
     assert upgrade.is_older(world.config, "blog.yaml") == waits
@@ -134,6 +141,20 @@ async def test_a_project_from_before_the_upgrade_waits_until_it_is_saved(
             assert not world.store.list("Deployment").docs
             (world.directory / "blog.yaml").touch()
             await world.state_is("blog.yaml", "Applied")
+
+
+async def test_the_mark_of_a_release_keeps_back_only_what_was_never_applied(world, tmp_path):
+    world.config = evolve(world.config, state_dir=tmp_path)
+    world.write("blog.yaml", "services: {web: {image: nginx}}")
+    async with world.agent(DEADLINE_S):
+        await world.state_is("blog.yaml", "Applied")
+    world.write("shop.yaml", "services: {web: {image: nginx}}")
+    world.write("wiki.yaml", "services: {web: {image: nginx, ports: [none]}}")
+    (tmp_path / "projects-since").touch()
+    async with world.agent(DEADLINE_S):
+        await says(world, "shop.yaml", "older than the upgrade")
+        await says(world, "wiki.yaml", "services.web.ports[0]")
+        await world.state_is("blog.yaml", "Applied")
 
 
 async def test_the_parts_of_a_kustomization_that_cannot_be_read_are_not_applied(world):

@@ -1,4 +1,4 @@
-"""What a GitSource refuses or warns of, to keep a Compose project's data safe."""
+"""What a GitSource refuses, to keep a Compose project's data safe."""
 
 import json
 
@@ -7,7 +7,7 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import data_switch
-from edgek.cluster.store.api import Apply, Delete
+from edgek.cluster.store.api import Delete
 from edgek.projects.compose.host import Host
 from edgek.sources import objects
 from edgek.sources.tree import Tree
@@ -43,17 +43,6 @@ async def test_a_renamed_service_waits_before_it_leaves_its_image_volume(tmp_pat
         await world.apply(gitsource(prune=True))
         assert "new leaves its data in the volume old-db" in world.verdict().reason
         assert not world.store.get(ObjectKey("Deployment", "shop", "new"))
-
-
-async def test_an_older_member_is_named(tmp_path, autojump_clock):
-    async with GitFollower().agent() as world:
-        world.git.push(project(tmp_path, "app"))
-        await world.apply(gitsource())
-        assert not world.store.get(SITE)["status"].get("warnings")
-        member = {"apiVersion": "edgek.dev/v1", "kind": "Member", "metadata": {"name": "attic"}}
-        await world.write(Apply(ObjectKey("Member", "", "attic"), member))
-        await trio.sleep(POLL_S)
-        assert world.store.get(SITE)["status"]["warnings"][0].endswith("app-db; upgrade attic")
 
 
 def projects(folder, image, **volumes):
