@@ -16,7 +16,7 @@ from edgek.api.answers.backups import Probe, RepositoryPoint, Restoration, Unsav
 from edgek.api.answers.data import DataListing
 from edgek.api.document import Doc
 from edgek.client.cluster import BASE
-from edgek.client.failure import Failure
+from edgek.client.failure import tolerating
 from edgek.client.http import Answer, Client
 from edgek.client.records import Show, read_records
 
@@ -78,12 +78,9 @@ def data_places(client: Client) -> DataListing:
 
 def unsaved_images(client: Client) -> list[UnsavedImage]:
     """Return the images in use that no backup has, as far as the agent tells this user."""
-    try:
+    with tolerating("Forbidden"):
         return cast("list[UnsavedImage]", client.get(f"{BASE}/backup/unsaved-images")["items"])
-    except Failure as failure:
-        if not (failure.is_unknown_route() or failure.reason == "Forbidden"):
-            raise
-        return []
+    return []
 
 
 @contextmanager

@@ -36,7 +36,7 @@ def cause_lines(causes: Sequence[Entry], *, every: bool = False) -> list[str]:
 
 
 def told_of(cause: Entry) -> messages.Message | None:
-    """Return the cause's message if it has a next step. An older agent sends fewer messages."""
+    """Return the cause's message if it has a next step."""
     told: messages.Message | None = cause.get("advice") or cause.get("message")
     return told if told and told["next"] else None
 

@@ -6,9 +6,7 @@ import base64
 import os
 from typing import TYPE_CHECKING
 
-from edgek.api import released_texts
-from edgek.client.failure import Failure
-from edgek.client.http import Client, failure_of
+from edgek.client.http import Client, failure_in, failure_of
 
 if TYPE_CHECKING:
     from edgek.client.websocket import WebSocket
@@ -42,7 +40,6 @@ def exit_code(status: dict) -> int:  # type: ignore[type-arg]
     for cause in (status.get("details") or {}).get("causes") or ():
         if cause.get("reason") == "ExitCode":
             return int(cause["message"])
-    text, hint = released_texts.message_and_hint({"message": "exec failed", **status})
-    failure = Failure(text, hint)
-    failure.facts = released_texts.facts_of_status(status)
+    failure = failure_in({"message": "exec failed", **status})
+    failure.reason = ""  # Callers decide by the reason whether the request itself was refused.
     raise failure

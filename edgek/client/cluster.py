@@ -14,8 +14,8 @@ def post(client: Client, path: str, document: dict[str, Any]) -> dict[str, Any]:
 
 
 def probe_paths(client: Client, seconds: float = 45) -> dict[str, dict[str, Any]]:
-    """Probe the pods' path to each other member. An older agent returns none."""
-    members = get(client, f"membership?probe={int(min(seconds, 45))}").get("members", ())
+    """Probe the pods' path to each other member."""
+    members = get(client, f"membership?probe={int(min(seconds, 45))}")["members"]
     return {member["name"]: member["podPath"] for member in members if "podPath" in member}
 
 

@@ -10,7 +10,7 @@ from edgek.api.answers.failovers import Failover, Inventory, ProjectFailover
 from edgek.client import damage
 from edgek.client.cluster import BASE
 from edgek.client.console import Choice, Console
-from edgek.client.failure import Failure, explaining_older_agent
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 
 _DAMAGE_STAYS = (
@@ -62,18 +62,11 @@ def progress(client: Client, node: str) -> Failover:
 def _call(client: Client, method: str, node: str, **query: str) -> Any:
     stated = urlencode({key: value for key, value in query.items() if value}, errors="replace")
     path = f"{BASE}/failovers/{quote(node, safe='', errors='replace')}?{stated}"
-    try:
-        return client.request(method, path).json()
-    except Failure as failure:
-        if failure.reason == "NotFound" and not failure.hint:  # This route always gives one.
-            hint = "upgrade edgek on its host, or use `edgek volume recover`"
-            raise Failure("this agent cannot fail over whole projects", hint) from None
-        raise
+    return client.request(method, path).json()
 
 
 def inventory(client: Client, node: str) -> Inventory:
-    with explaining_older_agent("this agent cannot replace a host", "upgrade edgek on its host"):
-        return cast("Inventory", client.get(_successor(node)))
+    return cast("Inventory", client.get(_successor(node)))
 
 
 def hand_over_data(

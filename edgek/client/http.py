@@ -35,6 +35,10 @@ STUCK_HINT = (
     "if its host is not just busy, run `sudo systemctl restart edgek` there, which stops no "
     "container. Its log is in `journalctl -u edgek`"
 )
+OLDER_AGENT_HINT = (
+    "an agent may be older than this command; `edgek version` and `edgek members -o wide` show "
+    "the versions, and `edgek node upgrade` upgrades them"
+)
 
 
 class Answer:
@@ -443,13 +447,18 @@ def failure_of(answer: Answer) -> Failure:
     try:
         import json
 
-        status = json.loads(body)
-        text, hint = released_texts.message_and_hint(status)
-        reason = str(status.get("reason", ""))
+        return failure_in(json.loads(body))
     except (ValueError, KeyError, TypeError):
         return Failure(f"the agent answered {answer.status}: {body[:200]}")
-    failure = Failure(text, hint, reason=reason)
-    failure.facts = released_texts.facts_of_status(status)
+
+
+def failure_in(status: dict) -> Failure:  # type: ignore[type-arg]
+    """Return the Failure that a Status describes."""
+    text, hint = released_texts.message_and_hint(status)
+    failure = Failure(text, hint, reason=str(status.get("reason", "")))
+    failure.facts = (status.get("details") or {}).get("facts", {})
+    if failure.facts.get("cause") == "UnknownRoute":
+        failure.hint = hint or OLDER_AGENT_HINT
     return failure
 
 

@@ -23,7 +23,7 @@ def start(client: Client, to: Destination, *, bandwidth: str = "") -> None:
 
 
 def outline(client: Client, to: Destination) -> MovePlan:
-    """Say what would move, without checking that it can. An older agent checks that too."""
+    """Say what would move, without checking that it can."""
     query = {"node": to["node"], "path": to["path"], "dryRun": "All"}
     return cast("MovePlan", call(client, "POST", to["project"], "move", outline=True, **query))
 

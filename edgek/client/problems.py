@@ -10,7 +10,7 @@ from edgek.client.http import Client
 def of_project(client: Client, project: str) -> list[Doc]:
     """Return the project's Unsettled causes that have a message, as far as the agent tells them."""
     try:
-        causes = client.get("/apis/edgek.dev/v1/status").get("causes", ())
+        causes = client.get("/apis/edgek.dev/v1/status")["causes"]
     except Failure:  # The command has an outcome of its own to report.
         return []
     unsettled = (it for it in causes if it["state"] == "Unsettled" and "message" in it)

@@ -42,12 +42,7 @@ def url(*segments: str, **query: str | bool) -> str:
 
 def call(client: Client, method: str, *segments: str, **query: str | bool) -> Any:
     """Send a request to a path below /projects. It is for the typed functions of this package."""
-    try:
-        return client.request(method, url(*segments, **query)).json()
-    except Failure as failure:
-        if failure.reason == "NotFound" and not failure.hint:  # These routes always give one.
-            raise Failure("this agent has no restore points", "upgrade edgek on its host") from None
-        raise
+    return client.request(method, url(*segments, **query)).json()
 
 
 def listed(client: Client) -> list[answers.ListedProject]:
@@ -196,12 +191,10 @@ def _pending(project: str, state: answers.RequestProgress) -> list[str]:
     return [line, f"  remedy: {state['remedy']}"] if state["remedy"] else [line]
 
 
-def next_point(client: Client, project: str, **more: Sequence[str]) -> answers.NextPoint | None:
-    """Return the project's next point, or None if the agent is older or may not tell."""
+def next_point(client: Client, project: str, **more: Sequence[str]) -> answers.NextPoint:
+    """Return what the project's next point would cover and lack."""
     query = urlencode({"namespace": project, **more}, doseq=True, errors="replace")
-    with tolerating("NotFound", "Forbidden"):
-        return cast("answers.NextPoint", client.get(f"{_BASE}/data/next-point?{query}"))
-    return None
+    return cast("answers.NextPoint", client.get(f"{_BASE}/data/next-point?{query}"))
 
 
 def point_size(client: Client, project: str, node: str, claims: Sequence[str]) -> answers.PointSize:

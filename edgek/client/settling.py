@@ -124,14 +124,14 @@ def _raise_final_failure(keys: set[Key], grace: Deadline) -> None:
 
 def _verdict(status: Entry, keys: set[Key] | None) -> tuple[str, list[Entry]]:
     """Return the worst state of the objects in `keys`, or the cluster's, and its causes."""
-    if keys is None:  # An older agent finds no causes.
-        return status["settled"]["state"], status["causes" if "causes" in status else "unsettled"]
+    if keys is None:
+        return status["settled"]["state"], status["causes"]
 
     def concerns(*entries: Entry) -> bool:
         return any((e["kind"], e["namespace"], e["name"]) in keys for e in entries)
 
     waiting = [entry for entry in status["unsettled"] if concerns(entry)]
-    causes = [c for c in status.get("causes", ()) if concerns(c, c["source"], *c["affects"])]
+    causes = [c for c in status["causes"] if concerns(c, c["source"], *c["affects"])]
     if all(cause["state"] == "Warning" for cause in causes):  # Causes name few owned objects.
         causes = [*waiting, *causes]
     whole = status["unsettledCount"] <= len(status["unsettled"])  # The list may be cut.

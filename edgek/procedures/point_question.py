@@ -46,7 +46,8 @@ def before_update(
 ) -> None:
     """Ask about the point of `edgek update`, and store the answer. Raises Undecided."""
     point = None
-    with tolerating("Conflict"):  # The update itself reports that.
+    # The update itself reports a conflict or a missing workload. Its user may not see the data.
+    with tolerating("Conflict", "NotFound", "Forbidden"):
         point = projects.next_point(client, project, take="true", workload=workloads)
     if point and point["hasHistory"]:
         _ask(of_point(client, point, console), console, dry_run=dry_run)
@@ -54,7 +55,10 @@ def before_update(
 
 def before_snapshot(client: Client, project: str, console: Console, *, dry_run: bool) -> None:
     """Ask about the point of `edgek project snapshot`, and store the answer. Raises Undecided."""
-    if point := projects.next_point(client, project):
+    point = None
+    with tolerating("Forbidden"):  # The user may not see the data.
+        point = projects.next_point(client, project)
+    if point:
         room = _measure(client, point, console)
         if len(room.once) == len(point["claims"]):  # That point would have no data at all.
             room = room._replace(once=[])

@@ -39,10 +39,10 @@ class Failover(TypedDict):
     switchedOff: bool
     takesOver: list[str]  # the objects that other hosts lead from now on
     projects: list[ProjectFailover]
-    addresses: NotRequired[list[AddressChange]]
-    routesAt: NotRequired[list[str]]  # the addresses at which any routes are still served
-    displaced: NotRequired[list[str]]  # the projects that can move back to the node
-    hasReturned: NotRequired[bool]  # The node is reachable, and this agent has caught up.
+    addresses: list[AddressChange]
+    routesAt: list[str]  # the addresses at which any routes are still served
+    displaced: list[str]  # the projects that can move back to the node
+    hasReturned: bool  # The node is reachable, and this agent has caught up.
     claimNodes: NotRequired[dict[str, str]]  # by NAMESPACE/NAME; only in the progress
 
 

@@ -61,7 +61,7 @@ class MovePlan(Destination):
     staying: list[StayingPlace]
     pointsLeft: list[str]
     hasReplicas: bool
-    addresses: NotRequired[list[AddressChange]]
+    addresses: list[AddressChange]
     state: Literal["New", "UnderWay", "Done"]
 
 

@@ -28,7 +28,7 @@ class Overview(TypedDict):
     points: int
     lastPoint: str | None
     rewound: bool
-    stoppedServices: NotRequired[list[str]]  # An older agent does not tell.
+    stoppedServices: list[str]
 
 
 class ListedProject(Overview):
@@ -77,7 +77,7 @@ class Point(TypedDict):
     lacks: list[str]
     lacksAsInFile: NotRequired[list[str]]  # only in a local point
     problem: str  # why it cannot be restored now, or ""
-    standing: NotRequired[Standing]  # An agent of 2026.12.4 does not tell.
+    standing: NotRequired[Standing]  # added once the project's other points are known
     copyOf: NotRequired[str]  # the listed replica or backup from which a local point was fetched
 
 
@@ -92,7 +92,7 @@ class History(TypedDict):
     beforeUpdate: str  # This key and the next name a point, or are "".
     restoring: str
     restores: list[PastRestore]
-    now: NotRequired[str]  # by the agent's clock; after 2026.12.4
+    now: str  # by the agent's clock
     otherItems: NotRequired[list[Point]]  # of replicas and backups, if those were asked for
     unread: NotRequired[list[str]]  # a sentence for each store that did not answer
 
@@ -156,7 +156,7 @@ class RewindPlan(_Restore):
     doneRequest: str  # the last finished restore, if it went to this point
     doneUndoPoint: str
     fetch: NotRequired[Fetch]  # only for a replica or a backup
-    missingImages: NotRequired[list[MissingImage]]  # only in a dry run, and after 2026.12.4
+    missingImages: NotRequired[list[MissingImage]]  # only in a dry run
     files: NotRequired[FileChanges | None]  # on request, once the point is local
 
 
@@ -194,7 +194,7 @@ class RequestProgress(TypedDict):
     copiedBytes: int
     outcome: str  # It is "" while the request is open.
     point: str  # the point that the request has taken, which undoes a restore
-    confirmed: NotRequired[bool]  # The restore needs no dismissal. An older agent does not say.
+    confirmed: bool  # The restore needs no dismissal.
     problem: str
     remedy: str
     notes: list[str]

@@ -64,7 +64,7 @@ def _states(response: dict[str, Any]) -> list[tuple[str, ...]]:
 
 
 def _state(row: dict[str, Any], response: dict[str, Any]) -> str:
-    return "off" if row["name"] in response.get("off", ()) else str(row["state"])
+    return "off" if row["name"] in response["off"] else str(row["state"])
 
 
 def _show(response: dict[str, Any], form: str) -> None:
@@ -105,5 +105,5 @@ def _more(row: dict[str, Any]) -> tuple[str, ...]:
         row["version"] or "-",
         row["nodeID"],
         row["admittedBy"] or "-",
-        str(row.get("featureLevel", 1)),
+        str(row["featureLevel"]),
     )

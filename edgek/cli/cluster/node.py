@@ -286,7 +286,7 @@ def remove(name: str, force: bool, yes: bool, form: str) -> None:
 def _show_losses(name: str, found: Doc, console: Terminal) -> None:
     if lines := list(stranded.lines(found)):
         console.note("\n  ".join([f"If node {name} is removed:", *lines]))
-    if any(volume["claim"] for volume in found.get("volumes", ())):
+    if any(volume["claim"] for volume in found["volumes"]):
         save = f"edgek drain {name} --move-volumes"
         if found.get("hasFailingDisk"):  # A move has to write to the volume's own disk.
             save = "edgek volume cp PROJECT/VOLUME:/ FOLDER"

@@ -16,13 +16,8 @@ _KINDS = {"bound": "volume", "released": "released volume"}
 
 
 def ask(client: Client, node: str) -> Doc:
-    """Return what removing the node would strand, or {} if the agent is too old to say."""
-    try:
-        found = cluster.get(client, f"removals/{quote(node, safe='')}")
-    except Failure as failure:
-        if failure.is_unknown_route():
-            return {}
-        raise
+    """Return what removing the node would strand."""
+    found = cluster.get(client, f"removals/{quote(node, safe='')}")
     found["snapshots"] = []
     with suppress(Failure):  # Only the hosts that answer know their snapshots.
         found["snapshots"] = cluster.get(client, "volumes/snapshots")["items"]
@@ -50,8 +45,8 @@ def _is_outside(volume: Doc, folder: Path) -> bool:
 
 
 def lines(found: Doc) -> Iterator[str]:
-    node, snapshots = found.get("node"), found.get("snapshots", ())
-    for volume in found.get("volumes", ()):
+    node, snapshots = found["node"], found["snapshots"]
+    for volume in found["volumes"]:
         if not volume["claim"]:
             yield f"the volume {volume['name']}, which no claim uses, stays on {node}"
             continue
@@ -66,7 +61,7 @@ def lines(found: Doc) -> Iterator[str]:
         if not left:
             yield "  no copy on another node is known"
         yield f"  to list its copies and go on from one: edgek volume recover {claim}"
-    for replica in found.get("replicas", ()):
+    for replica in found["replicas"]:
         yield f"claim {_claim(replica)} loses the copy of its replica {replica['name']}"
     for each in (each for each in snapshots if each["node"] == node):
         yield f"claim {_claim(each)} loses its snapshot {each['name']}"

@@ -63,7 +63,7 @@ def create(ttl_s: int, uses: int, form: str) -> None:
             f"It is valid for {'one host' if uses == 1 else f'{uses} hosts'} "
             f"and expires in {ago(ttl_s)}.\n"
         )
-    for block in response.get("firewall", ()):  # An older agent does not look.
+    for block in response["firewall"]:
         sys.stderr.write(f"\nWarning: {one_line(block['message'])} Before the join, run here:\n")
         sys.stderr.writelines(f"  {one_line(command)}\n" for command in block["commands"])
 

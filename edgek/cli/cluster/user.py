@@ -150,14 +150,14 @@ def list_(form: str) -> None:
         expires = (row["expires"] or "never") + " (expired)" * row["expired"]
         rows.append((row["name"], ", ".join(roles) or "-", ",".join(row["groups"]) or "-", expires))
     output.write(output.table(rows) if len(rows) > 1 else "There are no users.\n")
-    if logins := response.get("logins"):  # An older agent sends none.
+    if logins := response["logins"]:
         table = [("LOGIN", "USER", "FROM", "SINCE", "EXPIRES")]
         table += [
             (LOGIN + row["name"], row["user"], row["address"], row["created"], row["expires"])
             for row in logins
         ]
         output.write(f"\n{output.table(table)}")
-    for node in response.get("silentNodes", ()):
+    for node in response["silentNodes"]:
         sys.stderr.write(f"Warning: {node} does not answer, so its logins are not listed.\n")
 
 

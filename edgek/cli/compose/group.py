@@ -13,7 +13,7 @@ from edgek.cli import options
 from edgek.cli.compose import flags
 from edgek.cli.compose.context import Context
 from edgek.cli.root import with_plain_flags
-from edgek.client.failure import Failure, explaining_older_agent
+from edgek.client.failure import Failure
 
 
 class Verb(NamedTuple):
@@ -78,9 +78,7 @@ class ComposeVerbs(click.Group):
             return super().parse_args(ctx, ["version"] if args in (["-v"], ["--version"]) else args)
 
     def invoke(self, ctx: click.Context) -> object:
-        message = "the agent is too old for this command"
-        hint = "upgrade edgek on that host, or use `edgek apply -f FOLDER --wait`"
-        with _usage_errors_as_in_docker(), explaining_older_agent(message, hint), _refusals(ctx):
+        with _usage_errors_as_in_docker(), _refusals(ctx):
             return super().invoke(ctx)
 
     def resolve_command(

@@ -7,10 +7,8 @@ from functools import partial
 
 import click
 
-from edgek.api import released_texts
 from edgek.cli import complete, options, pod_arguments
-from edgek.cli.containers.exec import Printer, has_terminal, open_in, pump, raw_terminal, resizes
-from edgek.client import kinds
+from edgek.cli.containers.exec import has_terminal, open_in, pump, raw_terminal, resizes
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
@@ -46,7 +44,6 @@ def attach_to(
     *,
     stdin: bool,
     tty: bool,
-    printer: Printer | None = None,
     replay: bool = False,
 ) -> int:
     """Attach until the program ends, and return its exit code."""
@@ -56,26 +53,15 @@ def attach_to(
     query += [("replay", "true")] if replay else []
     socket = open_in(client, namespace, pod, container, "attach", query)
     with raw_terminal(tty and stdin), resizes(tty) as resized:
-        return pump(socket, stdin=stdin, resized=resized, printer=printer)
+        return pump(socket, stdin=stdin, resized=resized)
 
 
 def attach_from_start(namespace: str, pod: str, container: str, *, stdin: bool, tty: bool) -> None:
     """Show all output of a program that has just started, also if it has ended. Raises Failure."""
-    printer = Printer()
     attach = partial(attach_to, Client(), namespace, pod, container, stdin=stdin, tty=tty)
     try:
-        try:
-            attach(printer=printer, replay=True)
-        except Failure as failure:
-            if failure.reason != "Forbidden":
-                raise
-            attach(printer=printer)  # This user may not read logs.
-            return
+        attach(replay=True)
     except Failure as failure:
-        if not released_texts.is_attach_too_late(failure.message):
+        if failure.reason != "Forbidden":
             raise
-    if not printer.has_output:  # An agent up to 2026.12.3 replays nothing.
-        path = kinds.find("pods").path(namespace, pod, "log")
-        for chunk in Client().stream(f"{path}?container={container}", "text/plain").chunks():
-            sys.stdout.buffer.write(chunk)
-        sys.stdout.flush()
+        attach()  # This user may not read logs.

@@ -6,45 +6,19 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
-from typing import Protocol
 
 from edgek.cli.volumes.places import session
-from edgek.client.failure import Failure
 from edgek.client.volumes import Place
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused
 
 
-class ContainerPath(Protocol):
-    """With `follow`, a symbolic link at the end of the path is followed. Both raise Failure."""
+class ContainerPath:
+    """The path of a pod's place. With `follow`, a symbolic link at its end is followed.
 
-    is_folder: bool
+    Every method raises Failure."""
 
-    def upload(
-        self, name: str, *, follow: bool, keeps: Sequence[str]
-    ) -> AbstractContextManager[Records]:
-        """Yield where to send one tree. In a folder it gets `name`, or is merged if that is empty.
-        `keeps` names what the files keep: "mode", and perhaps "specialBits" or "owner"."""
-
-    def download(self, *, follow: bool, may_skip: bool = False) -> AbstractContextManager[Records]:
-        """Yield the records of the tree. Without `may_skip`, a path that is a special file may be
-        refused."""
-
-
-def reach(place: Place) -> ContainerPath:
-    """Return the path of a pod's place. An older agent is served by the container's tar."""
-    try:
-        return _ByAgent(place)
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-    from edgek.cli.containers.older_cp import ByTar
-
-    return ByTar(place)
-
-
-class _ByAgent:
     def __init__(self, place: Place) -> None:
         self._place = place
         with session("stat", place) as records:
@@ -52,12 +26,16 @@ class _ByAgent:
 
     @contextmanager
     def upload(self, name: str, *, follow: bool, keeps: Sequence[str]) -> Iterator[Records]:
+        """Yield where to send one tree. In a folder it gets `name`, or is merged if that is empty.
+        `keeps` names what the files keep: "mode", and perhaps "specialBits" or "owner"."""
         with session("upload", self._place, name=name, follow=follow, keeps=keeps) as records:
             yield records
             records.flush()
             records.receive()
 
     def download(self, *, follow: bool, may_skip: bool = False) -> AbstractContextManager[Records]:
+        """Yield the records of the tree. Without `may_skip`, a path that is a special file is
+        refused."""
         return session("download", self._place, follow=follow, maySkip=may_skip)
 
 

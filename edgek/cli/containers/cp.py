@@ -89,7 +89,7 @@ def _in_pod(place: Place, container: str) -> ContainerPath:
     with closing(Client()) as client:
         pod = pod_arguments.running(client, place.namespace, place.pod)
         container = container or pod_arguments.default_of_several(client, place.namespace, pod)
-    return container_path.reach(volumes.Place("pod", place.namespace, pod, place.path, container))
+    return ContainerPath(volumes.Place("pod", place.namespace, pod, place.path, container))
 
 
 def _upload(source: Path, place: Place, container: str) -> None:

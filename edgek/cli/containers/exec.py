@@ -19,7 +19,6 @@ from urllib.parse import urlencode
 
 import click
 
-from edgek.api import released_texts
 from edgek.cli import complete, options, pod_arguments
 from edgek.client import kinds
 from edgek.client.channels import (
@@ -71,14 +70,14 @@ class Program(NamedTuple):
     keep_running: bool = False  # when this client is lost
 
     def overrides(self) -> list[tuple[str, str]]:
-        """Return the query parameters that Kubernetes and older agents do not have."""
+        """Return the query parameters that Kubernetes does not have."""
         query = [("user", self.user), ("workingDir", self.workdir)]
         query += [("envFollows", "true")] if variables(self.env) else []
         query += [("detach", "true")] if self.detach else []
         return [(name, value) for name, value in query if value]
 
     def query(self) -> list[tuple[str, str]]:
-        """Return the query of the exec. An agent that lacks the overrides finds no command."""
+        """Return the query of the exec. The agent heeds overrides only beside `program`."""
         query = self.overrides()
         key = "program" if query else "command"
         query += [(key, word) for word in self.argv]
@@ -160,18 +159,12 @@ def exec_(
 
 def run_program(client: Client, namespace: str, pod: str, container: str, program: Program) -> int:
     """Run a program on this process's streams, and return its exit code. Raises Failure."""
-    try:
-        socket = open_in(client, namespace, pod, container, "exec", program.query())
-        if values := variables(program.env):
-            entries = b"\0".join(os.fsencode(f"{name}={value}") for name, value in values.items())
-            socket.post(bytes([VARIABLES]) + entries)
-        with raw_terminal(program.tty and program.stdin), resizes(program.tty) as resized:
-            code = pump(socket, stdin=program.stdin, resized=resized)
-    except Failure as failure:
-        if program.overrides() and released_texts.is_exec_without_command(failure.message):
-            message = "nothing was run: the agent here or on the container's host is too old"
-            raise Failure(message, "upgrade both, or leave out -u, -w, -e and -d") from None
-        raise
+    socket = open_in(client, namespace, pod, container, "exec", program.query())
+    if values := variables(program.env):
+        entries = b"\0".join(os.fsencode(f"{name}={value}") for name, value in values.items())
+        socket.post(bytes([VARIABLES]) + entries)
+    with raw_terminal(program.tty and program.stdin), resizes(program.tty) as resized:
+        code = pump(socket, stdin=program.stdin, resized=resized)
     if code - 128 in _CRASHES:  # A program that crashes prints no message itself.
         name = signal.Signals(code - 128).name
         sys.stderr.write(f"edgek: {program.argv[0]} was ended by {name} (exit code {code})\n")
@@ -217,30 +210,23 @@ def open_in(
     return pod_arguments.or_first(client, namespace, pod, container, ask)
 
 
-class Printer:
-    """Writes a program's output to stdout and stderr."""
-
-    has_output = False  # The program has written some output.
-
-    def take(self, messages: list[bytes]) -> int | None:
-        """Write the output in `messages`. Return the exit code if it is among them."""
-        code = None
-        for message in messages:
-            channel, data = message[0] if message else -1, message[1:]
-            if channel in (STDOUT, STDERR):
-                self.has_output = self.has_output or bool(data)
-                stream = sys.stdout if channel == STDOUT else sys.stderr
-                stream.buffer.write(data)
-                stream.buffer.flush()
-            elif channel == ERROR and data:
-                code = exit_code(json.loads(data))
-        return code
+def write_output(messages: list[bytes]) -> int | None:
+    """Write the program's output in `messages`. Return the exit code if it is among them."""
+    code = None
+    for message in messages:
+        channel, data = message[0] if message else -1, message[1:]
+        if channel in (STDOUT, STDERR):
+            stream = sys.stdout if channel == STDOUT else sys.stderr
+            stream.buffer.write(data)
+            stream.buffer.flush()
+        elif channel == ERROR and data:
+            code = exit_code(json.loads(data))
+    return code
 
 
-def pump(socket: WebSocket, *, stdin: bool, resized: int, printer: Printer | None = None) -> int:
+def pump(socket: WebSocket, *, stdin: bool, resized: int) -> int:
     """Copy input and output until the program ends, and return its exit code."""
-    printer = printer or Printer()
-    code = printer.take(socket.feed(socket.ahead))
+    code = write_output(socket.feed(socket.ahead))
     source = sys.stdin.fileno() if stdin else -1
     if resized >= 0:
         _send_size(socket)
@@ -257,7 +243,7 @@ def pump(socket: WebSocket, *, stdin: bool, resized: int, printer: Printer | Non
         if source in readable and not _send_stdin(socket):
             source = -1
         if socket.raw in readable:
-            code = printer.take(socket.receive())
+            code = write_output(socket.receive())
             if code is None and socket.closed:
                 raise Failure("the agent ended the session without a result", reason="Disconnected")
     return code

@@ -35,8 +35,7 @@ def relay(source: Records, sink: Records) -> None:
 
 
 class ToTar(Records):
-    """Writes the tree that it is sent as an archive, under the name `top`. With an empty name, the
-    archive has only the directory's contents."""
+    """Writes the tree that it is sent as an archive, under the name `top`."""
 
     def __init__(self, write: Callable[[bytes], object], top: str) -> None:
         super().__init__(io.BytesIO(), io.BytesIO())
@@ -70,8 +69,7 @@ class ToTar(Records):
         if member.islnk():
             member.linkname = posixpath.join(self._top, member.linkname)
         member.size = self._left = record["size"] if member.isreg() else 0
-        if path:
-            self._write(member.tobuf(tarfile.GNU_FORMAT))
+        self._write(member.tobuf(tarfile.GNU_FORMAT))
         if member.isreg() or member.isdir():
             self._open.append(member)
 
@@ -82,13 +80,12 @@ class ToTar(Records):
 
 
 class FromTar(Records):
-    """Reads an archive as one tree, whose top is the member `top`, or "." for all members.
+    """Reads an archive as one tree, whose top is a directory with all members.
 
     The archive is not trusted. `receive` raises Refused for a member outside the tree."""
 
-    def __init__(self, source: IO[bytes], top: str) -> None:
+    def __init__(self, source: IO[bytes]) -> None:
         super().__init__(source, io.BytesIO())
-        self._top = top
         self._contents: IO[bytes] = io.BytesIO()
         self._records = self._tree()
 
@@ -110,7 +107,7 @@ class FromTar(Records):
         inside: list[str] = []  # the names of the directories that have not ended
         with tarfile.open(fileobj=self._source, mode="r|*") as archive:
             for member in archive:
-                parts = [".", *self._parts(member.name)]
+                parts = [".", *_parts(member.name)]
                 if inside and len(parts) == 1:
                     continue
                 while inside != parts[:-1][: len(inside)]:
@@ -140,15 +137,16 @@ class FromTar(Records):
         if member.issym():
             return {"op": "link", "target": member.linkname, "path": member.name, **about}
         if member.islnk():
-            return {"op": "hardlink", "target": "/".join(self._parts(member.linkname)), **about}
+            return {"op": "hardlink", "target": "/".join(_parts(member.linkname)), **about}
         return {"op": "skipped", "path": member.name, "reason": "it is not a file or a folder"}
 
-    def _parts(self, name: str) -> list[str]:
-        """Return the names below the top. Raises Refused."""
-        parts = [part for part in name.split("/") if part not in ("", ".")]
-        if ".." in parts or (self._top != "." and parts[:1] != [self._top]):
-            raise Refused(f"refused {name!r}: it points outside the copied path")
-        return parts if self._top == "." else parts[1:]
+
+def _parts(name: str) -> list[str]:
+    """Return the names in a member's path. Raises Refused."""
+    parts = [part for part in name.split("/") if part not in ("", ".")]
+    if ".." in parts:
+        raise Refused(f"refused {name!r}: it points outside the copied path")
+    return parts
 
 
 def _implied(name: str, mtime: float) -> Record:

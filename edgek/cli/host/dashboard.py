@@ -12,7 +12,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.console import Terminal
-from edgek.client.failure import Failure, one_line
+from edgek.client.failure import one_line
 from edgek.client.http import Client
 from edgek.util.humanize import counted
 
@@ -63,17 +63,11 @@ def dashboard(port: int, no_open: bool, remote: bool, ttl_s: int | None) -> None
     if remote and port:
         raise click.UsageError(f"--port and {flag} cannot be used together")
     client = Client()
-    try:
-        client.request("GET", "/ui/").body()
-    except Failure as failure:
-        if failure.reason != "NotFound":
-            raise
-        raise Failure(f"the agent on {client.path} has no dashboard", "upgrade it") from failure
+    client.request("GET", "/api").body()  # Fail now without an agent, or if the user is revoked.
     is_screenless = not (client.remote or port or no_open or _has_browser())
     if remote or (is_screenless and _wants_remote_link()):
         _print_remote_link(client, ttl_s)
         return
-    client.request("GET", "/api").body()  # Fail now if the user is revoked.
     client.close()
 
     import trio
@@ -109,8 +103,6 @@ def _print_remote_link(client: Client, ttl_s: int | None) -> None:
     """Print the link alone on standard output, and what to expect on standard error."""
     query = "open=true" if ttl_s is None else f"open=true&ttlSeconds={ttl_s}"
     link = client.request("POST", f"{LINK_PATH}?{query}", b"").json()
-    if ttl_s is not None and not link.get("lasting"):
-        raise Failure(f"the agent on {client.path} has no lasting logins", "upgrade it")
     if client.remote:
         origins = [client.path.rstrip("/")]
     else:
@@ -118,9 +110,8 @@ def _print_remote_link(client: Client, ttl_s: int | None) -> None:
         origins = [f"https://{host}:{link['port']}" for host in hosts]
     click.echo(f"{origins[0]}/ui/#login={link['code']}")
     click.echo("The link works once, within two minutes.", err=True)
-    if "fingerprint" in link:  # An older agent sends only the code.
-        for line in _explanation(link, origins[1:]):
-            click.echo(line, err=True)
+    for line in _explanation(link, origins[1:]):
+        click.echo(line, err=True)
 
 
 def _lifetime(seconds: int) -> str:

@@ -168,8 +168,8 @@ def _verdict(report: Doc) -> list[Finding]:
 
     if report["settled"]["state"] != "Unsettled":
         return []
-    reason = report["settled"]["reason"]  # An older agent finds no causes.
-    if causes := [cause for cause in report.get("causes", ()) if cause["state"] == "Unsettled"]:
+    reason = report["settled"]["reason"]
+    if causes := [cause for cause in report["causes"] if cause["state"] == "Unsettled"]:
         more = f", and {counted(len(causes) - 1, 'more problem')}" if causes[1:] else ""
         reason = f"{named(causes[0])}: {causes[0]['reason']}{more}"
     message = f"The cluster is Unsettled: {reason}. This lists the remedies:"

@@ -110,7 +110,7 @@ def _show(response: dict[str, Any], form: str | None) -> None:
         output.write(
             f"{row['kind'].lower()}/{row['name']}{where}  not merged: its object is missing\n"
         )
-    homeless = response.get("homeless", ())  # an agent of before 2026.12 does not say
+    homeless = response["homeless"]
     for row in homeless:
         output.write(
             f"{row['kind'].lower()}/{row['name']} -n {row['namespace']}  its namespace was deleted "
@@ -120,7 +120,7 @@ def _show(response: dict[str, Any], form: str | None) -> None:
         output.write("... and more\n")
     if response["items"]:
         output.write(f"to restore a lost value: {restoring(response['items'][0])}\n")
-    if response.get("deleted"):
+    if response["deleted"]:
         output.write(f"to get back the edit of a deleted object, {CREATE_AGAIN}\n")
     if not (_rows(response) or response["aside"] or homeless or dropped):
         output.write("no conflicts\n")
@@ -136,8 +136,8 @@ def restoring(row: dict[str, Any]) -> str:
 
 
 def _rows(response: dict[str, Any]) -> list[Any]:
-    """Only the rows of deleted objects have a `uid`. An older agent lists none of those."""
-    return [*response["items"], *response.get("deleted", ())]
+    """Only the rows of deleted objects have a `uid`."""
+    return [*response["items"], *response["deleted"]]
 
 
 def _lines(row: dict[str, Any]) -> Iterator[str]:

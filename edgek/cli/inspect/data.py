@@ -145,8 +145,6 @@ def _leave_out(
 ) -> None:
     """Leave the named places or sub-folders out of the next restore point, or of all."""
     point = projects.next_point(client, namespace)
-    if point is None:
-        raise Failure("this agent takes no restore points", "upgrade edgek on every host")
     places = [*places, *({"name": it["name"], "claim": False} for it in point["lacks"])]
     claims = {place["name"] for place in places if place["claim"]}
     names = [_name_of(word, places) or _new_path(word, change) for word in words]

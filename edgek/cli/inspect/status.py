@@ -67,7 +67,7 @@ def status(name: str, every: bool, watch: bool, project: str, form: str) -> None
 
 
 def _page(report: Doc, project: str, every: bool, width: int | None = None) -> list[str]:
-    """An older agent names no projects, so its page is always whole."""
+    """Return the project's page, or the whole page if the report does not name that project."""
     if not project or not report.get("projects"):
         return lines(report, every=every, width=width)
     from edgek.cli.naming import given_namespace

@@ -111,7 +111,7 @@ def explain(client: Client, target: Target, namespace: str) -> list[str]:
 
 def _advice(response: dict[str, Any]) -> Iterator[str]:
     """The causes in other objects, the remedies and the warnings."""
-    settled, causes = response["settled"], response.get("causes", ())
+    settled, causes = response["settled"], response["causes"]
     if settled.get("remedy") and not any(map(told_of, causes)):
         yield f"remedy: {settled['remedy']}"
     for cause in causes:

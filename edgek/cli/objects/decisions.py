@@ -39,16 +39,13 @@ def _open_number(target: Target, doc: Doc, title: str) -> int:
 
 
 def _ask(client: Client, target: Target, doc: Doc, annotation: str, value: str, title: str) -> None:
-    """Send the request. An older agent would only store it, which a dry run shows."""
+    """Send the request, as an annotation of the workload."""
     path = target.kind.path(doc["metadata"]["namespace"], target.name)
     patch = {"metadata": {"annotations": {annotation: value}}}
     try:
-        tried = client.patch(f"{path}?dryRun=All", patch)
+        client.patch(path, patch)
     except Failure as failure:
         if failure.reason == "Forbidden" and title and blames_role(failure.message):
             failure.message = f"your role does not allow a decision about the update of {title}"
             failure.hint = "ask an administrator to decide"
         raise
-    if annotation in tried["metadata"]["annotations"]:
-        raise Failure("this agent cannot accept or extend an update", "upgrade edgek on every host")
-    client.patch(path, patch)

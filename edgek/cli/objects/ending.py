@@ -118,7 +118,7 @@ def _with_owners(pod: Doc) -> set[str]:
 
 
 def _activity(client: Client, namespace: str) -> Doc:
-    """Return what the agent does with a project, or {} if it is too old or may not tell."""
+    """Return what the agent does with a project, or {} if that is gone or hidden from the user."""
     with tolerating("NotFound", "Forbidden"):
         return client.get(f"/apis/edgek.dev/v1/projects/{namespace}/activity")
     return {}

@@ -14,8 +14,7 @@ def ask(client: Client, path: str, say: Callable[[str], None]) -> list[Doc]:
     try:
         return list(client.request("POST", path).json()["newerVersions"])
     except Failure as failure:
-        if failure.reason != "NotFound":  # An older agent lacks the route.
-            say(f"The search for newer versions failed: {failure.message}")
+        say(f"The search for newer versions failed: {failure.message}")
         return []
 
 
@@ -32,12 +31,12 @@ def lines(found: Sequence[Doc], items: Sequence[Doc], title: Callable[[Doc], str
         for it in newer:
             link = f" ({it['source']})" if it["source"] else ""
             said.append(f"  {title(it)}: {_tagged(it)} -> {', '.join(it['tags'])}{link}")
-            if major := it.get("major"):  # An older agent does not say.
+            if major := it["major"]:
                 said.append(
                     f"    {major} is a new major version, which may need more than a new tag. "
                     f"Follow its upgrade notes{link}."
                 )
-        if plain := [it for it in newer if it["tags"] != [it.get("major")]]:
+        if plain := [it for it in newer if it["tags"] != [it["major"]]]:
             said.append(_next_step(plain))
     return said
 

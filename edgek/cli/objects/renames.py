@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from edgek.api import released_texts
 from edgek.api.document import Doc
 from edgek.client.causes import message_lines
 from edgek.client.failure import Failure
@@ -24,7 +23,7 @@ def after(client: Client, outcomes: Sequence[Doc]) -> list[str]:
 def lines(client: Client, claims: Sequence[Doc]) -> list[str]:
     """Return the warnings of `explain/renames.py` that name these claims."""
     try:
-        causes = client.get("/apis/edgek.dev/v1/status").get("causes", ())
+        causes = client.get("/apis/edgek.dev/v1/status")["causes"]
     except Failure:  # The objects are stored, so the command has succeeded.
         return []
     warnings = (it for it in causes if any(_is_successor(new, it) for new in claims))
@@ -33,8 +32,5 @@ def lines(client: Client, claims: Sequence[Doc]) -> list[str]:
 
 def _is_successor(claim: Doc, cause: Doc) -> bool:
     """Return whether the cause warns that this claim has taken the place of another."""
-    namespace, name = claim["namespace"], claim["name"]
-    if "successor" not in cause:  # The agent is older.
-        return released_texts.names_successor(cause["reason"], namespace, name)
     new = cause["successor"]
-    return new is not None and (new["namespace"], new["name"]) == (namespace, name)
+    return bool(new) and (new["namespace"], new["name"]) == (claim["namespace"], claim["name"])

@@ -69,7 +69,7 @@ def _table(projects: Sequence[Overview]) -> list[str]:
 
 
 def _state(project: Overview) -> str:
-    state, stopped = project["state"], ", ".join(project.get("stoppedServices", ()))
+    state, stopped = project["state"], ", ".join(project["stoppedServices"])
     return f"{state} ({stopped} stopped)" if stopped and state != "Stopped" else state
 
 

@@ -39,8 +39,8 @@ def lines(report: dict[str, Any], *, every: bool = False, width: int | None = No
     """`every` leaves nothing out. Otherwise the line of a change is cut to `width`."""
     version = f" (edgek {report['version']})" if report.get("version") else ""
     projects = report.get("projects")
-    above = [cause for cause in report.get("causes", ()) if projects and "message" in cause]
-    below = [cause for cause in report.get("causes", ()) if not (above and "message" in cause)]
+    above = [cause for cause in report["causes"] if projects and "message" in cause]
+    below = [cause for cause in report["causes"] if not (above and "message" in cause)]
     out = [*project_page.of_all(projects, above, every=every), ""] if projects else []
     where = "below"
     if above:
@@ -55,22 +55,22 @@ def lines(report: dict[str, Any], *, every: bool = False, width: int | None = No
             if more or every or not (above or below) or name not in _ROUTINE:
                 out += [_row(name, text), *(" " * HEAD_WIDTH + " " + line for line in more)]
     unsettled = report["unsettled"]
-    if unsettled and (every or "causes" not in report):  # An older agent finds no causes.
+    if unsettled and every:
         out += ["", *object_lines(unsettled)]
-        if left := report.get("unsettledCount", len(unsettled)) - len(unsettled):
+        if left := report["unsettledCount"] - len(unsettled):
             out.append(f"... and {left} more")
     return out
 
 
 def _state(report: dict[str, Any], where: str) -> str:
-    settled, count = report["settled"], report.get("unsettledCount", len(report["unsettled"]))
-    states = Counter(cause["state"] for cause in report.get("causes", ()))
+    settled, count = report["settled"], report["unsettledCount"]
+    states = Counter(cause["state"] for cause in report["causes"])
     parts = [
         counted(n, _NOUNS.get(state, "cause")) + " in progress" * (state == "Settling")
         for state, n in states.items()
     ]
     parts += [counted(count, "object")] if count and not states else []
-    subjects = {(cause["kind"], cause["name"]) for cause in report.get("causes", ())}
+    subjects = {(cause["kind"], cause["name"]) for cause in report["causes"]}
     is_counted = ("Node", report["node"]) in subjects  # Such a file makes its Node Unsettled.
     if not is_counted and (idle := _idle(report.get("filedrop"))):
         parts.append(f"{counted(idle, 'file')} not applied")
@@ -252,13 +252,6 @@ def _pressure(part: Part) -> list[str]:
     return [f"{node}: {text}" for node, text in sorted(part.items())]
 
 
-def _recovery(part: Part) -> list[str]:
-    return [
-        f"upgrade edgek on {', '.join(part['olderMembers'])}: until then, a claim can fall back "
-        "to older data or lose its last copy (see `edgek help upgrading`)"
-    ]
-
-
 def _fencing(part: Part) -> list[str]:
     if part.get("problem"):
         return [f"not running: {part['problem']}"]
@@ -372,7 +365,6 @@ _PARTS: dict[str, Callable[[Part], list[str]]] = {
     "dns": _dns,
     "cluster": _cluster,
     "pressure": _pressure,
-    "recovery": _recovery,
     "role": _role,
     "fencing": _fencing,
     "controllers": _controllers,

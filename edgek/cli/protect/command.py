@@ -135,7 +135,7 @@ def _failed_backup(client: Client, found: Doc, problems: list[str]) -> str:
     failed = {
         ("BackupSchedule", each["name"], "Unsettled") for each in _backups_with(found, problems)
     }
-    for cause in cluster.get(client, "status").get("causes", ()):
+    for cause in cluster.get(client, "status")["causes"]:
         if (cause["kind"], cause["name"], cause["state"]) in failed and "message" in cause:
             return "\n".join(message_lines(cause))
     return ""

@@ -85,8 +85,6 @@ def plan(
         kept = [it for it in data if it.project == options.namespace and it.claim in options.kept]
         found = homes.on_surviving_folders(found, kept, options.node)
     expected = sending.send_objects(client, found, options.namespace, options.moves, None)
-    if options.moves and "moves" not in expected:
-        raise Failure("restore: the agent does not know --folder", "upgrade edgek on its host")
     if claim and f"{CLAIM} {claim}" in expected["kept"]:
         hint = f"`edgek volume recover {claim}` gives it the data of a copy"
         raise Failure(f"the claim {claim} exists, and is left as it is", hint)

@@ -69,12 +69,6 @@ class Record:
     def save(self, state: str) -> None:
         """Write the record to its file atomically with a new state, and then take on that state."""
         content = {"version": VERSION, **asdict(self), "state": state}
-        if self.volumes is None:  # An older edgek can then still read it.
-            content["version"] = 2
-            del content["volumes"]
-            if not self.links:
-                content["version"] = 1
-                del content["links"]
         file = FOLDER / f"{quote(self.project, safe='')}.json"
         atomic.write(file, json.dumps(content, indent=1).encode())
         self.state = state

@@ -132,6 +132,6 @@ def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Fai
 def _changed_addresses(planned: Failover, result: Failover) -> list[AddressChange]:
     """Only the plan knows the former host of a service that the failover has pinned anew."""
     stayed = {item["project"] for item in result["projects"] if item["state"] == "Stays"}
-    foreseen = (each for each in planned.get("addresses", ()) if each["project"] not in stayed)
-    every = (*foreseen, *result.get("addresses", ()))
+    foreseen = (each for each in planned["addresses"] if each["project"] not in stayed)
+    every = (*foreseen, *result["addresses"])
     return list({(each["project"], each["service"]): each for each in every}.values())

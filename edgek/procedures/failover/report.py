@@ -24,7 +24,7 @@ def plan_lines(planned: Failover) -> Iterator[str]:
         yield f"To go on from a backup instead, first run: edgek project restore {name} POINT"
     if not planned["projects"]:
         yield f"No project has data on {node}."
-    yield from addresses.change_lines(planned.get("addresses", ()), is_done=False)
+    yield from addresses.change_lines(planned["addresses"], is_done=False)
     if planned["takesOver"]:
         duties = ", ".join(planned["takesOver"]).replace("BackupSchedule ", "the backup schedule ")
         yield f"The other hosts take over from {node}: {duties}."
@@ -77,12 +77,12 @@ def result_lines(result: Failover) -> Iterator[str]:
             yield f"  Its files are now in {home['path']} there."
         if item["command"]:
             yield f"  To give it a folder there, run: {item['command']}"
-    yield from addresses.change_lines(result.get("addresses", ()), is_done=True)
+    yield from addresses.change_lines(result["addresses"], is_done=True)
     node = result["node"]
-    if others := " or ".join(result.get("routesAt", ())):
+    if others := " or ".join(result["routesAt"]):
         yield f"If your routes' host names or port forwards lead to {node}, point them at {others}."
     yield f"The cluster goes on without {node}."
-    can_move_back = result.get("displaced") or result.get("addresses")
+    can_move_back = result["displaced"] or result["addresses"]
     moved = (item for item in result["projects"] if item["state"] != "Stays")
     if names := " ".join(item["project"] for item in moved if not item["final"]):
         if can_move_back:

@@ -13,7 +13,7 @@ from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.api.kinds.replicapolicy import PART_TIME_HOSTS
 from edgek.client import cluster, kinds
-from edgek.client.failure import Failure, tolerating
+from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures import local_time
 from edgek.procedures.kit.kits import PASSWORD
@@ -66,10 +66,7 @@ def is_reachable(host: Doc) -> bool:
 
 
 def policies(client: Client) -> list[Doc]:
-    """Return the ReplicaPolicies, of which an older agent has none."""
-    with tolerating("NotFound"):
-        return list(cluster.get(client, "replicapolicies")["items"])
-    return []
+    return list(cluster.get(client, "replicapolicies")["items"])
 
 
 def slot(client: Client, address: str) -> Slot:

@@ -57,7 +57,6 @@ class Request:
         source = ", ".join(dict.fromkeys(it.file for it in self._loaded))
         body: dict[str, Any] = {"items": self.docs, **self.flags, **how, "source": source[:1000]}
         if not how.get("dryRun") and self._has_project:
-            # An older agent ignores this key.
             body["projectFiles"] = list(self._reader.records.values())
         data = json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")
         headers = {"content-type": "application/json", "accept": "application/json"}

@@ -6,7 +6,6 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from edgek.api import released_texts
 from edgek.client.failure import Failure
 
 if TYPE_CHECKING:
@@ -51,7 +50,6 @@ def placed(loaded: Sequence[Loaded], field: str, message: str, other_field: str 
     if found is None or int(found[1]) >= len(loaded):
         return f"{field}: {message}"
     it, path = loaded[int(found[1])], found[2]
-    other_field = other_field or released_texts.first_definition(message)
     if first := re.fullmatch(r"items\[(\d+)\]", other_field):
         other = loaded[int(first[1])]
         message = message.replace(other_field, f"{other.file}:{other.place.spot[0]}")

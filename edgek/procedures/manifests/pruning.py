@@ -130,10 +130,7 @@ def judged(client: Client, found: Sequence[Leftover], previews: Sequence[Doc]) -
 
     @cache
     def docs(name: str, namespace: str) -> list[Doc]:
-        kind = kinds.named(name)
-        if kind is None:  # An older agent does not have it.
-            return []
-        stored = listed(client, kind, [namespace] if namespace else []) or ()
+        stored = listed(client, kinds.find(name), [namespace] if namespace else []) or ()
         after = {key_of(doc): doc for doc in (*stored, *(p["after"] for p in previews))}
         return [doc for key, doc in after.items() if key[0] == name and namespace in ("", key[1])]
 

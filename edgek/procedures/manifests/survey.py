@@ -46,8 +46,6 @@ def host(
         return cast("list[int] | None", _image_fact(client, "ports", image))
 
     def readable_docs(kind: str, namespace: str) -> list[Doc]:
-        if kinds.named(kind) is None:  # The agent is older than the kind.
-            return []
         with tolerating("Forbidden", "NotFound"):
             return list(client.get(kinds.find(kind).path(namespace))["items"])
         return []
@@ -62,7 +60,7 @@ def host(
         volumes_of=volumes_of,
         ports_of=cache(ports_of),
         has_check=cache(partial(_image_fact, client, "hasCheck")),
-        limits=status.get("containerLimits", {}),
+        limits=status["containerLimits"],
     )
 
 
@@ -79,13 +77,13 @@ def _volumes(
     """Return None if the image cannot be had. Its pod will then say why."""
     path = f"/apis/edgek.dev/v1/images?{urlencode({'volumes': image})}"
     try:
-        answer = client.get(path)  # An older agent lists its images instead.
-        if pulls and answer.get("volumes", ()) is None:
+        answer = client.get(path)
+        if pulls and answer["volumes"] is None:
             pulls.note(f"Pulling {image}")
             answer = client.upload(path, iter(())).json()
     except Failure:
         return None
-    if pulls and answer.get("volumes", ()) is None:
+    if pulls and answer["volumes"] is None:
         if unpulled is None:
             pulls.note(f"Warning: {unknown_volumes_warning(image)}")
         else:

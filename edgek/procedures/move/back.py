@@ -56,8 +56,6 @@ def plan(
 ) -> Plan:
     """Plan each move, with one login that lasts until `stack` ends. Raises Failure."""
     state = failovers.progress(client, node)
-    if "displaced" not in state:
-        raise Failure("this agent cannot move all projects back", "upgrade edgek on its host")
     if not state["hasReturned"]:
         hint = "run this again when `edgek status` names it"
         raise Failure(f"nothing was changed: {node} has not returned", hint)

@@ -143,7 +143,7 @@ def _is_in(path: str, top: str) -> bool:
 def _refuse_links(answer: MovePlan, root: home.Plan) -> None:
     """Raise Failure if data would go through a symbolic link, which a claim's folder never has."""
     for folder in (claim["folder"] for claim in answer["claims"]):
-        real = root.found.get("leadsTo", {}).get(folder, folder)  # An older host does not say.
+        real = root.found["leadsTo"].get(folder, folder)
         if real != folder:
             raise Failure(
                 f"nothing was changed: {folder} on {answer['node']} leads to {real}, and data is "

@@ -53,7 +53,7 @@ def plan_lines(plan: MovePlan) -> Iterator[str]:
         else:
             yield "  The trash is emptied after a day, also of any lost writes that only it has."
     yield from (_staying_line(place, node) for place in plan["staying"])
-    yield from addresses.change_lines(plan.get("addresses", ()), is_done=False)
+    yield from addresses.change_lines(plan["addresses"], is_done=False)
     if count := len(plan["pointsLeft"]):
         points = "Its restore point stays" if count == 1 else f"Its {count} restore points stay"
         yield f"{points} on {_source(plan)}. To restore from there, move the project back first."

@@ -160,9 +160,6 @@ class Backups:
                 answers.append(backups.probe(self._client, name, self.address, {}))
                 self._nodes.append(name)
             except Failure as failure:
-                if not answers and failure.is_unknown_route():
-                    hint = "run: edgek node upgrade"
-                    raise Failure("this agent is too old for `edgek protect`", hint) from None
                 if not answers:
                     raise
                 self._warnings.append(f"{name} could not try the repository: {failure.message}")

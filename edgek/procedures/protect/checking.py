@@ -8,11 +8,11 @@ from math import ceil
 
 from edgek.api.answers.checks import checked
 from edgek.api.document import Doc
-from edgek.api.kinds.backupschedule import REHEARSAL_LEVEL, REHEARSE
+from edgek.api.kinds.backupschedule import REHEARSE
 from edgek.api.stored.home import HOME
 from edgek.client import backups, cluster
 from edgek.client.console import Console
-from edgek.client.failure import INTERRUPTED, Failure, explaining_older_agent
+from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.following import follow
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -27,8 +27,7 @@ def run(client: Client, console: Console, timeout_s: float) -> Doc:
     deadline = Deadline(timeout_s)
     console.progress(["checking the restore points and the replicas"])
     try:
-        with explaining_older_agent("this agent is too old to check copies", "upgrade it"):
-            answer = client.post(f"{cluster.BASE}/volumes/check?timeout={ceil(timeout_s)}", {})
+        answer = client.post(f"{cluster.BASE}/volumes/check?timeout={ceil(timeout_s)}", {})
     except KeyboardInterrupt:
         raise Failure("interrupted", _AGAIN, code=INTERRUPTED) from None
     finally:
@@ -96,5 +95,4 @@ def _obstacle(client: Client, schedule: Doc) -> str:
         return "its schedule has no home node"
     if not site.is_reachable(home):
         return f"node {name} is unreachable"
-    is_older = home["featureLevel"] < REHEARSAL_LEVEL
-    return f"node {name} runs an older version of edgek" if is_older else ""
+    return ""

@@ -8,13 +8,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import product
 
-from edgek.api import levels
 from edgek.api.answers.data import DataPlace
 from edgek.api.apps import Deployment
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
-from edgek.api.kinds import replicapolicy
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.client import backups, kinds
 from edgek.client.failure import Failure
@@ -46,9 +43,6 @@ def plan(client: Client, places: Sequence[DataPlace]) -> tuple[list[str], bool]:
     """Return the plan's lines, and whether it needs part-time hosts. Raises Failure."""
     snapshot = _snapshot(client)
     hosts = site.hosts(client)
-    if older := levels.lacking(replicapolicy.LEVEL, snapshot.list(Member)):
-        message = f"nothing was changed: {older[0]} runs an older version of edgek"
-        raise Failure(message, "run: edgek node upgrade")
     reachable = [host["name"] for host in hosts if site.is_reachable(host)]
     if len(reachable) < 2:
         how = "bring the other one back" if hosts[1:] else "add one with `edgek node add USER@HOST`"

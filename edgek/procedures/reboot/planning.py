@@ -86,7 +86,7 @@ def membership_of(client: Client) -> Doc:
     """Raises Failure if the agent that answers cannot do its part."""
     membership = cluster.get(client, "membership")
     own = next(member for member in membership["members"] if member["name"] == membership["me"])
-    if own.get("featureLevel", 1) < reboots.LEVEL:
+    if own["featureLevel"] < reboots.LEVEL:
         hint = "to upgrade it, run: edgek node upgrade"
         raise Failure(f"the edgek on {own['name']} is too old for this", hint)
     return membership

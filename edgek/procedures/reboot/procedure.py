@@ -247,7 +247,7 @@ class _Run:
             return [f"{name} has booted, and is not ready yet"]
         if boot.cordoned_boot == old_id:  # An agent of the last release does not lift it.
             members = planning.membership_of(self._client)["members"]
-            level = next(m.get("featureLevel", 1) for m in members if m["name"] == name)
+            level = next(m["featureLevel"] for m in members if m["name"] == name)
             if level >= reboots.LEVEL:
                 return [f"{name} has not lifted its cordon yet"]
             nodes.uncordon(self._client, name)

@@ -54,8 +54,8 @@ class Source(NamedTuple):
         return projects.url(self.project, "put", **self.query())
 
     def query(self) -> dict[str, str]:
-        """Return the parameters that name it. An older agent reads only `path`."""
-        return {"claim": self.claim["name"], "path": self.path, "quotedPath": quoted(self.path)}
+        """Return the parameters that name it."""
+        return {"claim": self.claim["name"], "quotedPath": quoted(self.path)}
 
     def title(self, path: str = "") -> str:
         """Return how the owner knows it, or another path of its claim."""
@@ -353,7 +353,7 @@ def _relay(source: Source, found: Doc, console: Console) -> Doc:
 
 
 def _require_room(found: Doc, free: int) -> None:
-    size = found["roomBytes" if "roomBytes" in found else "size"]  # An older agent has only that.
+    size = found["roomBytes"]
     if size > free:
         message = f"it needs {binary_size(size)}, and its disk has {binary_size(free)} free"
         raise Failure(f"nothing was changed: {message}", "make room, or add --to DIR")

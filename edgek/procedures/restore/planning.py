@@ -133,10 +133,7 @@ def points_up_to(client: Client, project: str, at: str, console: Console) -> lis
 
 
 def _time_of(history: History) -> datetime:
-    """Return the agent's time. An agent that does not tell it gives no standings either."""
-    if "now" not in history:
-        hint = f"name a point from `edgek project history {history['project']}`"
-        raise Failure("this agent is too old to tell which points were taken back", hint)
+    """Return the agent's time."""
     return datetime.fromisoformat(history["now"])
 
 

@@ -99,7 +99,7 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
         "project": project,
         "point": answer["point"],
         "alreadyRestored": plan.is_repeated,
-        "confirmed": state.get("confirmed", False),
+        "confirmed": state["confirmed"],
         "undoPoint": state["point"],
         "undoCommand": _command(project, state["point"]) if state["point"] else "",
         "notes": [*state["notes"], *missing_images.ways_out(answer, waiting)],

@@ -64,12 +64,14 @@ def test_apply_repeats_only_the_warning_about_its_new_claims():
         def get(self, path):
             cause = {"state": "Warning", "kind": "PersistentVolumeClaim", "namespace": "blog"}
             reason = "nothing uses its data, and the new claim site/{} has taken its place"
-            return {
-                "causes": [cause | {"name": n, "reason": reason.format(n)} for n in ("db", "db2")]
-            }
+            causes = [cause | {"name": "other", "reason": "it is full", "successor": None}]
+            for name in ("db", "db2"):
+                new = {"namespace": "site", "name": name}
+                causes += [cause | {"name": name, "reason": reason.format(name), "successor": new}]
+            return {"causes": causes}
 
     said = "\n".join(renames.lines(Client(), [{"namespace": "site", "name": "db"}]))
-    assert ("site/db " in said, "db2" in said) == (True, False)
+    assert ("site/db " in said, "db2" in said, "full" in said) == (True, False, False)
 
 
 async def test_places_are_left_out_of_restore_points_and_included_again(edgek):  # noqa: F811

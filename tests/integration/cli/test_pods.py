@@ -1,24 +1,17 @@
 """cp, attach and port-forward as processes, against a real socket."""
 
 import io
-import json
 import os
-import socket
-import stat
 import tarfile
 
 import pytest
 import trio
-from wsproto.connection import Connection, ConnectionType
-from wsproto.events import BytesMessage
 
 from edgek.api.meta import ObjectKey
-from edgek.cli.containers import container_path, cp, older_cp, portforward
+from edgek.cli.containers import container_path, cp, portforward
 from edgek.cli.containers.portforward import Port
 from edgek.cli.containers.tar_records import FromTar, ToTar, relay
 from edgek.client.failure import Failure
-from edgek.client.volumes import Place
-from edgek.client.websocket import WebSocket
 from edgek.cluster.store.api import Bind, Delete, PutStatus
 from edgek.errors import PeerUnavailable
 from edgek.storage.file_access import Refused
@@ -26,7 +19,7 @@ from tests.integration.cli.helpers import forwarded
 from tests.support.clients import needs_busybox
 from tests.support.objects.memberkit import node
 from tests.support.server.command import COMMAND, POD, Edgek
-from tests.support.server.serverkit import BusyboxPodIO, serving
+from tests.support.server.serverkit import BusyboxPodIO, FakePodIO, serving
 
 SERVICE = """
 apiVersion: v1
@@ -43,57 +36,9 @@ async def edgek(tmp_path):
         yield Edgek(world, tmp_path)
 
 
-def tree(folder):
-    return {str(p.relative_to(folder)): p.read_bytes() for p in folder.rglob("*") if p.is_file()}
-
-
-@needs_busybox
-async def test_folders_and_files_go_in_and_out_by_tar_through_an_older_agent(edgek):
-    site, inside, out = (edgek.home / name for name in ("site", "inside", "out"))
-    files = {"index.html": b"x" * 300_000, "a/b.txt": b"b", "a/empty": b""}
-    twin = {"a/twin.txt": b"b"}
-    for folder in (site / "a", inside, out):
-        folder.mkdir(parents=True)
-    for name, data in files.items():
-        (site / name).write_bytes(data)
-    os.link(site / "a/b.txt", site / "a/twin.txt")
-    files |= twin
-    (site / "a/b.txt").chmod(0o4755)
-    os.mknod(site / "socket", stat.S_IFSOCK)
-    await edgek("cp", str(site), f"pod:{inside}")
-    assert tree(inside / "site") == files, "into a folder that is there, under its own name"
-    copied = (inside / "site/a/twin.txt").stat()
-    assert (stat.S_IMODE(copied.st_mode), copied.st_nlink) == (0o4755, 2)
-    await edgek("cp", str(site), f"default/pod:{inside}/www")
-    assert tree(inside / "www") == files
-    await edgek("cp", f"pod:{inside}/site", str(out))
-    assert tree(out / "site") == files
-    assert stat.S_IMODE((out / "site/a/twin.txt").stat().st_mode) == 0o755
-    await edgek("cp", f"pod:{inside}/site/a/b.txt", str(out / "c.txt"))
-    assert (out / "c.txt").read_bytes() == b"b"
-    (edgek.home / "now").symlink_to(site / "a/b.txt")
-    await edgek("cp", str(edgek.home / "now"), f"pod:{inside}")
-    assert (inside / "now").read_bytes() == b"b", "what a link leads to, under the name it has"
-    said = await edgek("cp", f"pod:{inside}/none", str(out), code=1)
-    assert "tar in the container: tar: none: No such file" in said
-    assert "No such file" in await edgek("cp", str(site), "pod:/nowhere/at/all", code=1)
+async def test_cp_needs_one_local_path_that_exists(edgek):
     assert "no such file" in await edgek("cp", str(edgek.home / "none"), "pod:/tmp", code=1)
     assert "exactly one of the two" in await edgek("cp", "a", "b", code=1)
-
-
-@pytest.mark.parametrize("code", [0, 1])
-def test_cp_gets_the_result_of_a_program_that_ends_before_its_input(code, monkeypatch):
-    near, far = socket.socketpair()
-    monkeypatch.setattr(older_cp, "Client", lambda: None)
-    monkeypatch.setattr(older_cp, "open_in", lambda *_: WebSocket(near))
-    failed = {"details": {"causes": [{"reason": "ExitCode", "message": "1"}]}}
-    status = {"status": "Failure", "reason": "NonZeroExitCode", **failed}
-    last = bytes([older_cp.ERROR]) + json.dumps(status if code else {"status": "Success"}).encode()
-    with near:
-        remote = older_cp.Remote(Place("pod", "default", "pod", "/"), "test")
-        with far:
-            far.sendall(Connection(ConnectionType.SERVER).send(BytesMessage(last)))
-        assert remote.finish() == code
 
 
 @needs_busybox
@@ -131,21 +76,28 @@ def archive(*members):
     return data
 
 
-@pytest.mark.parametrize("name", ["../x", "a/../../x", "/etc/x", "b", "a/link/x"], ids=lambda n: n)
+@pytest.mark.parametrize("name", ["../x", "a/../../x", "link/x"], ids=lambda n: n)
 def test_what_would_end_up_elsewhere_is_refused(tmp_path, name):
     target, other = tmp_path / "a", tmp_path / "other"
     target.mkdir()
     other.mkdir()
     (target / "link").symlink_to(other)
     with pytest.raises(Refused, match=r"outside the copied path|is a link, and a directory"):
-        container_path.receive(FromTar(archive((name, tarfile.REGTYPE)), "a"), target)
+        container_path.receive(FromTar(archive((name, tarfile.REGTYPE))), target)
     assert list(other.iterdir()) == []
+
+
+def test_an_absolute_name_stays_inside_the_target(tmp_path):
+    target, other = tmp_path / "a", tmp_path / "other"
+    container_path.receive(FromTar(archive((str(other), tarfile.REGTYPE))), target)
+    assert (target / other.relative_to("/")).is_file()
+    assert not other.exists()
 
 
 def test_a_file_replaces_a_link_instead_of_following_it(tmp_path):
     (tmp_path / "a").mkdir()
     (tmp_path / "a/file").symlink_to(tmp_path / "x")
-    container_path.receive(FromTar(archive(("a/file", tarfile.REGTYPE)), "a"), tmp_path / "a")
+    container_path.receive(FromTar(archive(("file", tarfile.REGTYPE))), tmp_path / "a")
     assert not (tmp_path / "x").exists()
     assert not (tmp_path / "a/file").is_symlink()
 
@@ -154,10 +106,10 @@ def test_an_archive_in_any_order_keeps_its_members():
     names = ("a/b/one", "c", "a/two", "a/fifo")
     kinds = (tarfile.REGTYPE, tarfile.SYMTYPE, tarfile.REGTYPE, tarfile.FIFOTYPE)
     out = io.BytesIO()
-    relay(FromTar(archive(*zip(names, kinds, strict=True)), "."), ToTar(out.write, ""))
+    relay(FromTar(archive(*zip(names, kinds, strict=True))), ToTar(out.write, "."))
     out.seek(0)
     with tarfile.open(fileobj=out) as made:
-        assert made.getnames() == ["a", "a/b", "a/b/one", "c", "a", "a/two"]
+        assert made.getnames() == [".", "./a", "./a/b", "./a/b/one", "./c", "./a", "./a/two"]
 
 
 @pytest.mark.parametrize("words", [("pod", ":7"), ("svc/web", ":80"), ("svc/web", ":echo")])
@@ -250,13 +202,10 @@ async def test_debug_adds_a_container_and_attaches_to_it(edgek):
     assert "no container named 'none'" in out
 
 
-@pytest.mark.parametrize(
-    ("typed", "said"), [(b"hello", "hello"), (b"", "said before anybody listened\n")]
-)
-async def test_run_follows_a_pod_to_its_end_and_deletes_it(edgek, typed, said):
+async def test_run_follows_a_pod_to_its_end_and_deletes_it(edgek, monkeypatch):
     key = ObjectKey("Pod", "default", "box")
     store = edgek.world.store
-    edgek.world.pod_io.lines["box"] = [b"said before anybody listened\n"]
+    monkeypatch.delattr(FakePodIO, "attach")  # Only `replay` has the output from the start.
 
     async def run_it():
         """What the pod's node would do."""
@@ -278,8 +227,8 @@ async def test_run_follows_a_pod_to_its_end_and_deletes_it(edgek, typed, said):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run_it)
         words = ("run", "box", "--image=x:1", "-i", "--rm", "--restart=Never", "--", "-u")
-        out = await edgek(*words, stdin=typed, code=4)
-    assert out == f"{said}pod/box deleted\n"
+        out = await edgek(*words, stdin=b"hello", code=4)
+    assert out == "hellopod/box deleted\n"
     assert store.get(key)["metadata"]["deletionTimestamp"]
     assert "--rm needs -i" in await edgek("run", "x", "--image=x", "--rm", code=1)
     assert await edgek("run", "x", "--image=x") == "pod/x created\n"

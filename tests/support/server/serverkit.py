@@ -20,7 +20,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Bind, Create, PutStatus
 from edgek.config import Config
-from edgek.errors import BadRequest, NotFound, UnknownRoute
+from edgek.errors import BadRequest, NotFound
 from edgek.host.facts.usage import Measured, Sample, Use
 from edgek.server import task
 from edgek.server.context import Context
@@ -282,10 +282,6 @@ async def start_here(argv):
 
 class BusyboxPodIO(FakePodIO):
     """Runs busybox's applets on this machine's files: what a small image has."""
-
-    async def files(self, *_):
-        """It answers as a member of an older release does."""
-        raise UnknownRoute()
 
     async def exec(self, pod, container, argv, **options):
         pipe = subprocess.PIPE

@@ -23,7 +23,7 @@ POINT = {
 }
 OLD, NEW = ({"image": f"app:{number}", "version": "", "digest": ""} for number in (1, 2))
 UNREADY = {"workload": "deployment/web", "reason": "its pods are starting", "failing": False}
-DONE = {"outcome": "Done", "point": "saved", "notes": [], "unready": [UNREADY]}
+DONE = {"outcome": "Done", "point": "saved", "notes": [], "unready": [UNREADY], "confirmed": False}
 
 
 @pytest.fixture
@@ -75,11 +75,3 @@ def test_a_service_that_is_down_anyway_holds_up_no_restore(plan):
     plan["missingImages"][0]["running"] = False
     assert "web stays down" in run("edgek project restore shop monday").output
     assert "asked" in plan
-
-
-def test_a_restore_is_reported_if_an_older_agent_does_not_check_images(plan, monkeypatch):
-    del plan["missingImages"]
-    monkeypatch.setitem(DONE, "unready", [])
-    done = run("edgek project restore shop monday")
-    assert done.exception is None
-    assert "edgek project restore shop saved" in done.output

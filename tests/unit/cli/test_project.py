@@ -137,7 +137,9 @@ def test_no_file_is_read_through_a_link(tmp_path):
 @pytest.mark.parametrize("has_lost_writes", [False, True])
 def test_a_move_back_says_if_it_trashes_the_only_copy_of_lost_writes(has_lost_writes):
     claim = {"node": "b", "oldFolder": "/db", "folder": "/db", "sizeBytes": 1, "returns": True}
-    plan = dict.fromkeys(("path", "formerPath", "staying", "pointsLeft", "hasReplicas"), "")
+    plan = dict.fromkeys(
+        ("path", "formerPath", "staying", "pointsLeft", "hasReplicas", "addresses"), ""
+    )
     plan |= {"project": "blog", "node": "a", "state": "New"}
     plan["claims"] = [{**claim, "hasLostWrites": has_lost_writes}]
     text = "\n".join(report.plan_lines(plan))
@@ -149,7 +151,7 @@ def test_a_move_back_says_if_it_trashes_the_only_copy_of_lost_writes(has_lost_wr
 @pytest.mark.parametrize(("old_folder", "is_kept"), [("/blog/db", True), ("", False)])
 def test_a_move_back_does_not_call_its_target_the_old_folder(old_folder, is_kept):
     claim = {"name": "db", "node": "b", "folder": "/blog/db", "sizeBytes": 1, "returns": True}
-    plan = dict.fromkeys(("staying", "pointsLeft", "hasReplicas"), "")
+    plan = dict.fromkeys(("staying", "pointsLeft", "hasReplicas", "addresses"), "")
     plan |= {"project": "blog", "node": "a", "state": "New", "path": "/blog", "formerPath": "/blog"}
     plan["claims"] = [{**claim, "oldFolder": old_folder, "hasLostWrites": False}]
     plan["formerNodes"] = ["b"]

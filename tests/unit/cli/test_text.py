@@ -229,7 +229,7 @@ SAID = {
                    "reason": "no endpoint; Pod a/b: pulling", "sinceSeconds": 1},
                   {"kind": "Service", "namespace": "a", "name": "d", "state": "Settling",
                    "reason": "no endpoint; Pod a/x: crashed", "sinceSeconds": 1}],
-    "unsettledCount": 5,
+    "unsettledCount": 5, "causes": [],
     "store": {"objects": 7, "bytesWrittenToday": 1500, "commitsToday": 2, "mapBytesUsed": 4096},
     "health": {"store": {"ok": True}},
     "runtime": {"ready": True, "version": "4.3.1", "pods": 2, "limitsEnforced": ["cpu"]},
@@ -243,7 +243,7 @@ SAID = {
 
 
 def test_a_status_says_what_is_well_in_one_line_each():
-    text = "\n".join(lines(SAID))
+    text = "\n".join(lines(SAID, every=True))
     for words in (
         "Node:        n1 (edgek 1)", "State:       Settling: 5 objects, listed below\n",
         "Store:       7 objects, 1.5 KiB written today in 2 commits, 4 KiB used",
@@ -312,7 +312,7 @@ def test_a_refused_file_is_not_as_it_was_asked_for():
 def test_a_status_gives_no_age_for_a_cause_whose_age_is_unknown():
     cause = {"kind": "Pod", "namespace": "", "name": "a", "state": "Unsettled", "reason": "bad"}
     causes = [cause | {"sinceSeconds": 0}, cause | {"sinceSeconds": 5}]
-    page = lines({"node": "n", "settled": cause, "unsettled": [], "causes": causes})
+    page = lines(SAID | {"causes": causes})
     assert {"Unsettled  pod/a: bad", "Unsettled  pod/a: bad (5s)"} <= set(page)
 
 
@@ -443,7 +443,7 @@ def test_progress_on_a_terminal_wraps_a_remedy_and_erases_all_of_it(capsys, monk
 
 def test_a_witness_says_what_it_does_not_do():
     said = {"node": "n3", "version": "1", "settled": {"state": "Settled"}, "role": "witness",
-            "unsettled": []}  # fmt: skip
+            "unsettled": [], "unsettledCount": 0, "causes": []}  # fmt: skip
     assert any(
         line.startswith("Role:") and "runs no pods, Services or DNS" in line for line in lines(said)
     )

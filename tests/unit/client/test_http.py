@@ -1,5 +1,6 @@
 """The raw HTTP client against bytes a server may send; what it says when there is none."""
 
+import json
 import os
 import socket
 import threading
@@ -12,7 +13,9 @@ import pytest
 from edgek.cli import root
 from edgek.client import caller
 from edgek.client.failure import Failure
-from edgek.client.http import Client
+from edgek.client.http import OLDER_AGENT_HINT, Client
+from edgek.errors import NotFound, UnknownRoute
+from edgek.server import statuses
 from tests.support.polling import until
 
 
@@ -50,6 +53,18 @@ def test_a_body_by_length_cut_anywhere(answering):
     client = answering(OK[:7], OK[7:] + b"content-length: 5\r\n\r", b"\nhe", b"llo")
     assert client.request("GET", "/").body() == b"hello"
     client.close()
+
+
+@pytest.mark.parametrize(
+    ("error", "hint"),
+    [(UnknownRoute(), OLDER_AGENT_HINT), (UnknownRoute(hint="own"), "own"), (NotFound("none"), "")],
+)
+def test_only_an_unknown_route_without_a_hint_suggests_an_upgrade(answering, error, hint):
+    body = json.dumps(statuses.of_error(error)).encode()
+    head = b"HTTP/1.1 404 Not Found\r\ncontent-length: %d\r\n\r\n" % len(body)
+    with closing(answering(head + body)) as client, pytest.raises(Failure) as caught:
+        client.get("/")
+    assert (caught.value.reason, caught.value.hint) == ("NotFound", hint)
 
 
 def test_a_chunked_body_and_its_lines(answering):

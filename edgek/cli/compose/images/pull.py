@@ -109,7 +109,7 @@ def fetch(
 def require(context: Context, project: Project, name: str) -> None:
     """Fetch a service's image if it is missing. Raises Failure.
 
-    If the agent is too old for that, or the user may not pull, it is left to the pod."""
+    If the user may not pull, it is left to the pod."""
     try:
         fetch(context, project, name, always=False, quiet=True)
     except Failure as failure:

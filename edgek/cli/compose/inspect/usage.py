@@ -56,9 +56,8 @@ def _processes(context: Context, container: Container) -> list[Doc]:
     try:
         return list(context.client.get(f"/apis/edgek.dev/v1/processes/{place}")["items"])
     except Failure as failure:
-        hint = "upgrade edgek on every host" if failure.is_unknown_route() else failure.hint
         message = f"list the processes of {container.service}: {failure.message}"
-        raise Failure(message, hint) from None
+        raise Failure(message, failure.hint) from None
 
 
 def _process_cells(process: Doc) -> list[str]:

@@ -26,12 +26,11 @@ from edgek.cli.compose.flags import harmless, refused
 from edgek.cli.compose.programs.exec import index_option
 from edgek.cli.containers import container_path
 from edgek.cli.containers.container_path import ContainerPath
-from edgek.cli.containers.older_cp import NO_TAR
 from edgek.cli.containers.tar_records import FromTar, ToTar, relay
 from edgek.cli.output.formats import warn
 from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
-from edgek.client.failure import Failure, tolerating
+from edgek.client.failure import Failure
 from edgek.client.file_sessions import is_local
 from edgek.client.volumes import Place
 from edgek.storage.file_access import Record
@@ -87,14 +86,10 @@ def cp(context: Context, source: str, target: str, index: int, follow_link: bool
     if copy.local == STREAM and len(running) > 1:
         raise Failure("standard input can go to only one replica", "choose it with --index")
     if not running:
-        hint = f"start it: edgek compose start {service.name}"
-        _copy_by_volume(context, service, copy, Failure("is not running", hint))
+        _copy_by_volume(context, service, copy)
     for container in running:
         path = _path_in(context, container, copy)
-        if path is None:
-            hint = "use a path in one of its volumes"
-            _copy_by_volume(context, service, copy, Failure("has no program tar", hint))
-        elif copy.is_upload:
+        if copy.is_upload:
             _upload(path, copy, _copies_as_root(container))
         else:
             _download(path, copy)
@@ -131,13 +126,10 @@ def _copies_as_root(container: services.Container) -> bool:
     return not (security.get("runAsNonRoot") or security.get("capabilities", {}).get("drop"))
 
 
-def _path_in(context: Context, container: services.Container, copy: _Copy) -> ContainerPath | None:
-    """Return the path in a container, or None if an older agent finds no tar there."""
+def _path_in(context: Context, container: services.Container, copy: _Copy) -> ContainerPath:
     user = "0" if _copies_as_root(container) else ""
     pod = Place("pod", context.namespace, container.pod_name, copy.inside)
-    with tolerating(NO_TAR):
-        return container_path.reach(pod._replace(container=container.container, user=user))
-    return None
+    return ContainerPath(pod._replace(container=container.container, user=user))
 
 
 def _upload(path: ContainerPath, copy: _Copy, as_root: bool) -> None:
@@ -153,7 +145,7 @@ def _upload(path: ContainerPath, copy: _Copy, as_root: bool) -> None:
     ) as records:
         records.on_file = _limit_owner
         if source is None:
-            relay(FromTar(sys.stdin.buffer, "."), records)
+            relay(FromTar(sys.stdin.buffer), records)
         else:
             container_path.send(records, source)
 
@@ -194,16 +186,14 @@ def _download(path: ContainerPath, copy: _Copy) -> None:
         container_path.receive(records, target)
 
 
-def _copy_by_volume(
-    context: Context, service: services.Service, copy: _Copy, lack: Failure
-) -> None:
-    """Copy without the container, if the path is in a claim. `lack` says why that is needed."""
+def _copy_by_volume(context: Context, service: services.Service, copy: _Copy) -> None:
+    """Copy for a service that does not run. Raises Failure unless the path is in a claim."""
     place = _in_claim(context, service, copy)
     if place is None or copy.local == STREAM:
-        message = (
-            f'service "{service.name}" {lack.message}, so only files in its volumes are copied'
+        raise Failure(
+            f'service "{service.name}" is not running, so only files in its volumes are copied',
+            f"start it: edgek compose start {service.name}",
         )
-        raise Failure(message, lack.hint)
     if copy.is_upload:
         volume_files.upload(copy.local, place, None)
     elif os.path.isdir(copy.local) and own_name(place.path) != own_name(copy.inside):

@@ -14,7 +14,7 @@ from edgek.api.kinds.pod_state import AWAITS_CLIENT, AWAITS_POINT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.waiting import CONFIRM_S, SLOW_S
-from edgek.cli.containers.exec import Printer, Program, open_in, pump, raw_terminal, resizes
+from edgek.cli.containers.exec import Program, open_in, pump, raw_terminal, resizes, write_output
 from edgek.client import cluster, kinds, watching
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
@@ -124,7 +124,7 @@ def _await_start(socket: WebSocket) -> None:
     messages = socket.feed(socket.ahead)
     while not messages:
         messages = socket.receive()
-    Printer().take(messages[:1])
+    write_output(messages[:1])
 
 
 @contextmanager

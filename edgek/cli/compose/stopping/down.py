@@ -235,7 +235,7 @@ def _remove(
         deleted_pods = [pod for pod in deleted_pods if pod not in one_offs]
     delete_all(client, objects, dry_run=True)
     for workload in lifecycle.workloads_of(going):
-        with suppress(Failure):  # The agent may be too old to have histories.
+        with suppress(Failure):  # It is only a warning, and the user may not read histories.
             warn_of_pull(client, workload)
     if not context.dry_run:
         context.reader.trust.remember()  # The workloads will no longer tell what the project had.

@@ -15,7 +15,7 @@ from edgek.cli.compose.services import Container, Service
 from edgek.cli.objects import ending, stopping, unsaved_files
 from edgek.cli.output.formats import warn
 from edgek.client import kinds
-from edgek.client.failure import INTERRUPTED, Failure
+from edgek.client.failure import INTERRUPTED, Failure, tolerating
 from edgek.client.watching import Deadline, timed_out, until
 from edgek.projects.stopping import has_ended, in_stop_order, is_stopped
 from edgek.util.signal_names import signal_number
@@ -102,7 +102,6 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
     """
     chosen = services.chosen(context, names)
     _refuse_ended_jobs(chosen if names else ())
-    _require_start_reports(context)
     away = ending.unreachable_hosts(context.client, context.namespace)
     for service in chosen:
         for node in {pod["spec"].get("nodeName") for pod in service.pods}.intersection(away):
@@ -271,13 +270,6 @@ def _replace_waiting_pods(context: Context, chosen: Sequence[Service]) -> None:
             waiting.change_pod(context, name, "DELETE")
 
 
-def _require_start_reports(context: Context) -> None:
-    """Raise Failure, before anything changes, if the agent is too old to report on a start."""
-    from edgek.cli.compose import waiting
-
-    waiting.current(context)
-
-
 def _wait_started(
     context: Context,
     names: Sequence[str],
@@ -314,14 +306,8 @@ def _refuse_ended_jobs(named: Sequence[Service]) -> None:
 def _post(context: Context, pod: Doc, subresource: str, **query: str) -> None:
     """Call one of the routes in `server/streams/signals.py`. A pod that is gone is no error."""
     path = kinds.find("pods").path(context.namespace, pod["metadata"]["name"], subresource)
-    try:
+    with tolerating("NotFound"):
         context.client.request("POST", f"{path}?{urlencode(query)}", b"").body()
-    except Failure as failure:
-        if failure.is_unknown_route():
-            hint = "upgrade edgek on all hosts; until then, use `stop` or `down` without -t"
-            raise Failure("an agent is too old for `kill` and --timeout", hint) from None
-        if failure.reason != "NotFound":
-            raise
 
 
 def _wait_for_exit(context: Context, container: Container, deadline: Deadline) -> None:

@@ -27,7 +27,7 @@ from edgek.api.kinds.restorepoint import BEFORE_UPDATE, ProjectHistory, RestoreP
 from edgek.api.stored import digests, point_requests
 from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
-from edgek.client import kinds, volume_moves
+from edgek.client import volume_moves
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -130,23 +130,17 @@ def _doubts_about_points(namespace: str) -> Iterator[str]:
     """Warn of restore points that have the only copy of rewound writes, or that a person took.
 
     Raises Failure during a restore, because Docker would get data that is partly replaced."""
-    for doc in _every_served(ProjectHistory.KIND, namespace):
+    for doc in cluster.every(ProjectHistory.KIND, namespace).values():
         history = cast("ProjectHistory", structure_lenient(doc))
         attempt = point_requests.attempt_of(history)
         is_led = attempt is not None and attempt.group is not None and attempt.group.is_led
         if is_led or point_requests.open_requests(history):
             hint = "try again when `edgek status` shows that it has ended"
             raise Failure(f"a restore or a snapshot of {namespace} is under way", hint)
-    points = _every_served(RestorePoint.KIND, namespace)
+    points = cluster.every(RestorePoint.KIND, namespace).values()
     names = [doc["metadata"]["name"] for doc in points if doc["spec"]["reason"] != BEFORE_UPDATE]
     if names:
         yield f"Its restore points are deleted, among them {', '.join(names)}."
-
-
-def _every_served(kind: str, namespace: str) -> list[Doc]:
-    """Return a namespace's objects of a kind, or none if the agent is too old to have that kind."""
-    is_served = any(served.name == kind for served in kinds.served())
-    return list(cluster.every(kind, namespace).values()) if is_served else []
 
 
 def _doubts_about_claims(record: Record, containers: Sequence[Container]) -> Iterator[str]:
@@ -358,8 +352,8 @@ def release(record: Record, say: Say) -> None:
             if owner.get("namespace") == namespace and owner.get("name") in names and is_folder:
                 to_delete.append(volume)
         # Docker may run any version on the data, so the history would no longer describe it.
-        to_delete += _every_served(RestorePoint.KIND, namespace)
-        to_delete += _every_served(ProjectHistory.KIND, namespace)
+        to_delete += cluster.every(RestorePoint.KIND, namespace).values()
+        to_delete += cluster.every(ProjectHistory.KIND, namespace).values()
         cluster.delete(to_delete)
     except Failure as failure:
         say(f"its claims are stale ({failure.message}), so run: edgek delete namespace {namespace}")

@@ -14,8 +14,9 @@ PROBLEM = WEB | {"state": "Unsettled", "reason": "it does not work", "remedy": "
 
 @pytest.mark.parametrize(("quiet_s", "times"), [(0, 1), (3600, 0)])
 def test_a_long_wait_names_each_problem_once(monkeypatch, capsys, quiet_s, times):
-    failing = {"unsettled": [PROBLEM | {"sinceSeconds": 30}], "unsettledCount": 1}
-    lines = map(json.dumps, (failing, failing, {"unsettled": [], "unsettledCount": 0}))
+    settled = {"unsettled": [], "unsettledCount": 0, "causes": []}
+    failing = settled | {"unsettled": [PROBLEM | {"sinceSeconds": 30}], "unsettledCount": 1}
+    lines = map(json.dumps, (failing, failing, settled))
     client = SimpleNamespace(stream=lambda _: SimpleNamespace(lines=lambda: lines), abort=None)
     monkeypatch.setattr(settling, "QUIET_S", quiet_s)
 

@@ -150,7 +150,8 @@ def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
     for name in ("wiki", "photos", "notes"):  # of versions 1, 2 and 3
         records[name].save(records[name].state)
         stored = json.loads((FIXTURE / f"{name}.json").read_text())
-        assert json.loads((tmp_path / f"{name}.json").read_text()) == stored
+        saved = json.loads((tmp_path / f"{name}.json").read_text())
+        assert saved == {"links": {}, "volumes": None, **stored, "version": record.VERSION}
     for text, said in (('{"version": 4}', "newer edgek"), ("{", "damaged"), ("[]", "damaged")):
         (tmp_path / "wiki.json").write_text(text)
         with pytest.raises(Failure, match=said):

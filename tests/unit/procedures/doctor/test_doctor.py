@@ -236,7 +236,7 @@ def test_mixed_cgroups_stop_no_supervised_agent(tmp_path, monkeypatch):
 def test_it_is_not_all_well_while_the_cluster_is_unsettled(monkeypatch):
     monkeypatch.setattr(facts, "gather", lambda _: WELL)
     assert "Not checked: cluster. The agent did not" in CliRunner().invoke(doctor).output
-    verdict = {"settled": {"state": "Unsettled", "reason": "Node n2: unreachable"}}
+    verdict = {"settled": {"state": "Unsettled", "reason": "Node n2: unreachable"}, "causes": []}
     monkeypatch.setattr(Client, "get", lambda *_: verdict)
     done = CliRunner().invoke(doctor)
     assert done.exit_code == 1
@@ -303,6 +303,7 @@ def test_status_is_not_all_well_while_the_host_cannot_run_pods(changes, well, mo
     def all_well(found):
         monkeypatch.setattr(rootless, "read", lambda *_: found)
         said = {"node": "n1", "settled": {"state": "Settled"}, "unsettled": []}
+        said |= {"unsettledCount": 0, "causes": []}
         return "all checks pass" in "\n".join(lines(said | {"health": report._health()}))
 
     assert all_well(ROOTLESS._replace(**changes)) == well

@@ -91,6 +91,7 @@ def test_the_status_names_a_project_for_as_long_as_it_is_on_probation():
     def shown(*, may=True):
         context = SimpleNamespace(cache=bench.cache, may=lambda *_: may)
         report = {"node": NODE, "settled": {"state": "Settled"}, "unsettled": []}
+        report |= {"unsettledCount": 0, "causes": []}
         return status_page.lines(report | insight._probation(context))[2:]
 
     assert shown() == []
