@@ -411,6 +411,7 @@ class NodeCopies:
                 answer = await self._check(offer["check"], offer["name"], offer["job"])
                 await relay.confirm(sender, answer=answer)
                 return
+            _refuse_old_stream(offer, node)
             self._refuse_superseded(offer, node)
             directory = await self._directory(offer, "")
             with self.while_reachable(node):
@@ -494,7 +495,6 @@ class NodeCopies:
                     verify=offer["verify"],
                     moved=offer.get("moved", ""),
                     guarded=is_replica,
-                    version=offer.get("version", 1),
                     basis=basis,
                     is_inbox=emptied.is_inbox(claim),
                     skips_unchanged=offer.get("skips_unchanged", False),
@@ -654,6 +654,15 @@ def _directory_with(stored: Mapping[str, Mapping[str, Any]], name: str) -> str:
 def _copy(record: Mapping[str, Any]) -> Copy:
     copy = Copy(**{key: record[key] for key in fields_dict(Copy) if key in record})
     return evolve(copy, left_out=tuple(copy.left_out))
+
+
+def _refuse_old_stream(offer: Mapping[str, Any], node: str) -> None:
+    """Raise Unavailable if the sender's stream is older than this version reads."""
+    if offer.get("version", 1) < wire.VERSION:
+        raise Unavailable(
+            f"node {node} runs a version of edgek that is too old to send copies to this one",
+            hint=f"upgrade edgek on node {node}",
+        )
 
 
 def _valid(name: str) -> str:

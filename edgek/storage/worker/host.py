@@ -67,8 +67,8 @@ def widen(fd: int) -> None:
 def confine(**trees: str) -> None:
     """Mount each tree under its name in SCRATCH, such that the kernel follows no symlink in it.
 
-    A container can replace a directory with a symlink at any moment, and neither this process nor
-    rsync must then reach the host's files. The worker has a mount namespace of its own."""
+    A container can replace a directory with a symlink at any moment, and this process must not
+    reach the host's files through it. The worker has a mount namespace of its own."""
     fds = {name: os.open(path, os.O_PATH | os.O_DIRECTORY) for name, path in trees.items()}
     run("mount", "-n", "-t", "tmpfs", "-o", "mode=700", "tmpfs", SCRATCH)
     for name, fd in fds.items():

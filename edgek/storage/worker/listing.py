@@ -20,7 +20,7 @@ import struct
 import time
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import IO, Any, NamedTuple
+from typing import IO, NamedTuple
 
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import Failed
@@ -211,30 +211,25 @@ def is_gone(error: OSError) -> bool:
     return error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
-def write(entries: Iterable[Entry], sink: Any) -> None:
-    """Write the entries as a compressed listing to a path or a file object."""
-    with gzip.open(sink, "wb", compresslevel=1) as raw, io.BufferedWriter(raw, 1 << 16) as file:
+def write(entries: Iterable[Entry], path: str) -> None:
+    """Write the entries to a file, as a compressed listing."""
+    with gzip.open(path, "wb", compresslevel=1) as raw, io.BufferedWriter(raw, 1 << 16) as file:
         file.writelines(map(pack, entries))
 
 
 def read(path: str) -> Iterator[Entry]:
-    """Yield the entries of the listing in a file."""
+    """Yield the entries of the listing in a file. Raises Failed if that is incomplete."""
+    stream = zlib.decompressobj(16 + zlib.MAX_WBITS)  # gzip
     with open(path, "rb") as file:
-        yield from decompress(chunks_of(file))
+        yield from unpack(map(stream.decompress, chunks_of(file)))
+    if not stream.eof:
+        raise Failed("a listing of the volume is incomplete", "")
 
 
 def chunks_of(file: IO[bytes]) -> Iterator[bytes]:
     """Return an iterator over a file's content from its start."""
     file.seek(0)
     return iter(lambda: file.read(1 << 16), b"")
-
-
-def decompress(chunks: Iterable[bytes]) -> Iterator[Entry]:
-    """Yield the entries of a compressed listing. Raises Failed if that is incomplete."""
-    stream = zlib.decompressobj(16 + zlib.MAX_WBITS)  # gzip
-    yield from unpack(map(stream.decompress, chunks))
-    if not stream.eof:
-        raise Failed("a listing of the volume is incomplete", "")
 
 
 def pack(entry: Entry) -> bytes:

@@ -97,4 +97,4 @@ def main() -> None:
         else:
             failure = {"message": message, "hint": hint, "denied": is_denied}
             os.write(2, json.dumps(failure).encode())
-        os._exit(1)  # A thread may still be waiting for rsync.
+        os._exit(1)  # An ordinary exit would wait for a sync in the background.

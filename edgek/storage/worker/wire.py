@@ -3,11 +3,9 @@
 After an `offer` between the agents, the receiver leads. The sender's agent reads along: it pauses
 the volume from the last `list` until `commit`, and takes `progress`, `done` and `error`.
 
-    list      is answered with a run: the listing. From version 3 it is `paged` and has a run of
-              digests, and is answered with `pages` or `changes`: see `listing_exchange.py`
+    list      has a run of digests, and is answered with `pages` or `changes`: `listing_exchange.py`
     hold      has a run of paths, and is answered with those that can be fetched after `commit`
     fetch     has a run of JSON, with the sums of each path, and is answered with a run for each
-    rsync     joins two rsyncs by a run in each direction; version 1 has it in place of those two
     commit    is answered with the time of the last listing
 """
 
@@ -17,12 +15,10 @@ import json
 import os
 import struct
 import sys
-import threading
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import Any
 
-VERSION = 4  # in the offer, where 2026.12.1 has none
+VERSION = 4  # in the offer; a lower one is refused
 HEAD = struct.Struct(">?I")  # whether it is a message, and its length
 CHUNK_BYTES = 256 << 10
 FRAME_BYTES_MAX = 4 * CHUNK_BYTES
@@ -31,8 +27,8 @@ Message = dict[str, Any]
 
 # A file's run is empty if it is gone. It is a LINK to a name that was sent before, or else has any
 # EXTENDED attributes, the ENTRY, the pieces that differ, and CHANGED if it changed meanwhile. In
-# place of its path, the entry has that other name, a symlink's target or a device's number. If
-# `fetch` has `names_unread` (version 4), an EXTENDED frame without a value names what was not read.
+# place of its path, the entry has that other name, a symlink's target or a device's number. An
+# EXTENDED frame without a value names what was not read.
 LINK, EXTENDED, ENTRY, CHANGED = b"L", b"X", b"E", b"C"
 PIECE = struct.Struct(">QI")  # offset and length; the data follows unless it is zeros
 
@@ -52,10 +48,9 @@ def frame(is_message: bool, data: bytes) -> bytes:
 
 
 class Wire:
-    """A worker's stdin and stdout. One thread may read while others write."""
+    """A worker's stdin and stdout."""
 
     def __init__(self) -> None:
-        self._lock = threading.Lock()
         self._queued = bytearray()
 
     def send(self, do: str, **fields: Any) -> None:
@@ -97,32 +92,10 @@ class Wire:
         while data := self._read(False):
             yield data
 
-    def join(self, output: int, input_: int, chunks: Iterator[bytes]) -> None:
-        """Connect a program's pipes to a run in each direction, and close them at its end."""
-
-        def forward() -> None:
-            """Send the program's output as a run."""
-            with open(output, "rb", buffering=0) as source, suppress(BrokenPipeError):
-                while data := source.read(CHUNK_BYTES):
-                    self.write(data)
-                self.end()
-
-        thread = threading.Thread(target=forward, daemon=True)
-        thread.start()
-        try:
-            for data in chunks:
-                with suppress(BrokenPipeError):  # Its exit code tells why.
-                    while data:
-                        data = data[os.write(input_, data) :]
-        finally:
-            os.close(input_)
-        thread.join()
-
     def _write(self, frames: bytes) -> None:
-        """Write whole frames to stdout, while no other thread does."""
-        with self._lock:
-            while frames:
-                frames = frames[os.write(1, frames) :]
+        """Write whole frames to stdout."""
+        while frames:
+            frames = frames[os.write(1, frames) :]
 
     def _read(self, is_message: bool) -> bytes:
         """Return the next frame's data. Raises Failed if it is incomplete or of the wrong kind."""

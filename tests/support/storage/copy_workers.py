@@ -23,7 +23,7 @@ class Replica:
     def __init__(self, source, directory):
         self.source, self.directory = source, directory
         self.place = directory / on_disk.COPIES / NAME
-        self.version, self.command = wire.VERSION, worker_command
+        self.command = worker_command
         self.is_local = False
         self.stream = self.asked = b""  # what the sender and the receiver wrote in the last pass
 
@@ -34,7 +34,7 @@ class Replica:
         record = {"name": NAME, "claim_uid": "u", "epoch": 1, "node": "b", "sender": "a"}
         return self.command(
             "receive", directory=str(self.directory), name=NAME, record={**record, "owner": {}},
-            pauses=pauses, verify=False, guarded=True, moved="", version=self.version,
+            pauses=pauses, verify=False, guarded=True, moved="",
             source=str(self.source) if self.is_local else "",
         )  # fmt: skip
 

@@ -58,9 +58,7 @@ class Entries:
 
 
 class Build:
-    def __init__(
-        self, wire: Wire, previous: int, compare_all: bool, is_seeded: bool, version: int
-    ) -> None:
+    def __init__(self, wire: Wire, previous: int, compare_all: bool, is_seeded: bool) -> None:
         """Enter the unfinished generation if there is one, or else the complete one, `previous`. A
         copy without either gets an empty generation. If that `is_seeded`, it has just got the files
         and the listing of another snapshot, or was staged by an earlier pass."""
@@ -68,7 +66,6 @@ class Build:
         self._previous = previous
         self.generation = previous
         self._compare_all = compare_all
-        self._version = version
         self._phase = ""
         self._done = 0
         self._total = 0
@@ -169,7 +166,7 @@ class Build:
         self._phase = "Finishing" if last else "Copying"
         self._total = self._done
         before = self._listing
-        self._listing = listing_exchange.ask(self._wire, before, self._version, last=last)
+        self._listing = listing_exchange.ask(self._wire, before, last=last)
         if self.resume:
             before = self.resume(before, self._listing)
             self.resume = None

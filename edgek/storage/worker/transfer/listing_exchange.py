@@ -12,18 +12,14 @@ from edgek.storage.worker.transfer.pages import DIGEST_BYTES, Page
 from edgek.storage.worker.watch import Watch
 from edgek.storage.worker.wire import Message, Wire
 
-_PAGED_VERSION = 3  # With a peer of 2026.12.4 or older, the freeze lists the whole volume.
 _KNOWN, _NEW = b"K", b"N"  # A page's frame has its digest, or else its compressed content.
 GONE = Entry(b"", 0, 0, 0, 0, 0, 0, 0, False, False, 0)  # No file has the mode 0.
 
 
-def ask(wire: Wire, before: Sequence[Page], version: int, *, last: bool) -> list[Page]:
+def ask(wire: Wire, before: Sequence[Page], *, last: bool) -> list[Page]:
     """Return the sender's listing. After the first call, `before` must be the previous result."""
-    if version < _PAGED_VERSION:
-        wire.send("list", last=last)
-        return pages.of(listing.decompress(wire.chunks()), before)
     known = {page.digest: page for page in before}
-    wire.send("list", last=last, paged=True)
+    wire.send("list", last=last, paged=True)  # A sender of 2026.12.6 needs `paged`.
     wire.write_run(b"".join(known))
     if wire.receive()["do"] == "changes":
         changed = listing.unpack(wire.chunks())
@@ -45,10 +41,6 @@ class Lister:
 
     def answer(self, request: Message) -> None:
         wire = self._wire
-        if not request.get("paged"):
-            listing.write(listing.walk(only=self._only, left_out=self._left_out), wire)
-            wire.end()
-            return
         digests = b"".join(wire.chunks())
         if not request["last"]:
             self._watch.close()

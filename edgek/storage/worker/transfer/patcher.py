@@ -44,8 +44,7 @@ class _Head(NamedTuple):
 
 
 class Patcher:
-    def __init__(self, wire: Wire, build: Build, local: bool, version: int) -> None:
-        self._options = {"names_unread": True} if version >= 4 else {}
+    def __init__(self, wire: Wire, build: Build, *, local: bool) -> None:
         self._wire = wire
         self._build = build
         self._reflinks = local
@@ -63,7 +62,7 @@ class Patcher:
         """Close all files, because one that is open keeps its space when it is removed."""
         self._close(*self._fds)
 
-    def fetch(self, gone: Entries, wanted: Entries, *, last: bool, paused: bool) -> None:
+    def fetch(self, gone: Entries, wanted: Entries, *, paused: bool) -> None:
         """Remove the files that are gone and fetch those that are wanted. During a pause, work that
         does not need the source as it is now is left to `finish`."""
         self._cloned = set()
@@ -151,7 +150,7 @@ class Patcher:
                 entry.path.decode("latin-1"): self._sums_of(entry.path, status)
                 for entry, status in batch
             }
-            self._wire.send("fetch", **self._options)
+            self._wire.send("fetch", names_unread=True)  # A sender of 2026.12.6 needs the field.
             self._wire.write_run(json.dumps(asked).encode())
             for entry, status in batch:
                 reply = self._wire.chunks()

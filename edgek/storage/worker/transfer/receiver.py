@@ -1,7 +1,7 @@
 """The worker on the node that gets the copy. It decides what is copied, and where to.
 
 Each pass compares the source's listing with the one before (`build.py`), and fetches what differs
-(`patcher.py`, or `rsync.py` from a sender of 2026.12.1).
+(`patcher.py`).
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ from edgek.storage.worker.transfer import (
 )
 from edgek.storage.worker.transfer.build import Build
 from edgek.storage.worker.transfer.patcher import Patcher
-from edgek.storage.worker.transfer.rsync import BASIS, Rsync
 from edgek.storage.worker.wire import Failed, Message, Wire
 
 PASSES_AHEAD_MAX = 3
@@ -42,6 +41,8 @@ LITTLE_BYTES = 4 << 20  # So it is after one that found no more, as another woul
 # Each pass reads the open files whole. Without a network, that takes most of the time of a pass
 # which has found less than this share of them, so the next one would find as much again.
 LOCAL_SHARE = 0.25
+# In a generation: old files that a release left there if its pass with rsync was interrupted.
+_RSYNC_BASIS = "basis"
 
 
 class Job(NamedTuple):
@@ -56,7 +57,6 @@ class Job(NamedTuple):
     # A replica keeps a spare, and trashes a previous generation that may be better than the new.
     guarded: bool
     moved: str  # the volume's annotation MOVED
-    version: int  # that of the sender's stream
     basis: str = ""  # the copy in the same directory with which a new one shares unchanged files
     is_inbox: bool = False
     skips_unchanged: bool = False  # A pass that finds no change does not even write its record.
@@ -82,7 +82,7 @@ def receive(wire: Wire, job: Job) -> None:
     is_resumed = stored.unstage(PLACE) == replaced + 1
     if replaced and (job.guarded or job.pauses):
         spare.renew_if_due(replaced)
-    begin = partial(Build, wire, replaced, job.verify, is_seeded or is_resumed, job.version)
+    begin = partial(Build, wire, replaced, job.verify, is_seeded or is_resumed)
     try:
         build = begin()
     except (FileNotFoundError, Failed, zlib.error):
@@ -93,10 +93,9 @@ def receive(wire: Wire, job: Job) -> None:
     build.refetch(damaged or damage.to_refetch(f"{PLACE}/{replaced}"))
     if job.guarded and not replaced:
         build.resume = partial(first_copy.resume, unconfined, job.record)
-    is_local = bool(job.source)
-    fetcher = Patcher(wire, build, is_local, job.version) if job.version > 1 else Rsync(wire, build)
+    patcher = Patcher(wire, build, local=bool(job.source))
     try:
-        answer = _copy(wire, build, fetcher, job)
+        answer = _copy(wire, build, patcher, job)
         record = _commit(job, build, previous, float(answer["taken_at"]), spec)
         if not is_staged:
             on_disk.trash_replaced(unconfined, job.name)
@@ -112,8 +111,7 @@ def receive(wire: Wire, job: Job) -> None:
     except (OSError, Failed) as error:
         if not _is_disk_full(error):
             raise
-        if isinstance(fetcher, Patcher):
-            fetcher.abandon()
+        patcher.abandon()
         kept = on_disk.read_copy(PLACE)
         stored.keep_only(PLACE, kept["generation"] if kept else 0)
         raise Failed(f"the disk of {job.directory} is full", FREE_SPACE) from None
@@ -157,7 +155,7 @@ def _commit(
         record["skipped"] = skipped.summary(build.skipped)
     if job.guarded and previous is not None:
         build.guard(previous, record, job.moved, job.is_inbox)
-    host.remove(BASIS.decode())  # An older sender's unfinished pass may have left it.
+    host.remove(_RSYNC_BASIS)
     record |= spec
     if job.skips_unchanged and previous and not build.is_new and _repeats(previous, record):
         record = {**previous, **record, "written_bytes": 0, "same_as": previous.get("point", "")}
@@ -193,7 +191,7 @@ def _previous(place: str, record: Mapping[str, Any]) -> dict[str, Any] | None:
     return previous
 
 
-def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, job: Job) -> Message:
+def _copy(wire: Wire, build: Build, patcher: Patcher, job: Job) -> Message:
     """Transfer the files in repeated passes, and return the sender's answer to `commit`."""
 
     def run_pass(*, last: bool) -> bool:
@@ -202,14 +200,14 @@ def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, job: Job) -> Messa
         began = time.monotonic()
         before = build.received
         with gone.file, wanted.file:
-            fetcher.fetch(gone, wanted, last=last, paused=last and job.pauses)
+            patcher.fetch(gone, wanted, paused=last and job.pauses)
         found = build.received - before + (gone.count + wanted.count) * PAGE
         little = LOCAL_SHARE * sum(build.changing.values()) if job.source else 0
         return found > max(LITTLE_BYTES, little) and time.monotonic() - began > SHORT_PASS_S
 
     for _ in range(PASSES_AHEAD_MAX if job.pauses else 0):
         found_much = run_pass(last=False)
-        fetcher.finish(last=False)
+        patcher.finish(last=False)
         build.advance()
         if build.is_new:
             build.sync()  # so that little is left to sync at the end
@@ -218,13 +216,13 @@ def _copy(wire: Wire, build: Build, fetcher: Patcher | Rsync, job: Job) -> Messa
     run_pass(last=True)
     wire.send("commit")  # This ends the pause.
     answer = wire.receive()
-    fetcher.finish(last=True)
+    patcher.finish(last=True)
     build.advance()
     return answer
 
 
 def _is_disk_full(error: OSError | Failed) -> bool:
-    """Return whether a write found no room. cp and rsync say so only in their error output."""
+    """Return whether a write found no room. cp says so only in its error output."""
     codes = (errno.ENOSPC, errno.EDQUOT)
     if isinstance(error, OSError):
         return error.errno in codes

@@ -16,7 +16,6 @@ from edgek.storage.worker import attributes, blocks, host, listing
 from edgek.storage.worker import wire as frames
 from edgek.storage.worker.attributes import Extended
 from edgek.storage.worker.blocks import Seen, Sums
-from edgek.storage.worker.transfer import rsync
 from edgek.storage.worker.transfer.listing_exchange import Lister
 from edgek.storage.worker.wire import Wire
 from edgek.storage.worker.writers import IDLE_NS, Writers
@@ -45,12 +44,10 @@ def send(wire: Wire, source: str, only: str = "", left_out: Sequence[str] = ()) 
             reader = _Reader(wire, seen, is_ahead=not message["last"])
             lister.answer(message)
         elif message["do"] == "fetch":
-            reader.answer(b"".join(wire.chunks()), names_unread=bool(message.get("names_unread")))
+            reader.answer(b"".join(wire.chunks()))
         elif message["do"] == "hold":
             paths = b"".join(wire.chunks()).split(b"\0")
             wire.write_run(b"\0".join(path for path in paths if reader.hold(path)))
-        elif message["do"] == "rsync":
-            rsync.serve(wire, checksum=message["checksum"])
         else:
             wire.send("commit", taken_at=taken_at, unwatched=lister.obstacle)
             lister.stop_watching()
@@ -80,19 +77,19 @@ class _Reader:
                         os.close(clone)
         return False
 
-    def answer(self, request: bytes, *, names_unread: bool) -> None:
+    def answer(self, request: bytes) -> None:
         """Send the reply for each path of a `fetch` request."""
         for path, sums in json.loads(request).items():
             by_offset = None if sums is None else {int(at): sums[at] for at in sums}
             try:
-                self._send(path.encode("latin-1"), by_offset, names_unread)
+                self._send(path.encode("latin-1"), by_offset)
             except OSError as error:
                 error.filename = path.encode("latin-1")
                 raise
             self._wire.queue(b"")
         self._wire.flush()
 
-    def _send(self, path: bytes, sums: Sums | None, names_unread: bool) -> None:
+    def _send(self, path: bytes, sums: Sums | None) -> None:
         """Queue a file's attributes, and the blocks that differ from these digests."""
         queue = self._wire.queue
         is_held = path in self._held
@@ -110,8 +107,7 @@ class _Reader:
             queue(frames.LINK + listing.pack(entry._replace(path=first)))
         else:
             for name, value in extended.items():
-                if value is not None or names_unread:
-                    queue(frames.EXTENDED + name + (b"" if value is None else b"\0" + value))
+                queue(frames.EXTENDED + name + (b"" if value is None else b"\0" + value))
             queue(frames.ENTRY + listing.pack(entry))
             if fd is not None and sums is not None:
                 if self._is_ahead and status.st_size >= blocks.LARGE and self._is_active(status):

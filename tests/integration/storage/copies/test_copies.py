@@ -13,7 +13,7 @@ from trio.testing import memory_stream_pair
 
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, Unavailable
-from edgek.storage.copies import node as node_module
+from edgek.storage.copies import relay
 from tests.integration.storage.copies.copying import FAR, disks, fill, pair, pytestmark, successor
 from tests.support.pods.podman_rig import NODE
 
@@ -176,12 +176,18 @@ async def test_refusals(pair, monkeypatch):
     )
     with pytest.raises(Conflict, match="has been replaced by"):
         await pair.send()
-    monkeypatch.setattr(
-        node_module, "_START", f"import shutil; shutil.which = lambda _: None; {node_module._START}"
-    )
-    monkeypatch.setattr(node_module.wire, "VERSION", 1)
-    with pytest.raises(Unavailable, match="rsync is not installed"):
-        await pair.send(volume=newer)
+
+
+@pytest.mark.parametrize("version", [{}, {"version": 3}], ids=["none", "3"])
+async def test_an_offer_of_an_older_stream_is_refused_and_keeps_the_copy(pair, version):
+    await pair.send()
+    before = await pair.far.copies.list()
+    offer = {"name": "c", "claim_uid": pair.volume.claim_uid(), "epoch": 1, **version}
+    with pytest.raises(Unavailable, match="too old to send copies") as refusal:
+        async with pair.near.copies.connect(offer, FAR) as receiver:
+            await relay.await_done(receiver, "copy a volume")
+    assert refusal.value.hint == f"upgrade edgek on node {NODE}"
+    assert await pair.far.copies.list() == before
 
 
 @pytest.mark.parametrize("disks", [("xfs", "320M"), ("tmpfs", "500M")], indirect=True, ids=str)

@@ -86,12 +86,8 @@ def test_a_new_point_takes_what_is_damaged_from_the_volume(source, tmp_path):
     assert (second.data() / shared).samefile(first.data() / shared)
 
 
-@pytest.mark.parametrize("version", [3, 1], ids=["patcher", "rsync"])
-def test_a_replica_is_repaired_on_request_and_counts_as_damaged_until_then(
-    source, tmp_path, version
-):
+def test_a_replica_is_repaired_on_request_and_counts_as_damaged_until_then(source, tmp_path):
     replica = Replica(source, tmp_path / "class")
-    replica.version = version
     replica.renew()
     (source / "new").touch()
     replica.renew()
@@ -139,35 +135,6 @@ def test_the_copies_of_the_last_release_raise_no_false_alarm(source, tmp_path):
         )
     for place in places:
         answer = comparison.compare(place)
-        assert (answer["compared"], answer["first"]) == (len(list(source.rglob("*"))) + 1, [])
-
-
-@pytest.mark.skipif(not release.is_available(), reason="the git history is missing")
-@pytest.mark.parametrize(
-    ("commit", "package"),
-    [
-        (release.LEVEL_2, "pods"),  # It copies with rsync.
-        *((each, "storage") for each in (release.LEVEL_3, release.LEVEL_4, release.LEVEL_5)),
-    ],
-)
-@pytest.mark.long
-def test_the_copies_of_older_releases_raise_no_false_alarm(source, tmp_path, commit, package):
-    def command(do, **job):
-        if package == "pods":
-            job = {k: v for k, v in job.items() if k not in ("guarded", "moved", "version")}
-        *start, code, _, text = worker_command(do, **job)
-        code = code.replace("storage.worker.main", f"{package}.copies.worker")
-        return [*start, code, str(tmp_path), text]
-
-    release.export(commit, tmp_path)
-    os.lchown(source / "link", 7, 8)
-    replica = Replica(source, tmp_path / "class")
-    replica.command, replica.version = command, 2
-    for number in range(3):
-        (source / "add.first").write_text(f"version {number}")
-        (source / "chmod.d").chmod(0o750 + number)
-        replica.renew()
-        answer = comparison.compare(str(replica.place))
         assert (answer["compared"], answer["first"]) == (len(list(source.rglob("*"))) + 1, [])
 
 

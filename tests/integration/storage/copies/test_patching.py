@@ -16,7 +16,7 @@ import pytest
 from edgek.storage.copies.node import worker_command
 from edgek.storage.worker import listing, wire
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
-from tests.support import privileges, release
+from tests.support import privileges
 from tests.support.paths import FIXTURES
 from tests.support.storage.copy_workers import NAME, Broken, Replica, frames, mounted
 
@@ -273,43 +273,10 @@ def test_the_sender_reads_nothing_outside_the_volume(replica, capfd):
     assert "named the invalid path" in capfd.readouterr().err
 
 
-@pytest.mark.skipif(not shutil.which("rsync"), reason="rsync is not installed")
-@pytest.mark.skipif(not release.is_available(), reason="the git history is missing")
-def test_the_workers_of_2026_12_1_take_turns_with_the_new_ones(replica, tmp_path):
-    release.export(release.LEVEL_2, tmp_path)
-    (big := replica.source / "big").write_bytes(Random(0).randbytes(2 * MIB))
-    os.link(big, replica.source / "link")
-    (other := replica.source / "other").write_bytes(Random(1).randbytes(2 * MIB))
-
-    def command(do, **job):
-        if do != old:
-            return worker_command(do, **job)
-        job = {key: job[key] for key in job.keys() - {"guarded", "moved", "version"}}
-        *start, code, _, text = worker_command(do, **job)
-        return [
-            *start,
-            code.replace("storage.worker.main", "pods.copies.worker"),
-            str(tmp_path),
-            text,
-        ]
-
-    replica.command = command
-    for number, older in enumerate(["receive", "send", "", "receive", "send", ""]):
-        for path in (big, other):
-            put(path, number * 100_000, b"changed")
-        if number > 2:  # It finds a half-patched generation.
-            old, replica.version = "", 2
-            with pytest.raises(Broken, match="code 9"):
-                replica.renew(first=AT_WRITE.format(count=2, then="pass"))
-        old, replica.version = older, 1 if older == "send" else 2
-        renewed(replica)
-
-
-@pytest.mark.parametrize("version", [2, 3, 4])
-def test_the_recorded_stream_is_understood(replica, version):
+def test_the_recorded_stream_is_understood(replica):
     """EDGEK_REWRITE=1 records it anew, which only a new version of the stream may need."""
-    replica.version = version
-    if os.environ.get("EDGEK_REWRITE") and version == wire.VERSION:
+    version = wire.VERSION
+    if os.environ.get("EDGEK_REWRITE"):
         odd_tree(replica.source)
         put(replica.source / "sparse", MIB, b"old" * 1000)
         time.sleep(0.2)

@@ -1,4 +1,4 @@
-"""The workers of a release and of this version serve one replica in turns."""
+"""The workers of the last release and of this version serve one replica in turns."""
 
 import os
 import time
@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from edgek.storage.layout import on_disk
+from edgek.storage.worker import wire
 from tests.integration.storage.copies.copying import disk, tree
 from tests.integration.storage.copies.library_passes import isolated, renew
 from tests.site import photos
@@ -17,7 +18,6 @@ pytestmark = [
     pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking()),
     pytest.mark.skipif(not release.is_available(), reason="the git history is missing"),
 ]
-WITH_STREAM_3 = release.since(release.LEVEL_6)
 
 
 class PowerCut(Exception):
@@ -38,39 +38,33 @@ def replica(tmp_path):
 
 
 @pytest.fixture
-def workers(commit, tmp_path):
+def workers(tmp_path):
     """Makes a worker's command. The release does the job `old`, on a volume of that epoch."""
-    release.export(commit, tmp_path)
+    release.export(release.LAST, tmp_path)
 
     def command(old, do, epoch=1, **job):
         if do == "receive":
             job["record"]["epoch"] = epoch
+            if old == "receive":
+                job["version"] = wire.VERSION  # Its agent takes that from the offer.
         *start, code, location, text = isolated(do, **job)
         if do == old:
             location = str(tmp_path)
-            if commit == release.LEVEL_5:
-                code = code.replace("storage.worker.main", "storage.copies.worker")
         return [*start, code, location, text]
 
     return command
 
 
-@pytest.mark.parametrize(
-    "commit", [pytest.param(release.LEVEL_5, marks=pytest.mark.long), *WITH_STREAM_3]
-)
-def test_each_version_sends_to_the_other_and_renews_its_copy(replica, workers, commit):
-    has_stream_3 = commit in WITH_STREAM_3
+def test_each_version_sends_to_the_other_and_renews_its_copy(replica, workers):
     replica.command = isolated
     replica.renew()
     for number, old in enumerate(["receive", "", "send", "receive", "send", ""]):
         replica.command = partial(workers, old)
-        replica.version = 3 if has_stream_3 or old != "send" else 2
         renew(replica, number)
-        assert (replica.place / "spare.json").exists() == (has_stream_3 or old != "receive")
-        assert (b'"changes"' in replica.stream) == (has_stream_3 or not old)
+        assert (replica.place / "spare.json").exists()
+        assert b'"changes"' in replica.stream
 
 
-@pytest.mark.parametrize("commit", WITH_STREAM_3)
 @pytest.mark.parametrize("turns", [("receive", "send"), ("send", "receive")], ids=["up", "down"])
 @pytest.mark.parametrize("epoch", [2, 1], ids=["same-volume", "another-volume"])
 def test_each_version_heeds_the_origin_that_the_other_noted(replica, workers, turns, epoch):
