@@ -11,8 +11,10 @@ import math
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
+from datetime import datetime
 
 from edgek.api import released_texts
+from edgek.api.document import Document
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.machinery import times
@@ -70,7 +72,7 @@ def marks(*losses: Loss) -> dict[str, str | None]:
 def _encoded(loss: Loss) -> str:
     doc = asdict(loss)
     for key in ("reason", "point", "is_confirmed", "noticed"):
-        if not doc[key]:  # An older member that reports the same loss must give it the same name.
+        if not doc[key]:  # The loss's name depends on this text, also in 2026.12.6.
             del doc[key]
     return json.dumps(doc, separators=(",", ":"))
 
@@ -188,23 +190,33 @@ def _read(claim: PersistentVolumeClaim) -> Iterator[tuple[str, Loss]]:
     for name, text in claim.metadata.annotations.items():
         if name.startswith(LOSS_PREFIX):
             with suppress(KeyError, OSError, OverflowError, TypeError, ValueError):
-                doc = json.loads(text)
+                doc = _upgraded(json.loads(text))
                 since, until = (
                     times.to_epoch(times.from_epoch(doc[k])) for k in ("since", "until")
                 )
-                cause = str(doc["cause"])
-                reason = str(doc.get("reason", ""))
-                if not reason and released_texts.is_rollback(cause):
-                    reason = ROLLBACK
                 loss = Loss(
-                    cause,
+                    str(doc["cause"]),
                     since,
                     until,
                     str(doc["node"]),
                     str(doc["copy"]),
-                    reason=reason,
+                    reason=str(doc.get("reason", "")),
                     point=str(doc.get("point", "")),
                     is_confirmed=doc.get("is_confirmed") is True,
-                    noticed=int(doc.get("noticed") or released_texts.emptied_at(cause) or 0),
+                    noticed=int(doc.get("noticed") or 0),
                 )
                 yield name, loss
+
+
+def _upgraded(doc: Document) -> Document:
+    """Add the fields that older releases stored only as words of the cause.
+
+    The annotation itself is never rewritten, so the loss keeps its name."""
+    cause = str(doc["cause"])
+    if cause == released_texts.ROLLED_BACK and not doc.get("reason"):
+        return {**doc, "reason": ROLLBACK}
+    if cause.startswith(released_texts.EMPTIED) and not doc.get("noticed"):
+        with suppress(ValueError):
+            noticed = datetime.fromisoformat(cause.rpartition(" ")[2])
+            return {**doc, "noticed": noticed.timestamp()}
+    return doc
