@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-import re
 import stat
 import time
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
+
+from edgek.host.mounts import table
 
 SEARCH_S = 3.0
 _DEPTH_MAX = 64
@@ -19,11 +20,7 @@ _PASSING_ENDS = ("/__pycache__", "/.cache", ".pid", "sh_history")
 
 def mount_points(pid: int) -> set[str]:
     """Return where a process has something mounted. Raises OSError."""
-    lines = Path(f"/proc/{pid}/mountinfo").read_bytes().splitlines()
-    return {
-        os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda it: bytes([int(it[1], 8)]), line.split()[4]))
-        for line in lines
-    }
+    return {str(entry.point) for entry in table.entries(str(pid))}
 
 
 def start_of(pid: int) -> float:
