@@ -22,8 +22,6 @@ from pathlib import PurePosixPath
 
 from attrs import evolve
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import pod_state as podstate
@@ -40,20 +38,13 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.space import report_on
 from edgek.controllers.runtime.writes import with_annotations
 
-LEVEL = 4  # the feature level from which agents restore, replicate and move a folder
 REPLACED = "-replaced"  # ends the name of an entry of the trash with a folder's former files
-
-
-def older_members(snapshot: Snapshot) -> list[str]:
-    return [*levels.lacking(LEVEL, snapshot.list(Member))]
 
 
 def why_fixed(volume: PersistentVolume, snapshot: Snapshot) -> str:
     """Explain why a folder is neither restored nor taken to another node, or return ""."""
     if not volume.is_folder():
         return ""
-    if older := older_members(snapshot):
-        return f"it is a static volume, and node {older[0]} runs an older version of edgek"
     other = next(_other_users(volume, snapshot), "")
     return f"{other} also uses its folder {volume.data_path()}" if other else ""
 
@@ -214,7 +205,7 @@ def _users(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[PodSpec
 def parts_of(volume: PersistentVolume) -> list[str]:
     """Return the paths in the folder that an `aimed` volume replaces."""
     marks = volume.metadata.annotations
-    if not is_rewind(volume):  # An older member that moves it names only the writable paths.
+    if not is_rewind(volume):  # A move that an older release began names only the writable paths.
         return [marks.get(pv.ONLY, "")]
     with suppress(KeyError, TypeError, ValueError):
         parts = [*map(PurePosixPath, json.loads(marks[pv.INTO_PARTS]))]

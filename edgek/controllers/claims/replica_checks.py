@@ -4,14 +4,11 @@ from __future__ import annotations
 
 from hashlib import blake2s
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds.volumereplica import COPY_ANEW, DifferingFile, ReplicaCheck, VolumeReplica
 from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replicas
 
-LEVEL = 7  # of both nodes
 WEEK_S = 7 * 24 * 3600.0
 
 
@@ -29,12 +26,9 @@ def obstacle(replica: VolumeReplica, snapshot: Snapshot) -> str:
     copy, volume = replica.status.copy, replicas.volume_of(replica, snapshot)
     if copy is None or volume is None or copy.epoch != volume.epoch():
         return "it has no complete copy of the present data yet"
-    older = levels.lacking(LEVEL, snapshot.list(Member))
     for node in (volume.node(), copy.node):
         if replicas.is_lost(node, snapshot):
             return f"node {node} is unreachable"
-        if node in older:
-            return f"node {node} runs an older version of edgek"
     return ""
 
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -28,7 +26,6 @@ from edgek.controllers.claims.protection import consumers
 from edgek.controllers.claims.space import data_bytes, report_on, storage_on
 from edgek.util.humanize import binary_size
 
-POINTS_LEVEL = 5  # With all members at this level, the replicas of a project pass together.
 NOBODY = Copies()
 PREFIX = "replica-"  # of a copy's name, which the VolumeReplica's uid follows
 
@@ -104,19 +101,15 @@ def why_unsupported(volume: PersistentVolume, snapshot: Snapshot) -> str:
     return f"volume {name} cannot have a replica: {problem}" if problem else ""
 
 
-def pass_together(snapshot: Snapshot) -> bool:
-    """Return whether all members can keep a project's replicas as one restore point."""
-    every = snapshot.list(Member)
-    return bool(every) and not levels.lacking(POINTS_LEVEL, every)
+def pass_together(_snapshot: Snapshot) -> bool:
+    """A project's replicas are always one restore point."""
+    return True
 
 
 def siblings(
     replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot
 ) -> list[tuple[VolumeReplica, PersistentVolume]]:
-    """Return the replicas and volumes of the project's other claims on the volume's node. There are
-    none beside an older member."""
-    if not pass_together(snapshot):
-        return []
+    """Return the replicas and volumes of the project's other claims on the volume's node."""
     found = []
     for other in snapshot.list(VolumeReplica, replica.key.namespace):
         source = volume_of(other, snapshot)
@@ -198,7 +191,6 @@ def _best(
     """Return the node for the first of these replicas. Each of them gives the same order, so they
     come together on one node."""
     first, _ = project[0]
-    seed = first.key.namespace if pass_together(snapshot) else first.metadata.uid or ""
     used = filter(None, (claim_of(replica, snapshot) for replica, _ in project))
     selectors = [pod.spec.node_selector for claim in used for pod in consumers(claim, snapshot)]
 
@@ -211,7 +203,8 @@ def _best(
         is_named = any(replica.spec.node_name == name for replica, _ in project)
         present = sum(replica.status.node == name for replica, _ in project)
         runs_pods = all(selector.items() <= labels for selector in selectors)
-        return takes_all, is_named, not node.is_part_time(), present, runs_pods, weight(seed, name)
+        tie_break = weight(first.key.namespace, name)
+        return takes_all, is_named, not node.is_part_time(), present, runs_pods, tie_break
 
     return max(nodes, key=rank)
 

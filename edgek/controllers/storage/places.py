@@ -12,14 +12,13 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 
-from edgek.api import levels, selectors
+from edgek.api import selectors
 from edgek.api.advice import command
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.document import Document
 from edgek.api.grant import Grant
-from edgek.api.kinds.backupschedule import FOLDERS_LEVEL, BackupPath, BackupSchedule
+from edgek.api.kinds.backupschedule import BackupPath, BackupSchedule
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import ONLY, PersistentVolume
@@ -237,22 +236,27 @@ def inclusion(place: Place, schedule: BackupSchedule) -> str:
     claim = place.claim if place.copyable else None
     if claim is None or not selects(schedule, place.namespace, claim.metadata.labels):
         return ""
-    needed = [back_up_command(claim.key)] * (not place.is_data())
-    return " && ".join(needed + [schedule.folders_command()] * (not schedule.saves_folders()))
+    needed = []
+    if not place.is_data():
+        needed.append(back_up_command(claim.key))
+    if not schedule.saves_folders():
+        needed.append(schedule.folders_command())
+    return " && ".join(needed)
 
 
 def lack(schedule: BackupSchedule, place: Place, as_path: bool) -> str:
     """Return the `sentence` about one of the schedule's gaps, with the command that closes it."""
     remedy = inclusion(place, schedule)
-    return sentence(place, as_path) + f"; to include it: {remedy}" * bool(remedy)
+    gap = sentence(place, as_path)
+    return f"{gap}; to include it: {remedy}" if remedy else gap
 
 
-def is_copyable(volume: PersistentVolume, members: Iterable[Member]) -> bool:
-    """Return whether it is a static volume in a directory, and every member can back that up."""
+def is_copyable(volume: PersistentVolume) -> bool:
+    """Return whether it is a static volume in a directory that a backup can save."""
     kind = volume.spec.host_path.type or "" if volume.spec.host_path else ""
     if not (volume.is_folder() and volume.node()) or kind.startswith(("File", *_NOT_FILES)):
         return False
-    return not _SYSTEM.fullmatch(volume.data_path()) and not levels.lacking(FOLDERS_LEVEL, members)
+    return not _SYSTEM.fullmatch(volume.data_path())
 
 
 def back_up_command(claim: ObjectKey) -> str:
@@ -261,7 +265,8 @@ def back_up_command(claim: ObjectKey) -> str:
 
 def sentence(place: Place, as_path: bool) -> str:
     how = "saved as a path, which is not crash-consistent" if as_path else "left out"
-    return f"{place.title()} is {how}" + " (waived)" * place.waived
+    waived = " (waived)" if place.waived else ""
+    return f"{place.title()} is {how}{waived}"
 
 
 def _each_once(found: list[Place]) -> list[Place]:
@@ -355,7 +360,7 @@ def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
     place = evolve(place, volume=claim.spec.volume_name or "", replicated_at=newest)
     if (volume := snapshot.get(PersistentVolume, "", place.volume)) is None:
         return place
-    place = evolve(place, copyable=is_copyable(volume, snapshot.list(Member)))
+    place = evolve(place, copyable=is_copyable(volume))
     nodes = (node for node in snapshot.list(Node) if volume.node() in ("", node.key.name))
     report = next(filter(None, (report_on(node, volume) for node in nodes)), None)
     path = volume.data_path() or (report and report.path)

@@ -1,7 +1,7 @@
 """Says which restore point a project has in its replicas. The functions are pure.
 
 The copies that one pass has made carry its id, and are of one instant. A copy without an id was
-made beside an older member, and is a single part with its own time. The statuses can lag behind the
+made by an older release, and is a single part with its own time. The statuses can lag behind the
 disk, so the node with the copies asks `storage/replicas/keeper.py` before it uses them.
 """
 

@@ -36,7 +36,7 @@ class Stop:
 
 
 def of(volume: PersistentVolume) -> Stop | None:
-    """An older agent copies annotations to a volume's successor, so the word names its volume."""
+    """The word names its volume, since older releases copied it to the volume's successor."""
     try:
         doc = json.loads(volume.metadata.annotations[pv.STOPPED])
         stop = Stop(problem=str(doc["problem"]), final=dict(doc["final"]))

@@ -164,7 +164,7 @@ def reinstate(volume: PersistentVolume, snapshot: Snapshot, gap: Gap) -> tuple[W
         raise Conflict(f"the volume {name} is being deleted", hint="try again from the trash")
     if problem := volume.is_folder() and folders.why_unfinished(volume, snapshot):
         raise Conflict(problem)
-    if not volume.is_provisioned() and (volume.is_shared() or folders.older_members(snapshot)):
+    if not volume.is_provisioned() and volume.is_shared():
         hint = "delete the claim's other volume with `edgek delete pv NAME`"
         raise Conflict(f"the volume {name} is static, so it has no epochs", hint=hint)
     marks = {**ENDS_WITH_SWITCH, pv.EPOCH: str(next_epoch(volume, snapshot))}
@@ -174,11 +174,8 @@ def reinstate(volume: PersistentVolume, snapshot: Snapshot, gap: Gap) -> tuple[W
 def epoch_marks(
     claim: PersistentVolumeClaim, epoch: int, snapshot: Snapshot
 ) -> dict[str, str | None]:
-    """Return the annotations that keep the claim from falling back below this epoch.
-
-    An older member would not heed them, and might bind an earlier volume that the others refuse.
-    """
-    if epoch <= max(1, claim.recorded_epoch()) or claims.older_members(snapshot):
+    """Return the annotations that keep the claim from falling back below this epoch."""
+    if epoch <= max(1, claim.recorded_epoch()):
         return {}
     lower = (name for name in claim.metadata.annotations if name.startswith(EPOCH_PREFIX))
     return {**dict.fromkeys(lower), f"{EPOCH_PREFIX}{epoch}": claim.metadata.uid}

@@ -39,7 +39,6 @@ from edgek.controllers.runtime.writes import (
     with_annotations,
     with_finalizer,
 )
-from edgek.controllers.storage import superseded
 
 
 def make(me: str) -> Controller:
@@ -89,9 +88,6 @@ def _reconcile(volume: PersistentVolume, snapshot: Snapshot, me: str, now: float
     uid = volume.claim_uid()
     if claim is None and is_abandoned(volume, snapshot) and home.is_at_home(volume, snapshot, me):
         return Result((delete(volume, expected=True),))
-    writes = superseded.dispose(volume, snapshot, now)
-    if writes and volume.node() in claims.older_members(snapshot):
-        return Result(writes)  # A node of an older version leaves that to this controller.
     asking = applicants(volume, snapshot)
     gate = home.gate(volume, snapshot, me, now, due=bool(asking))
     if gate.result.writes:

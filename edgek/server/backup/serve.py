@@ -87,7 +87,8 @@ class Members:
 
     async def send(self, node: str, job: Job) -> str:
         pairs = [("schedule", job.schedule), ("tags", job.tags)]
-        pairs += [("parent", job.parent), ("filled", "true" * job.filled)] if job.parent else []
+        if job.parent:
+            pairs += [("parent", job.parent), ("filled", "true" if job.filled else "")]
         sources = ("volume", job.volume), ("path", job.path), ("image", job.image)
         query = Query((*pairs, *(pair for pair in sources if pair[1])))
         answer = await self._transfer(node, Call("POST", f"{PATH}/offsite", query))
@@ -275,21 +276,12 @@ async def _probe(context: Context, request: Request) -> Answer:
         call = Call("POST", request.path, request.query, orjson.dumps(body))
         with progress.step(phase):
             return Reply(body=await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
-
-    async def attempt() -> Probe:
-        try:
-            return await probing.probe(context, access, create=create)
-        except EdgekError as error:
-            return {"node": node, "state": UNUSABLE, "message": str(error)}
-
-    async def produce(send: Send) -> None:
-        await send(b"")  # restic may take longer than an older member waits for the head.
-        await send(orjson.dumps(await attempt()))
-
-    if not progress.is_followed():
-        return Stream(produce)
     with progress.step(phase):  # On a distant server, restic makes 256 directories one by one.
-        return Reply.json(await attempt())
+        try:
+            return Reply.json(await probing.probe(context, access, create=create))
+        except EdgekError as error:
+            unusable: Probe = {"node": node, "state": UNUSABLE, "message": str(error)}
+            return Reply.json(unusable)
 
 
 def _access(context: Context, body: dict[str, Any]) -> Access:

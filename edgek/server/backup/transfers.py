@@ -1,7 +1,7 @@
 """Both ends of the answer of a member that sends something to a repository, which may take days.
 
 It consists of JSON lines with the progress, and then one with the result or the error. Spaces
-before a line show that the member is alive. An older member sends none, and so has no limit.
+before a line show that the member is alive.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from edgek.server.http.messages import Send, Stream
 from edgek.storage.backup.context import Progress
 from edgek.util.nursery import tasks
 
-ALIVE_S = 30.0  # An older member accepts the spaces of three weeks.
+ALIVE_S = 30.0
 SILENCE_S = 180.0
 LINE_BYTES_MAX = 1 << 16
 _ALIVE = b" "
@@ -61,14 +61,11 @@ async def follow(
     member's error, or PeerUnavailable if the member falls silent."""
     result: Document = {"error": "it ended the connection"}
     rest = b""
-    keeps_alive: bool | None = None  # until its first byte
     silence = trio.move_on_after(SILENCE_S)
 
     async def take(data: bytes) -> None:
-        nonlocal result, rest, keeps_alive
-        if data and keeps_alive is None:
-            keeps_alive = data.startswith(_ALIVE)
-        silence.relative_deadline = SILENCE_S if keeps_alive else float("inf")
+        nonlocal result, rest
+        silence.relative_deadline = SILENCE_S
         *lines, rest = (rest + data).lstrip(_ALIVE).split(b"\n")
         if len(rest) > LINE_BYTES_MAX:
             raise PeerUnavailable(f"ask node {node}: a line is over {LINE_BYTES_MAX} bytes")
@@ -82,8 +79,6 @@ async def follow(
         await receive(take)
     if silence.cancelled_caught:
         raise silent(node)
-    with suppress(ValueError):  # An older member ends one of its answers without a newline.
-        result = orjson.loads(rest)
     if "error" in result:
         raise Unavailable(result["error"]).with_facts(**result.get("facts", {}))
     return result

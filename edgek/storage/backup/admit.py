@@ -10,12 +10,8 @@ from __future__ import annotations
 import trio
 from attrs import evolve
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
-from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.meta import ObjectKey
-from edgek.api.stored import project_record
 from edgek.config import Config
 from edgek.controllers.admission import (
     chain,
@@ -47,12 +43,6 @@ async def check(plan: Plan, view: View, config: Config) -> None:
         await trio.lowlevel.checkpoint()
         key = write.key
         doc = write.doc
-        is_of_project = project_record.is_record(key) or key.kind == ProjectHistory.KIND
-        if is_of_project and _has_older_member(view, config):
-            refused.add(key)
-            why = f"it needs feature level {project_record.LEVEL} on every member"
-            plan.warnings.append(f"{key} is not restored: {why}; upgrade them, and restore again")
-            continue
         request = Request(doc, None, view, config, was_stored=True)
         for step in (step for step in chain.STEPS if step not in _SKIPPED):
             try:
@@ -72,8 +62,3 @@ async def check(plan: Plan, view: View, config: Config) -> None:
             meta = {**doc["metadata"], **request.doc["metadata"]}
             plan.writes[number] = evolve(write, doc={**doc, **request.doc, "metadata": meta})
     leave_out(plan, refused)
-
-
-def _has_older_member(view: View, config: Config) -> bool:
-    """Return whether a member knows neither projects' histories nor the records of their files."""
-    return bool(levels.lacking(project_record.LEVEL, view.list(Member), config.node_name))

@@ -50,7 +50,7 @@ STEP_S = 86400.0  # after which the sending, or the check and removal, are inter
 ROUNDS_MAX = 12  # in which a run takes the objects again, because a project has changed
 CHANGED_S = 10.0  # between those rounds
 # In the status's facts, if the run follows a rollback or a restore: the tags that name the restored
-# projects, or "true" from an older member.
+# projects, or "true" in a status that an older release has stored.
 EXTRA = "extra"
 
 
@@ -217,7 +217,9 @@ class Attempt:
             await self._mark_emptied(run.own(saved), ids)
         run.note_paths([each for each in saved if each.id in ids])
         facts = run.missing(parts.errors)
-        marks = run.marks(parts.ids, facts) + [layout.EXTRA] * bool(reporter.fact(EXTRA))
+        marks = run.marks(parts.ids, facts)
+        if reporter.fact(EXTRA):
+            marks.append(layout.EXTRA)
         marks += (tag for tag in reporter.fact(EXTRA).split() if tag.startswith(layout.RESTORED))
         same = (each for each in run.own(saved) if each.id == reporter.schedule.status.point)
         if any(set(marks) == set(each.tags[len(run.tags) :]) for each in same):

@@ -44,13 +44,13 @@ class Parts:
 
     async def send(self, sources: Sequence[Source], versions: Mapping[str, str]) -> None:
         """Send what is not saved yet. `versions` has the `projects.versions_id` of each project
-        that is to be of one instant."""
+        with data, whose volumes are saved as of one instant."""
         images = [part for part in self._earlier if part.get("image")]
         done = {tag: part.id for part in (*self._sent, *images) for tag in part.tags}
         for project, versions_id in versions.items():
             own = [source for source in sources if source.project == project]
             await self._send_project(own, versions_id)
-        for source in (source for source in sources if source.project not in versions):
+        for source in (source for source in sources if not source.project):
             name = source.tags[0]
             try:
                 if name not in done:  # An image may have several names.

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.document import Document
 from edgek.api.kinds import restorepoint
@@ -34,11 +32,6 @@ from edgek.storage.offsite.layout import Saved
 
 CHANGED = "ProjectChanged"  # the `cause` of an error that newer objects may end
 _NOT_NEEDED = ("ConfigMap", "Endpoints", "EndpointSlice", "Pod", "Secret", "Service")
-
-
-def supports_points(snapshot: Snapshot) -> bool:
-    """Return whether every member can save a project's volumes as of one instant."""
-    return not levels.lacking(restorepoint.LEVEL, snapshot.list(Member))
 
 
 def decode_objects(docs: Iterable[Document]) -> tuple[Snapshot, list[str]]:

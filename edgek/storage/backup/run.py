@@ -61,14 +61,11 @@ class Run:
         self.sources = list(_sources(schedule, self._about, self._docs))
         self.awaited_images = _awaited_images(self._about["missingFacts"], snapshot)
         self._objects, self._unreadable = projects.decode_objects(self._docs)
-        self._projects = list[str]()  # of which the point is a restore point
-        self.versions = dict[str, str]()  # of those of them that have data
-        if projects.supports_points(snapshot):
-            with_data = sorted({source.project for source in self.sources} - {""})
-            self.versions = {name: projects.versions_id(name, self._objects) for name in with_data}
-            asked = schedule.spec.namespaces
-            others = (name for name in projects.names(self._objects) if not asked or name in asked)
-            self._projects = sorted({*with_data, *others})
+        with_data = sorted({source.project for source in self.sources} - {""})
+        self.versions = {name: projects.versions_id(name, self._objects) for name in with_data}
+        asked = schedule.spec.namespaces
+        others = (name for name in projects.names(self._objects) if not asked or name in asked)
+        self._projects = sorted({*with_data, *others})  # of which the point is a restore point
 
     def own(self, saved: Sequence[Saved]) -> list[Saved]:
         """Return the snapshots of this cluster and schedule."""

@@ -10,7 +10,6 @@ from functools import partial
 import orjson
 import trio
 
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
@@ -63,7 +62,7 @@ def listing(docs: Sequence[Document], snapshot: Snapshot) -> tuple[list[Document
             kind = "shared" if volume.is_shared() else "static"
             note = f"the files of the {kind} volume {name} are left out"
             key = volume.claim_key()
-            if claim and key and places.is_copyable(volume, snapshot.list(Member)):
+            if claim and key and places.is_copyable(volume):
                 note += f"; to include them: {places.back_up_command(key)}"
             is_left_over = claim is None and is_made_for_folder(volume)
             if claim_name and not is_left_over:

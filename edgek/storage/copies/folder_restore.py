@@ -13,8 +13,6 @@ from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.grant import host_command
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -262,19 +260,6 @@ class FolderRestore:
                     hint=f"unmount it, remove its line in /etc/fstab, run `{forget}`, and repeat "
                     "this; only `edgek project restore` of a point on this host writes to it",
                 )
-
-    async def check_target(self, volume: PersistentVolume, node: str) -> None:
-        """Raise Unavailable if an older member would drop files when it fills the folder."""
-        snapshot = self._context.snapshot
-        if node not in levels.lacking(spared_files.LEVEL, snapshot.list(Member)):
-            return
-        source = str(await self._volumes.ensure(volume))
-        if names := await self._find(spared_files.USUAL_NAMES, source):
-            raise Unavailable(
-                f"node {node} runs an older version of edgek, which would not put "
-                f"{listed(shortened(names))} into the folder",
-                hint="upgrade that node first",
-            )
 
     async def run(self, volume: PersistentVolume) -> None:
         """Restore the volume's data into its folder. Raises Unavailable with the remedies."""

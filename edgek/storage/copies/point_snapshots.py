@@ -1,7 +1,6 @@
 """Takes this node's snapshots of a restore point at one instant, and rewinds volumes to them.
 
-These snapshots share files, which agents below feature level 5 would not respect. So they are taken
-only for a project with a ProjectHistory, which keeps such agents from opening the store.
+These snapshots share files, and are taken only for a project with a ProjectHistory.
 """
 
 from __future__ import annotations

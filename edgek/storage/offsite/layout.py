@@ -19,7 +19,7 @@ project that caused it, unless an older release has written it. A volume has the
 the containers changed during the freeze, which are saved as they were read. If the freeze had to
 list all files, it has `unwatched=SECONDS:QUOTED_REASON`, with the length of that freeze.
 
-Once every member has feature level 5, a point is also a restore point of each project:
+A point is also a restore point of each project, unless an older release has written it:
 
     on a volume   instant=TOKEN    shared by the volumes of a project that one attempt has sent
                   versions=HASH    of what ran on them

@@ -36,7 +36,9 @@ def unwatched_note(part: Saved) -> str:
 def changing_note(part: Saved) -> str:
     """Return a sentence about the files that a volume's tags name as changing, or ""."""
     paths = [*map(unquote_to_bytes, part.all(CHANGING))]
-    files = named(paths[:FILES_NAMED_MAX]) + " and more" * (len(paths) > FILES_NAMED_MAX)
+    files = named(paths[:FILES_NAMED_MAX])
+    if len(paths) > FILES_NAMED_MAX:
+        files += " and more"
     what = "a program outside the containers was changing these, so they are saved as read"
     return f"claim {part.get('claim')}: {what}: {files}" if paths else ""
 

@@ -200,7 +200,7 @@ def _failure(code: int, errors: str) -> EdgekError:
 
 
 def is_of_repository(error: EdgekError) -> bool:
-    """Return whether the repository was full or did not answer. An older member does not say."""
+    """Return whether the repository was full or did not answer."""
     return "repository" in error.facts
 
 

@@ -16,7 +16,7 @@ from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePointSpec
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replicas
-from edgek.errors import Conflict, EdgekError, Unavailable
+from edgek.errors import Conflict, EdgekError
 from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.points import replica_holds
 from edgek.projects.updates.records import versions
@@ -52,7 +52,6 @@ class Batch:
 
     node: str
     members: tuple[Member, ...]
-    is_point: bool  # False beside an older member. It then has one replica.
 
     @property
     def namespace(self) -> str:
@@ -69,7 +68,7 @@ class Batch:
     def identity(self) -> object:
         """Return a value that changes when a running pass becomes obsolete."""
         sources = tuple((m.uid, m.volume.key.name, m.volume.epoch()) for m in self.members)
-        return self.node, sources, self.is_point
+        return self.node, sources
 
 
 class Pass:
@@ -97,10 +96,6 @@ class Pass:
     async def run(self) -> Sequence[Copy]:
         """Refresh all of the batch's replicas or none, and return them in its members' order."""
         batch = self._batch
-        if not batch.is_point:
-            (only,) = batch.members
-            name = replicas.copy_name(only.replica, self._snapshot())
-            return [await self._copies.send(only.volume, batch.node, name, pause=self._pause)]
         for _ in range(ROUNDS_MAX):
             stage = Stage(os.urandom(8).hex(), self._describe(), self._may_skip_unchanged())
             transfers = [partial(self._send, member, stage) for member in batch.members]
@@ -138,8 +133,6 @@ class Pass:
         except EdgekError:
             self.failed = self.failed or member
             raise
-        if copy.point != stage.point:
-            raise Unavailable(f"node {node} runs an older version of edgek than it has announced")
         self._made[member.uid] = together.after(self._made.get(member.uid), copy)
 
     async def _last_passes(self, stage: Stage, began: float, passes: LastPasses) -> bool:

@@ -211,7 +211,7 @@ class Sender:
             batch = job.batch
             is_new = batch.members[0].uid in self._new
             is_due = job.began < asked_at or job.running is not None
-            return batch.is_point and batch.namespace == namespace and is_due and not is_new
+            return batch.namespace == namespace and is_due and not is_new
 
         with trio.move_on_after(RENEW_S):
             while any(map(is_awaited, self._jobs.values())):  # noqa: ASYNC110
@@ -259,9 +259,8 @@ class Sender:
     def _batches(self) -> tuple[list[Batch], bool]:
         """Return the batches whose replicas all have a target, and whether any replica has none."""
         snapshot = self._context.snapshot
-        is_point = replicas.pass_together(snapshot)
-        grouped = defaultdict[tuple[str, object], list[Member]](list)
-        waiting = set[tuple[str, object]]()
+        grouped = defaultdict[tuple[str, str, bool], list[Member]](list)
+        waiting = set[tuple[str, str, bool]]()
         new = set[str]()
         for member in self._members():
             replica = member.replica
@@ -269,13 +268,13 @@ class Sender:
             node = target or replica.status.node or ""
             if node != replica.status.node or member.uid in self._new:
                 new.add(member.uid)
-            key = node, (replica.key.namespace, member.uid in new) if is_point else member.uid
+            key = node, replica.key.namespace, member.uid in new
             grouped[key].append(member)
             if not target:
                 waiting.add(key)
         self._new = new
         ready = ((key[0], members) for key, members in grouped.items() if key not in waiting)
-        return [Batch(node, tuple(members), is_point) for node, members in ready], bool(waiting)
+        return [Batch(node, tuple(members)) for node, members in ready], bool(waiting)
 
     def _members(self) -> Iterable[Member]:
         """Yield the replicas whose volumes are on this node and have data."""
@@ -289,7 +288,7 @@ class Sender:
 
     def _is_held(self, batch: Batch) -> bool:
         """Return whether an update or a restore needs the batch's copies to stay as they are."""
-        return batch.is_point and bool(replica_holds.of(batch.namespace, self._context.snapshot))
+        return bool(replica_holds.of(batch.namespace, self._context.snapshot))
 
     def _is_busy(self, batch: Batch) -> bool:
         """Return whether one of the volumes is being filled or moved, or may be outdated."""
@@ -330,12 +329,7 @@ class Sender:
     async def _freeze(self, job: _Job) -> AsyncIterator[None]:
         """Freeze the containers of the job's volumes, and record for how long."""
         batch = job.batch
-        limit_s = job.limit_s()
-        if batch.is_point:
-            frozen = self._copies.freeze_together(batch.volumes, limit_s)
-        else:
-            frozen = self._copies.freeze(batch.volumes[0], limit_s)
-        async with frozen:
+        async with self._copies.freeze_together(batch.volumes, job.limit_s()):
             began = trio.current_time()
             try:
                 yield
@@ -393,7 +387,7 @@ def _is_in_sync(batch: Batch) -> bool:
     if not all(s.copy is not None and s.node == batch.node and not s.problem for s in statuses):
         return False
     points = {status.copy.point for status in statuses if status.copy}
-    return not batch.is_point or (len(points) == 1 and None not in points)
+    return len(points) == 1 and None not in points
 
 
 def _age_s(replica: VolumeReplica, volume: PersistentVolume, node: str) -> float:

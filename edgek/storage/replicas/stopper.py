@@ -96,11 +96,10 @@ class Stopper:
         """Announce the shutdown, and make the last passes that fit. The pods are stopping."""
         self._closing = True
         deadline = trio.current_time() + budget_s - TELL_S
-        by_project = replicas.pass_together(self._context.snapshot)
-        together = defaultdict[object, dict[ObjectKey, PersistentVolume]](dict)
+        together = defaultdict[str, dict[ObjectKey, PersistentVolume]](dict)
         for claim, volume in self._own():
             if volume.key.name not in self._stopped_by:
-                together[claim.key.namespace if by_project else claim.key][claim.key] = volume
+                together[claim.key.namespace][claim.key] = volume
         with trio.move_on_after(budget_s):
             async with trio.open_nursery() as nursery:
                 for volumes in together.values():

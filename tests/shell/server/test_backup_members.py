@@ -1,4 +1,4 @@
-"""What a backup asks of another member, byte for byte as older members expect it."""
+"""What a backup asks of another member, byte for byte as 2026.12.6 expects it."""
 
 from functools import partial
 from types import SimpleNamespace
@@ -33,14 +33,14 @@ async def member(body, asked_by=""):
     ],
 )
 async def test_a_job_is_sent_as_a_query(fields, query):
-    members, far = await member(b'{"snapshot": "2e"}')
+    members, far = await member(b' {"snapshot": "2e"}\n')
     assert await members.send("n2", Job("daily", "a,b", **fields)) == "2e"
     line = b"POST /apis/edgek.dev/v1/backup/offsite?schedule=daily&tags=a%%2Cb&%s HTTP/1.1\r\n"
     assert await far.receive_some() == line % query + b"host: n2\r\nconnection: close\r\n\r\n"
 
 
 async def test_the_error_of_a_job_is_raised():
-    members, _ = await member(b'{"error": "the disk is full"}')
+    members, _ = await member(b' {"error": "the disk is full"}\n')
     with pytest.raises(Unavailable, match="the disk is full"):
         await members.send("n2", Job(volume="v"))
 
@@ -86,15 +86,20 @@ async def test_a_member_that_falls_silent_is_given_up_on(nursery, is_project):
     assert trio.current_time() - began > 6000
 
 
-async def test_an_older_member_may_be_silent_while_it_works(nursery):
+async def test_a_member_that_sends_only_its_head_is_given_up_on(nursery):
     members, send = await member_that_sends()
     nursery.start_soon(send)
-    with trio.move_on_after(7200) as limit:
+    with trio.fail_after(600), pytest.raises(PeerUnavailable, match="has not answered"):
         await members.send("n2", Job(path="/a"))
-    assert limit.cancelled_caught
 
 
-async def test_an_older_leader_reads_the_answer_of_a_day_and_a_newer_one_its_facts():
+async def test_a_line_that_was_cut_off_is_no_result():
+    members, _ = await member(b' {"snapshot": "2e"}')
+    with pytest.raises(Unavailable, match="ended the connection"):
+        await members.send("n2", Job(path="/a"))
+
+
+async def test_the_answer_of_a_day_is_read_with_its_facts():
     async def work(_show):
         await trio.sleep(86400)
         raise Unavailable("it is full").with_facts(repository="Full")
@@ -105,7 +110,6 @@ async def test_an_older_leader_reads_the_answer_of_a_day_and_a_newer_one_its_fac
         body.extend(data)
 
     await transfers.answer(work, "application/json").produce(send)
-    assert len(body) < 1 << 16
     assert orjson.loads(body)["error"] == "it is full"
     members, _ = await member(bytes(body))
     with pytest.raises(Unavailable) as caught:

@@ -37,7 +37,7 @@ class FakeCopies:
         self.trashed, self.freeze_s = [], 0.25
         self.unwatched = ""
 
-    async def send(self, volume, node, name, *, pause):
+    async def send(self, volume, node, name, *, pause, stage):
         self.sent.append(trio.current_time())
         async with pause():
             await trio.sleep(self.freeze_s)
@@ -45,9 +45,12 @@ class FakeCopies:
         if self.failure:
             raise Unavailable(self.failure)
         copy = copy_of(volume, node, name, time.time() + len(self.sent))
-        return evolve(copy, unwatched=self.unwatched)
+        return evolve(copy, point=stage.point, unwatched=self.unwatched)
 
-    def freeze(self, volume, limit_s):
+    async def switch(self, node, names, point, unchanged):
+        pass
+
+    def freeze_together(self, volumes, limit_s):
         return nullcontext()
 
     async def list(self):

@@ -76,7 +76,7 @@ class Project:
             )
             for meta in metas
         )
-        batch = Batch("far", members, True)
+        batch = Batch("far", members)
         return await Pass(batch, self, lambda: self.stored, self.freeze, freezes).run()
 
 

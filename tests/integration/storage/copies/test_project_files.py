@@ -10,7 +10,6 @@ import pytest
 import trio
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
@@ -229,21 +228,6 @@ async def test_an_interrupted_move_is_completed_and_still_names_the_files(site, 
     assert await site.place() == ALL
     assert site.trashed() == dict.fromkeys(ALL, "here")
     assert "'.git/HEAD'" in site.note()
-
-
-async def test_an_older_member_gets_no_move_home_that_it_would_damage(site):
-    await site.create("data", WRITTEN)
-    await site.switch(names=DATA)
-    await site.mark(site.bound(), {pv.INTO_FOLDER: None, pv.FROM_COPY: None})
-    key, meta = ObjectKey("Member", "", NODE), {"annotations": {levels.ANNOTATION: "4"}}
-    member = {"apiVersion": "edgek.dev/v1", "kind": "Member", "metadata": {"name": NODE, **meta}}
-    await site.commit([Create(key, member)])
-    await site.volumes.folder_restore.check_target(site.bound(), NODE)
-    tree(site.sent, {".git/HEAD": "sent"})
-    with pytest.raises(Unavailable, match=r"would not put '\.git' into the folder"):
-        await site.volumes.folder_restore.check_target(site.bound(), NODE)
-    await site.mark(site.snapshot.find(key), {levels.ANNOTATION: "5"})
-    await site.volumes.folder_restore.check_target(site.bound(), NODE)
 
 
 def edit_before(job, site, monkeypatch, edits):

@@ -86,6 +86,21 @@ async def test_the_previous_point_stays_until_the_next_is_whole(project):
     assert await project.held() == ["three", "three"]
 
 
+async def test_copies_that_are_no_point_are_continued_as_one(project):
+    """Releases up to 2026.12.3 sent each replica by itself."""
+    (project.pair.source / "stays").write_text("the same")
+    for name in NAMES:
+        await project.near.send(project.pair.volume, FAR, name, pause=nullcontext)
+    files = [await project.far.path(name) / "stays" for name in NAMES]
+    inodes = [file.stat().st_ino for file in files]
+    await project.stage("one")
+    assert [copy.point for copy in await project.far.list()] == ["", ""]
+
+    await project.near.switch(FAR, NAMES, "one")
+    assert await project.held() == ["one", "one"]
+    assert [(await project.far.path(name) / "stays").stat().st_ino for name in NAMES] == inodes
+
+
 async def test_an_unchanged_copy_is_only_staged_when_another_has_changed(project):
     await project.renew("one")
     await trio.sleep(0.1)  # A file that has just changed is listed differently.

@@ -3,7 +3,7 @@
 import pytest
 from attrs import evolve
 
-from edgek.api import levels, released_texts
+from edgek.api import released_texts
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePointSpec
@@ -213,13 +213,6 @@ def test_a_claim_whose_static_volume_was_given_up_can_still_be_recovered():
     assert recovery.class_name(claim(bench), bench.snapshot) == "local"
 
 
-def test_an_older_member_keeps_a_folder_where_it_is():
-    bench = site()
-    older = {levels.ANNOTATION: "3"}
-    bench.edit(Member, "n3", lambda doc: doc["metadata"].update(annotations=older), "")
-    assert "n3 runs an older version" in folders.why_fixed(volume(bench), bench.snapshot)
-
-
 def test_the_writes_in_a_forgotten_folder_are_not_said_to_be_in_the_trash():
     bench, name = site(), "folder-uid"
     bench.apply(volume_yaml(name, on=["n1"]))
@@ -242,10 +235,7 @@ def test_no_project_is_told_to_move_back_to_a_removed_node():
     switched(bench, "n2")
     old = volume(bench, name)
     bench.commit(*edit(old, with_annotations(old, {pv.ACCOUNTED_UNTIL: str(int(bench.now))})))
-    assert "move default n1" in remedy()
-    member = bench.snapshot.get(Member, "", "n3")
-    bench.commit(*edit(member, with_annotations(member, {levels.ANNOTATION: "5"})))
-    assert "project move default n1" in remedy(), "the release can move a project too"
+    assert "project move default n1" in remedy()
     bench.delete(Member, "n1", "")
     assert remedy().endswith("`edgek project move default n2`")
     bench.apply(manifest("ConfigMap", "edgek-replace-n1", meta={"namespace": "kube-system"}))

@@ -3,8 +3,6 @@
 import pytest
 from attrs import evolve
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.controllers.claims import replicas
@@ -16,7 +14,7 @@ from tests.support.objects.storagekit import claim_yaml, three_nodes, workload_y
 CLAIMS = ("data", "uploads")
 
 
-def project(level=5, **spec):
+def project(**spec):
     """Both claims are on n2, and have replicas of their own names. `spec` is for that of `data`."""
     bench = three_nodes(n2=500)
     mounts = [{"name": name, "mountPath": f"/{name}"} for name in CLAIMS]
@@ -28,8 +26,6 @@ def project(level=5, **spec):
     bench.run_all()
     for volume in bench.snapshot.list(PersistentVolume):
         bench.commit(*edit(volume, with_annotations(volume, {pv.CREATED: "true", pv.NODE: "n2"})))
-    for member in bench.snapshot.list(Member):
-        bench.commit(*edit(member, with_annotations(member, {levels.ANNOTATION: str(level)})))
     return bench
 
 
@@ -55,12 +51,11 @@ def test_a_new_replica_follows_the_project(node):
     assert targets(project(nodeName=node)) == [node, node]
 
 
-@pytest.mark.parametrize(("level", "count"), [(4, 2), (5, 1)])
-def test_copies_on_two_nodes_come_together_once_no_member_is_older(level, count):
-    bench = project(level)
+def test_copies_on_two_nodes_come_together():
+    bench = project()
     copied(bench, "n1", name="data")
     copied(bench, "n3", name="uploads")
-    assert len(set(targets(bench))) == count
+    assert len(set(targets(bench))) == 1
 
 
 @pytest.mark.parametrize(

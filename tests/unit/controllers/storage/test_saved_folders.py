@@ -2,7 +2,6 @@
 
 import pytest
 
-from edgek.api import levels
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.backupschedule import FOLDERS
 from edgek.api.kinds.persistentvolumeclaim import BACK_UP
@@ -46,11 +45,3 @@ def test_an_older_schedule_names_the_folder_that_it_lacks_and_the_command():
     _, (said,) = gaps(static_claim(marks={BACK_UP: "false"}))
     assert ASK in said
     assert f" && {INCLUDE}" in said
-
-
-def test_no_static_volume_is_copied_while_a_member_could_not_do_that():
-    meta = {"name": "old", "annotations": {levels.ANNOTATION: "3"}}
-    member = {"apiVersion": "edgek.dev/v1", "kind": "Member", "metadata": meta}
-    saved, (said,) = gaps([*static_claim(), member], **{FOLDERS: "true"})
-    assert saved == []
-    assert said.endswith("is left out")

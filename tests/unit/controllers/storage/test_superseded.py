@@ -2,8 +2,6 @@
 
 import pytest
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import EPOCH_PREFIX, LOSS_PREFIX, PersistentVolumeClaim
@@ -50,11 +48,6 @@ def force_away(bench, name):
     bench.advance(5)
 
 
-def set_level(bench, node, level):
-    marks = {levels.ANNOTATION: str(level)}
-    bench.edit(Member, node, lambda doc: doc["metadata"].update(annotations=marks), "")
-
-
 def dismiss(bench):
     doc = bench.doc(PersistentVolumeClaim, "data")
     doc["metadata"]["annotations"][DISMISSED] = str(bench.now)
@@ -98,20 +91,17 @@ def test_a_source_that_has_heard_the_confirmation_is_kept_if_the_target_is_delet
     assert not any(pv.DISCARD in each.metadata.annotations for each in volumes(bench))
 
 
-@pytest.mark.parametrize(("level", "left"), [(3, ["n2", "n3"]), (2, ["n3"])])
-def test_another_node_discards_a_volume_only_for_a_node_of_an_older_version(bench, level, left):
-    set_level(bench, "n2", level)
+def test_no_other_node_discards_a_volume(bench):
     new = switch.successor(current(bench), "n3", bench.snapshot)
     bench.commit(*switch.switch([new], bench.snapshot, keep=False))
     bench.advance(60)
-    assert [each.node() for each in volumes(bench)] == left
+    assert [each.node() for each in volumes(bench)] == ["n2", "n3"]
 
 
-def test_the_epoch_is_recorded_once_every_member_heeds_it(bench):
-    set_level(bench, "n1", 2)
+def test_the_epoch_is_recorded_also_for_a_switch_that_an_older_release_made(bench):
     switch_to(bench, "n3")
+    bench.commit(*edit(claim(bench), with_annotations(claim(bench), {f"{EPOCH_PREFIX}2": None})))
     assert claim(bench).recorded_epoch() == 0
-    set_level(bench, "n1", 3)
     bench.advance(5)
     assert claim(bench).recorded_epoch() == 2
     switch_to(bench, "n2")
