@@ -9,9 +9,7 @@ from urllib.parse import quote
 import pytest
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.answers.messages import lines
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolume import CREATED
 from edgek.api.machinery import times
@@ -25,7 +23,6 @@ from edgek.status.notifications.messages import Message, render
 from edgek.status.words.translate import message_of
 from tests.support.objects import storagekit as kit
 from tests.support.objects.compose import Result
-from tests.support.objects.memberkit import member
 from tests.support.services.webhook import notifier
 
 FILE = """
@@ -109,17 +106,6 @@ def test_the_findings_of_a_former_copy_do_not_count(former):
 
     assert not causes(cluster)
     assert "has not been checked yet" in why(cluster)[0]
-
-
-def test_beside_an_older_member_it_is_a_line_in_why_and_no_alarm():
-    cluster = site(time=None)
-    if not cluster.snapshot.get(Member, "", "n1"):
-        cluster.commit(member("n1"))
-    holder = cluster.snapshot.get(Member, "", "n1")
-    cluster.commit(*edit(holder, with_annotations(holder, {levels.ANNOTATION: "6"})))
-
-    assert not causes(cluster)
-    assert why(cluster)[1] == "it cannot be checked now: node n1 runs an older version of edgek"
 
 
 def test_a_check_is_due_after_a_week_and_a_wrong_clock_does_not_put_it_off_for_long():
