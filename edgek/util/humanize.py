@@ -55,5 +55,10 @@ def ago(seconds: float) -> str:
 def table(rows: Sequence[Sequence[str]]) -> str:
     """Columns of equal width; the first row is the head."""
     widths = [max(len(row[n]) for row in rows) for n in range(len(rows[0]))]
-    lines = ("   ".join(cell.ljust(w) for cell, w in zip(row, widths, strict=True)) for row in rows)
-    return "".join(line.rstrip() + "\n" for line in lines)
+    return "".join(padded_line(row, widths) for row in rows)
+
+
+def padded_line(cells: Sequence[str], widths: Sequence[int], gap: str = "   ") -> str:
+    """One line of a table, with each cell filled up to the width of its column."""
+    padded = (cell.ljust(width) for cell, width in zip(cells, widths, strict=True))
+    return gap.join(padded).rstrip() + "\n"
