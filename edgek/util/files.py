@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from edgek.errors import Invalid, StoreUnavailable
-from edgek.util import atomic
+from edgek.util import atomic, mountinfo
 
 log = logging.getLogger(__name__)
 
@@ -36,9 +36,8 @@ def is_read_only(path: Path) -> bool:
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         return True
     device = path.stat().st_dev
-    number = f"{os.major(device)}:{os.minor(device)}".encode()
-    mounts = map(bytes.split, Path("/proc/self/mountinfo").read_bytes().splitlines())
-    return any(it[2] == number and b"emergency_ro" in it[-1].split(b",") for it in mounts)
+    number = f"{os.major(device)}:{os.minor(device)}"
+    return any(it.device == number and it.has_stopped_writing for it in mountinfo.entries())
 
 
 def write_private(path: Path, data: bytes, *, synced: bool = True) -> None:

@@ -27,7 +27,7 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, COMPOSE_UNGRANTED
 from edgek.api.steps import Step, sudo_edgek
 from edgek.host.mounts.model import Mount, PathRefused
-from edgek.host.mounts.table import Table
+from edgek.host.mounts.table import Table, entries
 from edgek.util.classes import evolve, frozen
 
 FOLDER = "folder"
@@ -82,10 +82,11 @@ class Folder:
     def is_mounted(self, uid: int) -> bool:
         """The empty mount point of a view has the mode 0. The table is asked first, because a file
         server behind the view may not respond."""
-        if os.fsencode(f" {self.view(uid)} ") in Path("/proc/self/mountinfo").read_bytes():
+        view = self.view(uid)
+        if any(entry.point == view for entry in entries()):
             return True
         with suppress(OSError):
-            return stat.S_IMODE(self.view(uid).stat().st_mode) != 0
+            return stat.S_IMODE(view.stat().st_mode) != 0
         return False
 
     def is_hidden(self, table: Table) -> bool:
