@@ -127,19 +127,7 @@ def container_payload(
         "pod": inputs.sandbox,
         "image": inputs.image.id,
         "env": dict(inputs.env),
-        "labels": _labels(pod, inputs.cluster)
-        | {
-            KIND: kind.value,
-            ADDRESS: inputs.address,
-            CONTAINER: container.name,
-            ATTEMPT: str(attempt),
-            CRASHES: str(crashes),
-            SIGNAL: str(inputs.stop_signal),
-            IMAGE: container.image or "",
-            **({HEALTH: inputs.image.health} if inputs.image.health else {}),
-            **({FENCED: inputs.fenced} if inputs.fenced else {}),
-            **({DEVICES: ",".join(inputs.held)} if inputs.held else {}),
-        },
+        "labels": _container_labels(pod, container, kind, attempt, crashes, inputs),
         "mounts": [_mount(m, bool(pod.spec.host_pid)) for m in _mounts(container, inputs)],
         "use_image_hosts": True,  # /etc/hosts is a mount of ours
         "restart_policy": "no",  # edgek restarts, with its own back-off
@@ -182,12 +170,37 @@ def container_payload(
         payload["terminal"] = True
     if container.stdin:
         payload["stdin"] = True
-    if left_out := unenforced(container, inputs.controllers):
-        payload["labels"][UNENFORCED] = " ".join(left_out)
     limits = resource_limits(container, inputs.controllers, inputs.pids_max)
     if limits:
         payload["resource_limits"] = limits
     return payload
+
+
+def _container_labels(
+    pod: Pod,
+    container: Container,
+    kind: ContainerKind,
+    attempt: int,
+    crashes: int,
+    inputs: ContainerInputs,
+) -> dict[str, str]:
+    """Return what a later agent needs to adopt the container."""
+    labels = _labels(pod, inputs.cluster) | {
+        KIND: kind.value,
+        ADDRESS: inputs.address,
+        CONTAINER: container.name,
+        ATTEMPT: str(attempt),
+        CRASHES: str(crashes),
+        SIGNAL: str(inputs.stop_signal),
+        IMAGE: container.image or "",
+    }
+    optional = {
+        HEALTH: inputs.image.health,
+        FENCED: inputs.fenced,
+        DEVICES: ",".join(inputs.held),
+        UNENFORCED: " ".join(unenforced(container, inputs.controllers)),
+    }
+    return labels | {name: value for name, value in optional.items() if value}
 
 
 def resource_limits(
