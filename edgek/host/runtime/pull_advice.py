@@ -99,7 +99,7 @@ def is_of_host(reference: str, error: str) -> bool:
 
 
 def hint(reference: str, facts: Mapping[str, str]) -> str:
-    """Return the steps as the text that events and older members show."""
+    """Return the steps as text, for the message of a failed pull."""
     return remedy_of(steps(reference, facts, Step))
 
 
@@ -119,7 +119,7 @@ def steps(
         ways = (evolve(edit(keep), condition="to run the copy that the host has"),)
     if code in _OF_HOST:
         sentence = _OF_HOST[code].format(image_names.full(reference).partition("/")[0])
-        trust = "if you trust the network" * (code == "PlainHttp")
+        trust = "if you trust the network" if code == "PlainHttp" else ""
         return Step(sentence, host=host, condition=trust), *ways, correct
     match code:
         case "HighIds":
@@ -131,9 +131,11 @@ def steps(
             higher = evolve(login, condition="if an account has a higher limit")
             return Step("wait for the rate limit to end"), higher, *ways
         case "Denied" | "DeniedWithProxy":
-            proxy = [Step("check http_proxy", host=host, condition="if it is public")]
             private = evolve(login, condition="if it is private")
-            return correct, private, *proxy * (code == "DeniedWithProxy"), *ways
+            if code == "Denied":
+                return correct, private, *ways
+            proxy = Step("check http_proxy", host=host, condition="if it is public")
+            return correct, private, proxy, *ways
     return correct, *ways
 
 
