@@ -16,8 +16,8 @@ from edgek.util.classes import define
 
 # A request with this header gets the latest step in the same header of `102 Processing` answers.
 HEADER = "edgek-progress"
-CHANNEL = 5  # A WebSocket gets it on this channel, which older clients ignore.
-WARNING_CHANNEL = 6  # They ignore this one too.
+CHANNEL = 5  # A WebSocket gets it on this channel.
+WARNING_CHANNEL = 6
 INTERVAL_S = 1.0
 WARNINGS = "workWarnings"  # in the answer of such work
 

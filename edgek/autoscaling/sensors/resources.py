@@ -28,7 +28,7 @@ from edgek.util.classes import frozen
 INTERVAL_S = 5.0
 EARLY_S = 0.5  # Reads come once a second, and the one at which a sample is due must ask.
 
-# pod uid -> "cpu" (cores), "memory" (bytes) or "holds" (seconds; older agents omit it) -> amount
+# pod uid -> "cpu" (cores), "memory" (bytes) or "holds" (seconds) -> amount
 Usage = dict[str, dict[str, float]]
 
 
