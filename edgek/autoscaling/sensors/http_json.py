@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import codecs
 import math
 import re
 from typing import Any
 
+import jsonpointer
 import orjson
 
 from edgek.api.sensors import HTTPQueue
@@ -14,7 +14,6 @@ from edgek.autoscaling.sensors.broker import TIMEOUT_S
 from edgek.autoscaling.sensors.interface import Environment, Reader, Reading, SensorError
 from edgek.util.http_client import Client, HTTPError, authority
 
-_INDEX = re.compile(r"0|[1-9][0-9]{0,8}")
 _DECIMAL = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 _TYPES = {dict: "an object", list: "an array", str: "text", bool: "a boolean", type(None): "null"}
 
@@ -59,18 +58,16 @@ class _HTTPJSON:
 def number(body: bytes, pointer: str) -> float:
     """Return the number at a JSON Pointer. Raises ValueError, which never quotes a value."""
     try:
-        value: Any = orjson.loads(body.removeprefix(codecs.BOM_UTF8))
+        document = orjson.loads(body.decode("utf-8-sig", "replace"))
     except orjson.JSONDecodeError as error:
         place = f"line {error.lineno}, column {error.colno}"
         raise ValueError(f"the answer is not JSON in UTF-8 ({place}); check the path") from None
-    for escaped in pointer.split("/")[1:]:
-        name = escaped.replace("~1", "/").replace("~0", "~")
-        if isinstance(value, dict) and name in value:
-            value = value[name]
-        elif isinstance(value, list) and _INDEX.fullmatch(name) and int(name) < len(value):
-            value = value[int(name)]
-        else:
-            raise ValueError(f"the answer has no field {pointer!r}: {name!r} is missing")
+    try:
+        value: Any = jsonpointer.resolve_pointer(document, pointer)
+    except jsonpointer.JsonPointerException:  # Its message quotes the document.
+        raise ValueError(f"the answer has no field {pointer!r}") from None
+    if isinstance(value, jsonpointer.EndOfList):
+        raise ValueError(f"the answer has no field {pointer!r}: `-` is past the end of an array")
     if isinstance(value, str) and _DECIMAL.fullmatch(value):  # 64-bit numbers are often quoted.
         value = float(value)
     if type(value) in _TYPES:

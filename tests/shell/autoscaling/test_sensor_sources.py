@@ -172,6 +172,11 @@ async def test_a_document_without_a_depth(site, message, nursery):
     assert message in await failure(document(await serve(nursery, site)))
 
 
+async def test_the_end_of_an_array_is_no_field(nursery):
+    reader = document(await serve(nursery, FixedAnswer(b"[1]")), "/-")
+    assert "no field '/-'" in await failure(reader)
+
+
 async def test_a_gauge_is_summed_over_the_pods_that_answer(nursery):
     first = FixedAnswer(
         b'jobs{q="a",x="1"} 2\r\njobs{x="},",q="a"} 3e0 17\njobs{q="b"} 50\njobs_x 70\n'

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import copy
+import re
+import traceback
 from typing import Any
 
 import pytest
@@ -121,6 +123,8 @@ def test_json_patch(doc, operations, result):
         {"op": "remove", "path": "/l/-"},
         {"op": "remove", "path": "/l/99999999999999999999"},
         {"op": "copy", "from": "/x", "path": "/y"},
+        {"op": "copy", "from": "/l/-", "path": "/y"},
+        {"op": "move", "from": "/l/-", "path": "/y"},
     ],
 )
 def test_operations_that_cannot_be_done(operation):
@@ -140,6 +144,22 @@ def test_operations_that_cannot_be_done(operation):
 def test_what_is_no_json_patch(operations):
     with pytest.raises(BadRequest):
         json_patch({"a": 1}, operations)
+
+
+@pytest.mark.parametrize("op", ["add", "remove", "replace", "move", "copy", "test"])
+@pytest.mark.parametrize("path", ["/data/no/such", "/data/key/0/0", "/list/-/0", "/list/9"])
+def test_a_failed_operation_quotes_no_value(op, path):
+    doc = {"data": {"key": "stored"}, "list": ["stored"]}
+    operations = [{"op": op, "path": path, "from": path, "value": "given"}]
+    with pytest.raises(Invalid) as caught:
+        json_patch(doc, operations)
+    assert not re.search("stored|given", "".join(traceback.format_exception(caught.value)))
+
+
+def test_a_failed_test_quotes_no_value():
+    with pytest.raises(Invalid) as caught:
+        json_patch({"a": "stored"}, [{"op": "test", "path": "/a", "value": "given"}])
+    assert not re.search("stored|given", f"{caught.value} {caught.value.errors}")
 
 
 def test_json_patches_are_bounded(monkeypatch):
