@@ -1,8 +1,9 @@
 """The agent's HTTP/1.1 client, for servers that may be slow or broken.
 
-`Connection` streams, and leaves deadlines and limits to its caller. `Client` and `fetch` read whole
-answers, with a deadline and a limit on their size. Redirects are not followed, and only `fetch`
-uses the setting `http_proxy`. An error's message never quotes the URL, a header or the answer,
+`Client` and `fetch` read whole answers through httpcore, with a deadline and a limit on their size.
+httpcore is imported with the first request. Redirects are not followed, and only `fetch` uses the
+setting `http_proxy`. `Connection` speaks HTTP over a stream that is open already, and leaves
+deadlines and limits to its caller. An error's message never quotes the URL, a header or the answer,
 which may hold secrets.
 """
 
@@ -11,8 +12,7 @@ from __future__ import annotations
 import math
 import os
 import ssl
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterable, Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import urlsplit
@@ -25,10 +25,13 @@ from edgek.errors import Unavailable
 from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
+    from edgek.util import httpcore_parts
     from edgek.util.outbound import Proxy
 
 BODY_BYTES_MAX = 1 << 20
 _CHECK_LOGIN = "check the user and password in http_proxy"
+_CUT_SHORT = "the connection was closed before the answer was complete"
+_NOT_HTTP = "the answer is not valid HTTP"
 
 
 class HTTPError(Unavailable):
@@ -37,14 +40,6 @@ class HTTPError(Unavailable):
     def __init__(self, message: str, original: BaseException | None = None) -> None:
         super().__init__(message)
         self.original = original  # It is not the cause, because it may quote the answer.
-
-
-class _Closed(HTTPError):
-    """The connection ended before the answer did."""
-
-
-class _TooLarge(HTTPError):
-    """More bytes arrived than `Connection.bytes_left` allows."""
 
 
 class Connection:
@@ -59,7 +54,6 @@ class Connection:
         self.stream, self._silence_s = stream, silence_s
         self.state = h11.Connection(self.ROLE, head_bytes_max)
         self.ended = False  # The peer has closed its side.
-        self.bytes_left = math.inf
         self._rest = bytearray()
 
     async def send(self, *events: h11.Event) -> None:
@@ -67,7 +61,7 @@ class Connection:
             with trio.fail_after(self._silence_s):
                 await self.stream.send_all(b"".join(self.state.send(e) or b"" for e in events))
         except (OSError, trio.BrokenResourceError) as error:
-            raise _Closed(reason(error), error) from None
+            raise HTTPError(reason(error), error) from None
 
     async def ask(self, request: h11.Request, body: bytes = b"") -> None:
         await self.send(request, *([h11.Data(data=body)] if body else []), h11.EndOfMessage())
@@ -102,17 +96,12 @@ class Connection:
             with trio.fail_after(self._silence_s):
                 while (event := self.state.next_event()) is h11.NEED_DATA:
                     data = await self.stream.receive_some(64 << 10)
-                    self.ended, self.bytes_left = not data, self.bytes_left - len(data)
-                    if self.bytes_left < 0:
-                        raise _TooLarge("the answer is too large")
+                    self.ended = not data
                     self.state.receive_data(bytes(data))
         except (OSError, trio.BrokenResourceError) as error:
-            raise _Closed(reason(error), error) from None
+            raise HTTPError(reason(error), error) from None
         except h11.RemoteProtocolError as error:
-            if not self.ended:
-                raise HTTPError("the answer is not valid HTTP", error) from None
-            early = "the connection was closed before the answer was complete"
-            raise _Closed(early, error) from None
+            raise HTTPError(_CUT_SHORT if self.ended else _NOT_HTTP, error) from None
         return event
 
 
@@ -121,6 +110,22 @@ class Response:
     status: int
     headers: Mapping[str, str]  # The names are in lower case.
     body: bytes
+
+
+class _Body:
+    """A request's body. httpcore's own is a generator, which it leaves open if sending fails."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+
+    def __aiter__(self) -> _Body:
+        return self
+
+    async def __anext__(self) -> bytes:
+        data, self._data = self._data, b""
+        if not data:
+            raise StopAsyncIteration
+        return data
 
 
 class Client:
@@ -132,7 +137,8 @@ class Client:
         self.address = (host, port)
         self._proxy = proxy
         self._tls = tls
-        self._open: Connection | None = None
+        self._pool: httpcore_parts.AsyncConnectionPool | None = None
+        self._socket: trio.socket.SocketType | None = None
 
     async def request(
         self,
@@ -145,97 +151,117 @@ class Client:
         body_bytes_max: int = BODY_BYTES_MAX,
     ) -> Response:
         """Return the answer, whatever its status. Raises HTTPError."""
-        head = self._head(method, target, headers or {}, body)
+        from edgek.util.httpcore_parts import NetworkError, ProtocolError, ProxyError
+
         with trio.move_on_after(timeout_s):
-            kept = self._open is not None
-            try:
-                return await self._exchange(head, body, body_bytes_max)
-            except _Closed as error:
-                if self._proxy and not self._tls and not kept:  # A reset can hide its refusal.
-                    raise HTTPError(f"the proxy gave no answer: {error}; {_CHECK_LOGIN}") from None
-                if not kept or method != "GET":
-                    raise
-            # A server may close an idle connection at any time.
-            return await self._exchange(head, body, body_bytes_max)
+            while True:
+                request = self._request(method, target, headers or {}, body)
+                is_kept = self._pool is not None and bool(self._pool.connections)
+                try:
+                    return await self._exchange(request, body_bytes_max)
+                except ProxyError as error:  # Its message begins with the status.
+                    raise _proxy_refusal(int(str(error).split()[0])) from None
+                except UnicodeError:
+                    raise HTTPError("the host's name is not valid") from None
+                except (NetworkError, ProtocolError) as error:
+                    # A server may close an idle connection at any time.
+                    if not is_kept or method != "GET":
+                        raise HTTPError(self._explain(error)) from None
         raise HTTPError(f"no answer within {timeout_s:g}s")
 
     async def aclose(self) -> None:
-        was, self._open = self._open, None
-        if was:
-            await close(was.stream)
+        pool, self._pool = self._pool, None
+        if pool:
+            await pool.aclose()
+        if self._socket:
+            self._socket.close()
 
-    def _head(
+    def _request(
         self, method: str, target: str, headers: Mapping[str, str], body: bytes
-    ) -> h11.Request:
-        default_port = 443 if self._tls else 80
+    ) -> httpcore_parts.Request:
+        from edgek.util.httpcore_parts import URL, Request
+
+        host, port = self.address
+        scheme, default_port = ("https", 443) if self._tls else ("http", 80)
         fields = {
-            "Host": authority(*self.address).removesuffix(f":{default_port}"),
+            "Host": authority(host, port).removesuffix(f":{default_port}"),
             "User-Agent": f"edgek/{__version__}",
             "Accept-Encoding": "identity",
             **({"Content-Length": str(len(body))} if body or method != "GET" else {}),
             **headers,
         }
-        if self._proxy and not self._tls:  # Most proxies allow no tunnel to port 80.
-            target = f"http://{fields['Host']}{target}"
-            fields |= self._proxy.headers()
-        try:
-            return h11.Request(method=method, target=target, headers=list(fields.items()))
+        try:  # httpcore would notice only once it has connected.
+            h11.Request(method=method, target=target, headers=list(fields.items()))
         except (h11.LocalProtocolError, UnicodeError):
             raise HTTPError("the path or a header has a character that HTTP forbids") from None
+        url = URL(scheme=scheme, host=host, port=port, target=target)
+        request = Request(method, url, headers=list(fields.items()), content=_Body(body))
+        request.extensions["trace"] = self._note_socket
+        if self._proxy:
+            # Set this late, it changes only what the proxy is asked. httpcore would write an IPv6
+            # address there without its brackets.
+            whole_url = f"http://{fields['Host']}{target}"
+            request.extensions["target"] = authority(host, port) if self._tls else whole_url
+        return request
 
-    async def _exchange(self, head: h11.Request, body: bytes, body_bytes_max: int) -> Response:
-        http = self._open = self._open or Connection(await self._connect())
-        http.bytes_left = 2 * body_bytes_max + (64 << 10)  # with heads and the chunks' framing
+    async def _note_socket(self, event: str, details: Mapping[str, Any]) -> None:
+        """httpcore leaves the socket open if the TLS handshake is cancelled."""
+        if event == "connection.connect_tcp.complete":
+            self._socket = details["return_value"].get_extra_info("socket")
+
+    def _new_pool(self) -> httpcore_parts.AsyncConnectionPool:
+        from edgek.util.httpcore_parts import AsyncConnectionPool, Proxy
+
+        if self._proxy is None:
+            return AsyncConnectionPool(self._tls)
+        headers = {"Host": authority(*self.address), **self._proxy.headers()}
+        url = f"http://{self._proxy.host}:{self._proxy.port}"
+        return AsyncConnectionPool(self._tls, Proxy(url, headers=list(headers.items())))
+
+    async def _exchange(self, request: httpcore_parts.Request, body_bytes_max: int) -> Response:
+        self._pool = self._pool or self._new_pool()
         try:
-            with suppress(_TooLarge):
-                await http.ask(head, body)
-                answer = await http.head()
-                if self._proxy and answer.status_code == 407:
-                    raise _proxy_refusal(answer.status_code)
-                headers = _fields(answer)
-                if int(headers.get("content-length", 0)) <= body_bytes_max:
-                    body = await http.read(body_bytes_max + 1)
-                    if len(body) <= body_bytes_max:
-                        return Response(answer.status_code, headers, body)
-            raise HTTPError(f"the answer is larger than {body_bytes_max >> 10} KiB")
-        finally:
-            if not http.reuse():
-                await self.aclose()
+            answer = await self._pool.handle_async_request(request)
+            if self._proxy and answer.status == 407:
+                raise _proxy_refusal(answer.status)
+            return await _read(answer, body_bytes_max)
+        except BaseException:
+            await self.aclose()
+            raise
 
-    async def _connect(self) -> trio.abc.Stream:
-        host, port = self.address
-        try:
-            if self._proxy:
-                stream = await _open_proxy(self._proxy, authority(host, port) if self._tls else "")
-            else:
-                stream = await trio.open_tcp_stream(host, port)
-        except (UnicodeError, h11.LocalProtocolError):
-            raise HTTPError("the host's name is not valid") from None
-        except OSError as error:
-            raise _Closed(reason(error)) from None
-        if self._tls is None:
-            return stream
-        return trio.SSLStream(stream, self._tls, server_hostname=host, https_compatible=True)
+    def _explain(self, error: Exception) -> str:
+        """Say what went wrong. httpcore's own message may quote the answer."""
+        from edgek.util.httpcore_parts import NetworkError
+
+        original = error.args[0]
+        if self._proxy and isinstance(original, OSError):  # Only connecting raises one.
+            return f"the proxy is unreachable: {reason(original)}; check http_proxy"
+        if isinstance(error, NetworkError):
+            why = reason(original)
+        elif str(error).startswith(("Server disconnected", "peer ")):
+            why = _CUT_SHORT
+        else:
+            return _NOT_HTTP
+        if self._proxy and not self._tls:  # A reset can hide its refusal.
+            return f"the proxy gave no answer: {why}; {_CHECK_LOGIN}"
+        return why
 
 
-async def _open_proxy(proxy: Proxy, tunnel_to: str) -> trio.SocketStream:
-    """Connect to the proxy, and through it to HOST:PORT if that is given. Raises HTTPError."""
-    try:
-        stream = await trio.open_tcp_stream(proxy.host.strip("[]"), proxy.port)
-    except OSError as error:
-        raise HTTPError(f"the proxy is unreachable: {reason(error)}; check http_proxy") from None
-    if not tunnel_to:
-        return stream
-    try:
-        http = Connection(stream)
-        headers = [("Host", tunnel_to), *proxy.headers().items()]
-        await http.ask(h11.Request(method="CONNECT", target=tunnel_to, headers=headers))
-        if not 200 <= (status := (await http.head()).status_code) < 300:
-            raise _proxy_refusal(status)
-    except BaseException:
-        await close(stream)
-        raise
-    return stream
+async def _read(answer: httpcore_parts.Response, body_bytes_max: int) -> Response:
+    headers = _fields(answer.headers)
+    too_large = f"the answer is larger than {body_bytes_max >> 10} KiB"
+    if int(headers.get("content-length", 0)) > body_bytes_max:
+        raise HTTPError(too_large)
+    body = bytearray()
+    with trio.CancelScope() as reading:  # A `break` would leave httpcore's generators open.
+        async for piece in answer.aiter_stream():
+            body += piece
+            if len(body) > body_bytes_max:
+                reading.cancel()
+    if len(body) > body_bytes_max:
+        raise HTTPError(too_large)
+    await answer.aclose()
+    return Response(answer.status, headers, bytes(body))
 
 
 def _proxy_refusal(status: int) -> HTTPError:
@@ -245,10 +271,10 @@ def _proxy_refusal(status: int) -> HTTPError:
     return HTTPError(f"the proxy answered with HTTP status {status}; {remedy}")
 
 
-def _fields(answer: h11.Response) -> dict[str, str]:
+def _fields(headers: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
     """Return an answer's headers. Several challenges are joined, as if they were in one header."""
     fields: dict[str, str] = {}
-    for name, value in ((n.decode(), v.decode("latin-1")) for n, v in answer.headers):
+    for name, value in ((n.decode().lower(), v.decode("latin-1")) for n, v in headers):
         is_further = name == "www-authenticate" and name in fields
         fields[name] = f"{fields[name]}, {value}" if is_further else value
     return fields
@@ -350,7 +376,12 @@ def _default_tls() -> ssl.SSLContext:
     return context
 
 
+class _WithoutALPN(ssl.SSLContext):
+    def set_alpn_protocols(self, alpn_protocols: Iterable[str]) -> None:
+        """Mail shares these contexts, and must not offer the HTTP/1.1 that httpcore sets here."""
+
+
 def _verifying() -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context = _WithoutALPN(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # An intermediate can be the authority.
     return context

@@ -15,7 +15,8 @@ LATER = {
     "pyroute2": 160,  # when the node's links are looked at
     "asyncio": 50,  # comes with pyroute2
     "cryptography": 40,  # with the first other host, Secret or Ingress
-    "rich": 25,  # progress on a terminal
+    "rich": 25,  # podman-py takes it if it is installed
+    "jsonpatch": 2,  # with the first JSON patch
     "click": 22,  # the command line's
     "unittest": 10,
 }
@@ -69,3 +70,14 @@ print(*sys.modules)
     unused = {"charset_normalizer.api", "html.entities", "idna.core", "tarfile", "unittest.case"}
     assert not unused & set(done.stdout.split())
     assert not done.stderr  # requests warns if it cannot tell the version of charset_normalizer.
+
+
+def test_httpcore_comes_with_the_first_request_and_without_http_2() -> None:
+    code = """
+import sys, edgek.agent.daemon, edgek.status.notifier_task, edgek.util.http_client
+assert "httpcore" not in sys.modules
+import edgek.util.httpcore_parts
+assert not {"h2", "httpcore._sync"} & sys.modules.keys()
+"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
