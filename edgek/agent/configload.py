@@ -27,7 +27,7 @@ from edgek.errors import FieldError, Invalid
 from edgek.host.facts import ranges
 from edgek.host.runtime import registries
 from edgek.network.bandwidth import bandwidth
-from edgek.util.safe_text import decoded
+from edgek.util.safe_text import decoded, undecodable
 
 FILE_DEFAULT = Path("/etc/edgek/agent.toml")
 FILE_BYTES_MAX = 1 << 20
@@ -106,8 +106,7 @@ def _from_file(path: Path, errors: list[FieldError], *, required: bool) -> dict[
             refuse(f"cannot be read: {error.strerror}", hint if error.errno == errno.EACCES else "")
         return values
     except UnicodeDecodeError as error:
-        line = error.object[: error.start].count(b"\n") + 1
-        refuse(f"line {line} is not {error.encoding.upper()} text", "save the file as UTF-8")
+        refuse(undecodable(error), "save the file as UTF-8")
         return values
     except (ValueError, RecursionError) as error:
         refuse(f"is not TOML: {error}", _toml_hint(text, str(error)))
@@ -131,8 +130,6 @@ def _toml_hint(text: str, error: str) -> str:
 
     found = re.search(r"at line (\d+)", error)
     line = text.split("\n")[int(found[1]) - 1 if found else -1].partition("#")[0]
-    if "\0" in line:
-        return "the line holds zero bytes: save the whole file as UTF-8"
     for char in line:
         if not (char.isascii() and char.isprintable()) and not char.isalnum() and char != "\t":
             name = unicodedata.name(char, "a control character").lower()

@@ -12,19 +12,32 @@ from typing import Any
 UNSAFE = re.compile(
     r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
 )
+ZERO_BYTES = "zero bytes, as in UTF-32 or in UTF-16 without a byte order mark"
 
 
-def decoded(data: bytes, errors: str = "strict") -> str:
-    """Text as editors on any system save it. If `errors` is strict, raises UnicodeDecodeError."""
-    encoding = "utf-8"
-    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        encoding = "utf-32"
-    elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        encoding = "utf-16"
-    elif data[:2].count(0) == 1:  # UTF-16 without a byte order mark
-        encoding = "utf-16-le" if data[0] else "utf-16-be"
-    text = re.sub(r"\r\n?", "\n", data.decode(encoding, errors))
-    return re.sub("(?m)^\ufeff+", "", text)  # joined files have several marks
+def decoded(data: bytes, errors: str = "strict", *, verbatim: bool = False) -> str:
+    """Return the text of a file in UTF-8, or in UTF-16 with a byte order mark.
+
+    Unless it is wanted `verbatim`, each line ends in a newline, and the marks of files that were
+    joined are dropped. If `errors` is strict, raises UnicodeDecodeError, also for a zero byte.
+    """
+    is_utf_16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = data.decode("utf-16" if is_utf_16 else "utf-8-sig", errors)
+    if errors == "strict" and "\0" in text:
+        at = len(text.partition("\0")[0].encode())
+        raise UnicodeDecodeError("utf-8", text.encode(), at, at + 1, ZERO_BYTES)
+    if verbatim:
+        return text
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    return re.sub("(?m)^\ufeff+", "", text) if "\ufeff" in text else text
+
+
+def undecodable(error: UnicodeDecodeError) -> str:
+    """Say why `decoded` refused a file, without quoting it."""
+    line = error.object.count(b"\n", 0, error.start) + 1
+    if error.reason == ZERO_BYTES:
+        return f"line {line} has {ZERO_BYTES}"
+    return f"line {line} is not {error.encoding.upper()} text"
 
 
 def shown(name: str) -> str:

@@ -17,10 +17,11 @@ from edgek.api.files import jsontext
 from edgek.api.machinery.places import ERRORS_MAX as ERRORS_MAX
 from edgek.api.machinery.places import Place, TextError
 from edgek.errors import BadRequest, FieldError, Invalid
+from edgek.util.safe_text import ZERO_BYTES, decoded
 
 FILE_BYTES_MAX = 8 << 20  # the default of Config.body_bytes_max
 _LIST_KEYS = ("apiVersion", "kind", "metadata", "items")
-_BINARY = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
+_BINARY = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 
 
 class Written(NamedTuple):
@@ -162,35 +163,30 @@ def _yaml(
 
 
 def decode(data: bytes, bytes_max: int, errors: list[FieldError]) -> str | None:
-    def no(message: str, at: int = 0, hint: str = "") -> None:
-        before = data[:at]
-        column = at - (before.rfind(b"\n") + 1) + 1
-        line = before.count(b"\n") + 1
+    """Returns the text of a file, or None after appending to `errors` why it has none."""
+
+    def refuse(message: str, hint: str, before: str = "") -> None:
+        line, column = before.count("\n") + 1, len(before) - before.rfind("\n")
         errors.append(FieldError("", message, hint, line=line, column=column))
 
     if len(data) > bytes_max:
-        no(
-            f"more than the limit of {bytes_max} bytes for one file",
-            hint="split it into several files",
-        )
+        message = f"more than the limit of {bytes_max} bytes for one file"
+        refuse(message, "split it into several files")
         return None
-    if data[:2] in (b"\xff\xfe", b"\xfe\xff"):  # as YAML allows, and some editors always write
-        try:
-            data = data.decode("utf-16").encode()
-        except UnicodeError:
-            no("the file begins like UTF-16 but is not valid UTF-16", hint="save the file as UTF-8")
-            return None
-    binary = _BINARY.search(data)
-    if binary is not None:
-        byte = f"0x{data[binary.start()]:02x}"
-        no(f"expected text, got binary data (the byte {byte})", binary.start())
+    text = decoded(data, "replace")
+    if binary := _BINARY.search(text):
+        message = f"expected text, got binary data (the byte 0x{ord(binary[0]):02x})"
+        hint = f"it has {ZERO_BYTES}; save it as UTF-8" if binary[0] == "\0" else ""
+        refuse(message, hint, text[: binary.start()])
         return None
     try:
-        # Files that were joined by `cat` each bring their own byte order mark.
-        return data.decode().lstrip("\ufeff").replace("\n\ufeff", "\n")
+        return decoded(data)
     except UnicodeDecodeError as error:
-        byte = f"0x{data[error.start]:02x}"
-        no(f"expected UTF-8 text, got the byte {byte}", error.start, hint="save it as UTF-8")
+        if error.encoding == "utf-8":
+            message = f"expected UTF-8 text, got the byte 0x{error.object[error.start]:02x}"
+            refuse(message, "save it as UTF-8", decoded(error.object[: error.start]))
+        else:
+            refuse("the file begins like UTF-16 but is not valid UTF-16", "save it as UTF-8")
         return None
 
 

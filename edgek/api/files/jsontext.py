@@ -47,8 +47,6 @@ def read(text: str, errors: list[FieldError]) -> Iterator[tuple[Any, Place]]:
     while at < len(text):
         value, place, at = reader.value(at, 0)
         at, count = reader.skip(at), count + 1
-        if text.startswith("\ufeff", at):  # the byte order mark of a file that was appended
-            at = reader.skip(at + 1)
         if count > DOCUMENTS_MAX:
             raise TextError(f"more than {DOCUMENTS_MAX} documents", place.spot)
         if value is not None:

@@ -6,7 +6,6 @@ A caller that gets a `Problem` keeps its route closed. No message quotes a passw
 from __future__ import annotations
 
 import base64
-import codecs
 import hashlib
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -28,6 +27,7 @@ from edgek.network.routes.model import (
     Pairs,
     Problem,
 )
+from edgek.util.safe_text import decoded, undecodable
 
 INVALID = "LoginInvalid"
 # The work of a hash is counted in rounds of bcrypt. The proxy's thread does nothing else while it
@@ -116,17 +116,14 @@ def password_file(content: bytes) -> Pairs:
 
 
 def _text(content: bytes) -> str:
-    wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's `>`
     try:
-        return content.decode("utf-16" if wide else "utf-8")
+        return decoded(content)
     except UnicodeDecodeError as error:
-        line = content.count(b"\n", 0, error.start) + 1
-        raise ValueError(f"line {line} is not UTF-8; save the file as UTF-8") from None
+        raise ValueError(f"{undecodable(error)}; save the file as UTF-8") from None
 
 
 def _entries(text: str) -> Iterator[tuple[str, str, str]]:
-    for number, raw in enumerate(re.split(r"\r\n?|\n", text), 1):
-        line = raw.lstrip("\ufeff").strip()  # Joined files have a byte order mark each.
+    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
         if line and not line.startswith("#"):
             if ":" not in line:
                 raise ValueError(f"line {number} is not NAME:HASH; correct or remove it")

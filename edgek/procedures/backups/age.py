@@ -6,7 +6,6 @@ scrypt takes 256 MiB for a moment. pyrage cannot be used: with a passphrase it d
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 import subprocess
@@ -17,6 +16,7 @@ from typing import IO
 
 from edgek.client.failure import Failure
 from edgek.host.install import packages
+from edgek.util.safe_text import decoded, undecodable
 
 PASSPHRASE_BYTES_MAX = 1024  # A terminal takes lines of up to 4,095 bytes.
 WEAK_LENGTH, WEAK_VARIETY = 15, 6  # Fewer characters, or different ones, draw a warning.
@@ -29,11 +29,10 @@ def read_passphrase(path: str) -> bytes:
     """Return the file's one line as UTF-8, without a byte order mark or space around it."""
     with open(path, "rb") as file:
         raw = file.read(4 * PASSPHRASE_BYTES_MAX + 1)
-    utf16 = raw.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        text = raw.decode("utf-16" if utf16 else "utf-8-sig").strip(" \t\r\n")
-    except UnicodeDecodeError:
-        problem = "it is not UTF-8 text"
+        text = decoded(raw, verbatim=True).strip(" \t\r\n")
+    except UnicodeDecodeError as error:
+        problem = undecodable(error)
     else:
         if not text.strip():
             problem = "it is empty"

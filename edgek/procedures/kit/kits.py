@@ -5,7 +5,6 @@ It is YAML with instructions in its comments. Every value is text. No message qu
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 import select
@@ -21,6 +20,7 @@ from edgek.client.failure import Failure
 from edgek.procedures.backups.repository import SECRET_KEYS
 from edgek.procedures.hosts import local_files, person
 from edgek.util import bounded_yaml
+from edgek.util.safe_text import ZERO_BYTES, decoded
 
 FORMAT = "1"
 PASSWORD = "RESTIC_PASSWORD"
@@ -75,14 +75,16 @@ def _entry(key: str, text: str) -> str:
 
 def decode(data: bytes, name: str) -> Kit:
     """Raises Failure."""
-    is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
+    text = decoded(data, "replace")  # A mail around the kit may have another encoding.
     if not text.strip():
         raise Failure(f"{name} is no recovery kit: it is empty", _HINT)
     try:
         entries = _entries_in(text.replace("\xa0", " ").expandtabs(2))
         fields = bounded_yaml.load(entries, as_text=True)
     except bounded_yaml.Unreadable as error:
+        if "\0" in text:
+            message = f"{name} is no recovery kit: it has {ZERO_BYTES}"
+            raise Failure(message, "if it is one, save it as UTF-8") from None
         where = f": line {error.line} cannot be read" if error.line else ""
         raise Failure(f"{name} is no recovery kit{where}", _HINT) from None
     if not isinstance(fields, dict) or _MARK not in fields:

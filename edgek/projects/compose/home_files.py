@@ -176,11 +176,11 @@ def name_of(record: ProjectRecord) -> str:
 def _with_settings(content: bytes, settings: Mapping[str, str]) -> bytes:
     """Return an env file with the settings. They come first, so that its lines can refer to them,
     and also last if it has other values for them."""
-    content = decoded(content, "replace").encode()  # The file may be UTF-16.
-    own = read_env(content.decode(), "", ChainMap(), Report())
+    text = decoded(content, "replace")
+    own = read_env(text, "", ChainMap(), Report())
     first = env_lines(settings, _REMARK)
     last = env_lines({name: value for name, value in settings.items() if name in own}, _REMARK)
-    return b"\n".join(filter(None, (first, content, last)))
+    return b"\n".join(filter(None, (first, text.encode(), last)))
 
 
 def env_lines(settings: Mapping[str, str], remark: str = "") -> bytes:

@@ -20,6 +20,7 @@ from edgek.api.manifest import Manifest, load
 from edgek.errors import FieldError, Invalid
 from edgek.sources.filedrop.core import FILES_MAX, ManifestFile
 from edgek.util.classes import evolve, frozen
+from edgek.util.safe_text import decoded
 from edgek.util.safe_text import shown as shown
 
 log = logging.getLogger(__name__)
@@ -34,7 +35,6 @@ ERRORS_SHOWN_MAX = 5  # of one file, in its complaint; `edgek validate FILE` sho
 # How much of an invalid file is searched for names of objects that may have been moved into it.
 MENTIONS_BYTES_MAX = 256 << 10
 _WORD = re.compile(rb"[a-z0-9][a-z0-9.-]*")
-_BLANK = b" \t\r\n\f\v\0\xef\xbb\xbf\xff\xfe"  # white space and byte order marks, also in UTF-16
 _PYTHON_BASE = rb"(?i)\bbase\W[^\n]*\.py\b"
 _SERVICES = re.compile(rb"""(?m)(^|")services["']?\s*:""")
 _HIDDEN = (".", "#", "~")
@@ -156,7 +156,7 @@ def _read(
         )
     for warning in warnings[:ERRORS_SHOWN_MAX]:
         log.warning("filedrop.duplicate_key %s", warning)
-    if not manifests and not data.strip(_BLANK):
+    if not manifests and not decoded(data).strip():
         message = (
             f"{label}: the file is empty, which counts as a failed write, so its objects stay; "
             "to delete them, remove the file or leave only a comment in it"
@@ -235,5 +235,5 @@ def explain(name: str, error: Invalid) -> str:
 def _words(data: bytes) -> frozenset[str] | None:
     if len(data) > MENTIONS_BYTES_MAX:
         return None
-    data = data.replace(b"\0", b"")  # it may be UTF-16
+    data = data.replace(b"\0", b"")  # Its encoding may be what makes the file invalid.
     return frozenset(word.decode().strip(".-") for word in _WORD.findall(data))

@@ -26,7 +26,7 @@ def read(tmp_path, data: bytes | str):
     return load({}, {}, file)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_file_saved_on_windows(tmp_path, encoding):
     config = read(tmp_path, TEXT.encode(encoding))
     assert (config.node_name, config.pods_max) == ("attic", 7)
@@ -36,6 +36,8 @@ def test_a_file_saved_on_windows(tmp_path, encoding):
     ("data", "words"),
     [
         (TEXT.encode("cp1252"), "line 1 is not UTF-8 text"),
+        ("pods_max = 7".encode("utf-16-be"), "UTF-16 without a byte order mark"),
+        ("pods_max = 7".encode("utf-32"), "line 1 has zero bytes, as in UTF-32"),
         (TEXT.encode() + "witness = true\n".encode("utf-16-le"), "zero bytes"),
         ("node_name = \u201cattic\u201d\n", "left double quotation mark"),
         ("pods_max =\u00a07\n", "no-break space"),

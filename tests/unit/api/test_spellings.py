@@ -123,7 +123,7 @@ def test_joined_files_may_each_have_a_byte_order_mark(joint, encoding):
 
 
 def test_joined_json_files_may_each_have_a_byte_order_mark():
-    one = '\ufeff{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "N"}}'
+    one = '\ufeff{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "N"}}\n'
     text = one.replace('"N"', '"a"') + one.replace('"N"', '"b"')
     assert [m.key.name for m in load(text.encode(), "all.json")] == ["a", "b"]
 

@@ -75,7 +75,7 @@ def test_a_password_file_as_editors_save_it(content):
         (f"cy:{HASHES['rounds'].replace('=2000', '=200000')}", "102400 rounds"),
         ("hunter2", "line 3 is not NAME:HASH"),
         (f":{ADA}", "line 3 has no valid user name"),
-        (f"c\0y:{ADA}", "line 3 has no valid user name"),
+        (f"c\ay:{ADA}", "line 3 has no valid user name"),
         (f"ada:{BEN}", "a second password"),
         ("".join(f"u{n}:{ADA.replace('$04$', '$10$')}\n" for n in range(32)), "too long to load"),
     ],
@@ -93,6 +93,9 @@ def test_files_without_users_or_in_another_encoding():
         logins.password_file(b"# nobody\n")
     with pytest.raises(ValueError, match="line 2 is not UTF-8"):
         logins.password_file(FILE.encode("latin-1"))
+    for encoding in ("utf-16-le", "utf-16-be", "utf-32"):
+        with pytest.raises(ValueError, match="line 1 has zero bytes, as in UTF-32"):
+            logins.password_file(f"ada:{ADA}".encode(encoding))
 
 
 @pytest.mark.parametrize("name", ["auth", "auth.default", "AUTH.default.svc.cluster.local."])

@@ -136,6 +136,11 @@ def test_the_spelling_of_a_passphrase_file_does_not_matter(tmp_path, encoding, e
     assert age.read_passphrase(tmp_path / "pass") == "zwölf Boxer".encode()
 
 
+def test_a_second_byte_order_mark_stays_in_the_passphrase_that_opens_old_backups(tmp_path):
+    (tmp_path / "pass").write_text("\ufeffBoxer", "utf-16")
+    assert age.read_passphrase(tmp_path / "pass") == "\ufeffBoxer".encode()
+
+
 @pytest.mark.parametrize("text", [b"", b"\n", b"one\ntwo\n", b"a\x03b", b"\xe4", b"x" * 2000])
 def test_an_unusable_passphrase_is_refused(tmp_path, text):
     (tmp_path / "pass").write_bytes(text)

@@ -42,6 +42,12 @@ def test_a_copy_from_windows_opens(encoding):
     assert kits.decode(TEXT.replace("\n", " \r\n").encode(encoding), "kit") == kits.read(FIXTURE)
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32"])
+def test_a_copy_in_another_encoding_is_refused_with_that_cause(encoding):
+    with pytest.raises(Failure, match="zero bytes, as in UTF-32"):
+        kits.decode(TEXT.encode(encoding), "kit")
+
+
 @pytest.mark.parametrize(
     "text",
     [

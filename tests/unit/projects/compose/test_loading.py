@@ -1,5 +1,7 @@
 """Compose files become one project in the long forms, or errors with their places."""
 
+import math
+
 import pytest
 import yaml
 from hypothesis import given
@@ -186,6 +188,19 @@ SHELL
 UNSET
 F=$OWN
 OWN=lost"""
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32"])
+def test_an_env_file_in_another_encoding_is_refused(encoding):
+    found = errors(web("env_file: a.env"), {"a.env": "A=1\n".encode(encoding)})
+    assert "as in UTF-32 or in UTF-16 without a byte order mark" in found
+
+
+@pytest.mark.parametrize(("written", "seconds"), [("1.1h", 3961), ("8.3m", 499), ("500ns", 1)])
+def test_a_duration_is_rounded_up_as_running_services_have_it(written, seconds):
+    """Exact arithmetic would give other numbers, and so restart these services at an upgrade."""
+    loaded = project(web(f"stop_grace_period: {written}"))
+    assert math.ceil(loaded.doc["services"]["web"]["stop_grace_period"]) == seconds
 
 
 @pytest.mark.parametrize(
