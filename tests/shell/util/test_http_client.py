@@ -11,13 +11,20 @@ from tests.support.services.sensorkit import FixedAnswer, sends, serve
 
 
 async def test_a_post_is_sent_once_and_a_redirect_is_only_returned(nursery):
-    site = FixedAnswer(b"moved", 307)
-    port = await serve(nursery, site)
+    received = bytearray()
+
+    async def handler(stream):
+        async for data in stream:
+            received.extend(data)
+            if received.endswith(b"{}"):
+                await stream.send_all(b"HTTP/1.1 307 X\r\nContent-Length: 5\r\n\r\nmoved")
+
+    port = await serve(nursery, handler)
     answer = await fetch("POST", f"http://127.0.0.1:{port}/hook?a=b", body=b"{}", timeout_s=60)
     assert (answer.status, answer.body) == (307, b"moved")
-    (request,) = site.requests
-    assert request.startswith(b"POST /hook?a=b HTTP/1.1\r\nHost: 127.0.0.1:%d\r\n" % port)
-    assert request.endswith(b"Content-Length: 2\r\n\r\n{}")
+    assert received.count(b"POST") == 1
+    assert received.startswith(b"POST /hook?a=b HTTP/1.1\r\nHost: 127.0.0.1:%d\r\n" % port)
+    assert received.endswith(b"Content-Length: 2\r\n\r\n{}")
 
 
 async def test_a_body_that_is_cut_short_is_no_answer(nursery):
