@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from typing import TYPE_CHECKING
 
-from edgek.api import levels
 from edgek.api.apps import EndpointSlice
 from edgek.api.cluster import Member
 from edgek.api.core import Namespace, Node, Service
@@ -55,7 +54,6 @@ from edgek.network.nftables.render import (
     relay_port,
 )
 from edgek.network.policy.compiler import Guard
-from edgek.network.policy.ranges import RELAY_LEVEL
 from edgek.util.timeslice import TimeSlice
 
 if TYPE_CHECKING:
@@ -320,12 +318,8 @@ class ChangeTracker:
         self._publishing = [pod for pod in pods if host_ports(pod) and not is_terminal(pod)]
 
     def _read_hosts(self) -> None:
-        snapshot = self._cache.snapshot
-        members = (member.metadata for member in snapshot.list(Member))
-        self._guard.set_hosts(
-            {n.metadata.name: n.spec.pod_cidr for n in snapshot.list(Node) if n.spec.pod_cidr},
-            {m.name for m in members if levels.advertised(m.annotations) >= RELAY_LEVEL},
-        )
+        nodes = self._cache.snapshot.list(Node)
+        self._guard.set_hosts({n.metadata.name: n.spec.pod_cidr for n in nodes if n.spec.pod_cidr})
 
     def _read_policies(self) -> None:
         """All of them and all pods: policies seldom change, and may each concern every pod."""

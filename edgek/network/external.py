@@ -20,7 +20,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
-from edgek.api import levels, released_texts
+from edgek.api import released_texts
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import ANNOUNCING, ON_NETWORKS
@@ -31,8 +31,6 @@ from edgek.cluster.membership import View
 from edgek.cluster.ownership import owner_node
 
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
-CLAIMS_LEVEL = 3  # Agents below this feature level choose by the hash alone.
-NETWORKS_LEVEL = 7  # Agents below this feature level choose without regard to networks.
 
 Claims = Mapping[str, Mapping[str, int]]  # node -> address -> epoch
 
@@ -83,14 +81,14 @@ def networks_of(node: Node) -> Mapping[str, str]:
 
 def devices_near(address: str, snapshot: Snapshot) -> dict[str, str]:
     """Return each node's device on the address's network, or "" if it has none. Nodes that have
-    not reported are left out, and so are all while an older member would choose differently."""
+    not reported are left out."""
     ip, found = ip_address(address), {}
     for node in snapshot.list(Node):
         if facts := networks_of(node):
             networks = (ip_network(text) for text in facts if "/" in text)
             near = [(net.prefixlen, facts[str(net)]) for net in networks if ip in net]
             found[node.key.name] = max(near)[1] if near else ""
-    return {} if levels.lacking(NETWORKS_LEVEL, snapshot.list(Member)) else found
+    return found
 
 
 def announced(
@@ -103,7 +101,7 @@ def announced(
 def heeds_claims(view: View | None, able: frozenset[str]) -> bool:
     """Whether all these nodes know each other's claims. Otherwise none may follow them."""
     peers = (p for p in view.peers.values() if p.name in able) if view is not None else ()
-    return all(p.level >= CLAIMS_LEVEL and not p.adrift for p in peers)
+    return not any(p.adrift for p in peers)
 
 
 def claim(standing: Mapping[str, bool], me: str, claims: Claims) -> dict[str, int]:

@@ -22,7 +22,6 @@ from edgek.network.nftables.rules import ANNOUNCED
 from edgek.network.policy.compiler import Guard
 
 LABEL = "edgek.dev/multicast"  # With "true", a namespace's pods are a group.
-LEVEL = 7  # An older agent copies nothing, so nothing is sent to its host.
 PODS_MAX = 100  # A larger group gets no copies.
 RATE_MAX = 2000  # packets a second from one pod
 _IPV4 = Family(source=12, target=16)

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence, Set
 from contextlib import suppress
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Namespace, Node
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
@@ -58,7 +56,6 @@ class MulticastTable:
     ) -> tuple[dict[str, str], list[str]]:
         """Return the gateways of those that get copies, and the names of the encrypted ones."""
         hosts = {pod.spec.node_name for pod in pods} - {self._config.node_name}
-        hosts -= set(levels.lacking(multicast.LEVEL, snapshot.list(Member)))
         ways = {route.block: route.how for route in routes}
         gateways, encrypted = {}, []
         for node in (node for node in snapshot.list(Node) if node.key.name in hosts):

@@ -1,4 +1,4 @@
-"""Sends one probe along the pods' route to another host, which may run any release.
+"""Sends one probe along the pods' route to another host.
 
 A working path costs one full-size datagram to that host's name server. If its firewall keeps that
 out or its agent is busy, its kernel still refuses one for an unused pod address or a closed port.

@@ -595,4 +595,4 @@ class _Reconciler:
 
 def _peer_states(view: View) -> tuple[str, dict[str, tuple[object, ...]]]:
     peers = view.peers.items()
-    return view.removed_by, {n: (p.live, view.is_live(n), p.address, p.level) for n, p in peers}
+    return view.removed_by, {n: (p.live, view.is_live(n), p.address) for n, p in peers}

@@ -1,6 +1,6 @@
 """Decides what the dismissal of a project ends, for the command and the dashboard. It is pure.
 
-It reads only what agents of every release answer: the project's objects, and the status's causes.
+It reads only what the API answers: the project's objects, and the status's causes.
 """
 
 from __future__ import annotations

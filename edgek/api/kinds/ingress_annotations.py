@@ -150,7 +150,7 @@ _TLS_ON_SERVICE = (
     (r"/(server-ssl|secure-backends)$", "true"),
 )
 _PLAIN_HTTP = (*_OFF, "http", "http1", "h1", "auto_http")
-_PUBLIC_ENTRY_POINTS = {"web", "websecure", "http", "https"}  # that an agent below level 4 knows
+_PUBLIC_ENTRY_POINTS = {"web", "websecure", "http", "https"}
 _ENTRY_PORTS = {"(web|http)(80|insecure)?": (80,), "(web(secured?|tls|ssl)|https)(443)?": (443,)}
 
 
@@ -172,7 +172,6 @@ class Annotations:
     ignored: tuple[str, ...] = ()  # keys
     whole_host: bool = False  # the restriction is meant for other Ingresses of its hosts too
     given: Mapping[str, str] = field(factory=dict)  # the honoured values, by key without prefix
-    newer: tuple[str, ...] = ()  # the honoured keys that an agent below level 3 cannot serve
     needs_https: bool = False  # Plain HTTP is redirected, whether or not the host name has TLS.
     forbids_http: bool = False  # Port 80 does not even redirect.
     keeps_http: bool = False  # Plain HTTP is served although the host name has TLS.
@@ -192,10 +191,6 @@ class Annotations:
         if 443 in named and (self.forbids_http or self.is_on("router.tls")):
             return (443,)
         return named
-
-    @property
-    def renames_entry_points(self) -> bool:
-        return _restricts(ENTRY_POINTS, self.given.get("router.entrypoints", ""))
 
 
 def public_ports(entry_points: str) -> tuple[int, ...]:
@@ -224,16 +219,14 @@ def _read(annotations: tuple[tuple[str, str], ...], only_root: bool, tls: bool) 
     refusals: list[tuple[str, str]] = []
     keys: dict[str, list[str]] = defaultdict(list)  # by the reason of a refusal; "": ignored
     given, hints = _honoured(dict(annotations), tls)
-    newer = []
     for key, value in annotations:
+        if key in given:
+            continue
         name, value = key.lower().replace("_", "-"), value.strip()
         known = bool(re.search(_CONTROLLER, name))
         reason = _reason(name, value, known, only_root)
         try:
-            if key in given:
-                redirects = key.endswith("-redirect") and value.lower() != "false"
-                newer += [key] if reason or redirects else []
-            elif key == ENTRY_POINTS and reason:
+            if key == ENTRY_POINTS and reason:
                 said = f"annotation {key} has {show(value)}, which may be a private entry point"
                 refusals.append((reason, f"not served: {said}; {PRIVATE_REMEDY}"))
             elif known and re.search(_ALLOW_LIST, name):
@@ -264,7 +257,6 @@ def _read(annotations: tuple[tuple[str, str], ...], only_root: bool, tls: bool) 
         tuple(keys[""]),
         whole_host,
         short,
-        tuple(newer),
         needs_https=bool(_first(annotations, _NEEDS_HTTPS)),
         forbids_http=bool(forbids_http),
         keeps_http=bool(_first(annotations, _KEEPS_HTTP)),

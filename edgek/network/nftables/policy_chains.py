@@ -16,8 +16,7 @@ between a pod and its own host, so that probes work; the host's DNS server is th
 A client from outside that a Service leads to another host's pod loses its address on the way. So a
 pod that has an ingress rule with an ipBlock is isolated on every host, and the host that the client
 reaches does the check. It then sends the connection from its relay address, the last of its pod
-block, which the pod's host takes for a member of every ipBlock. An older host does not, so its pods
-are not in `relayed` and the client is masqueraded as usual.
+block, which the pod's host takes for a member of every ipBlock.
 
 Map data begins with an unused word, and registers are zeroed before a lookup writes them, so that
 nft can list the rules (see `rules._count_of_service`).

@@ -11,7 +11,7 @@ k8s.io/api/networking/v1; "NetworkPolicy" in the Kubernetes documentation.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from hashlib import blake2b
 from itertools import permutations
@@ -147,7 +147,6 @@ class Guard:
         self._local: dict[ObjectKey, dict[bytes, Profile]] = {}  # address+direction -> profile
         self._remote: dict[ObjectKey, tuple[str, str, Profile]] = {}  # node, address, ingress
         self._pod_blocks: Mapping[str, str] = {}  # by node
-        self._upgraded: Set[str] = frozenset()
         self._relays: set[bytes] = set()  # other hosts' relay addresses that are in `peers`
         self._classes: Counter[Class] = Counter()
         self._wanted: dict[bytes, tuple[ObjectKey, bytes]] = {}  # `peers`: address -> whose, data
@@ -212,10 +211,10 @@ class Guard:
             if may_send and _opens_udp(inward.get(INGRESS), as_source[INGRESS]):
                 yield sender, listener
 
-    def set_hosts(self, pod_blocks: Mapping[str, str], upgraded: Set[str]) -> None:
-        """Each node's pod block, and the nodes that understand relay addresses."""
-        if (pod_blocks, upgraded) != (self._pod_blocks, self._upgraded):
-            self._pod_blocks, self._upgraded, self._stale = pod_blocks, upgraded, True
+    def set_hosts(self, pod_blocks: Mapping[str, str]) -> None:
+        """Each node's pod block."""
+        if pod_blocks != self._pod_blocks:
+            self._pod_blocks, self._stale = pod_blocks, True
 
     def serve_dns(self, gateway: str) -> None:
         """This node's own address among the pods, where its DNS server answers."""
@@ -268,7 +267,7 @@ class Guard:
             if node in relays and contains(self._pod_blocks[node], text):
                 address = packed(text) or b""
                 isolated[address + INGRESS] = profile
-                if node in self._upgraded and self._node in relays:
+                if self._node in relays:
                     relayed[address] = relays[self._node]
         desired.set_elements(RELAYED.name, relayed)
         others = {address for node, address in relays.items() if node != self._node}

@@ -19,7 +19,6 @@ from edgek.util.classes import frozen
 
 PROTOCOLS = {"TCP": TCP, "UDP": UDP, "SCTP": 132}
 PORT_MAX, PROTOCOL_MAX = 65535, 255
-RELAY_LEVEL = 3  # the feature level of hosts that check clients for each other (see `chains`)
 
 Terms = frozenset[str]
 Ports = tuple[tuple[int, int | str, int], ...]  # protocol, first (or a name), last; (): every port

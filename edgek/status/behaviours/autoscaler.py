@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api import levels, released_texts
+from edgek.api import released_texts
 from edgek.api.advice import command
 from edgek.api.autoscalers import (
     ABLE_TO_SCALE,
@@ -21,7 +21,7 @@ from edgek.api.autoscalers import (
     sensor_failures,
 )
 from edgek.api.core import Node, Service
-from edgek.api.kinds.autoscaler import PAUSED, Autoscaler, ignored_annotations, pauses
+from edgek.api.kinds.autoscaler import Autoscaler, ignored_annotations, pauses
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
 from edgek.api.kinds.pod_state import is_active
 from edgek.api.kinds.service import HEADLESS
@@ -40,12 +40,11 @@ from edgek.controllers.settled import (
     Caution,
     Settled,
     Told,
-    named,
     seconds_since,
 )
 from edgek.network.backends import selected_pods, workloads_in
 from edgek.projects.wording import edit
-from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.pod import all_ready_s
 from edgek.status.printers.describe import Reader, plain
 from edgek.status.printers.describe_pods import Page, conditions
@@ -63,7 +62,7 @@ def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Settl
     if blocked := obstacle(autoscaler, snapshot):
         return evolve(_blocked(autoscaler, *blocked, snapshot), since_s=able_s)
     if is_paused(autoscaler):
-        return _paused(autoscaler, snapshot)
+        return _paused(autoscaler)
     if able is not None and able.reason == "FailedUpdateScale":
         step = Step("on each node, check the disk:", edgek("doctor"))
         return Settled(UNSETTLED, able.message or "", able_s, remedy=step)
@@ -92,12 +91,9 @@ def _blocked(autoscaler: AnyAutoscaler, reason: str, message: str, snapshot: Sna
     return Settled(UNSETTLED, message, remedy=remedy, causes=causes)
 
 
-def _paused(autoscaler: AnyAutoscaler, snapshot: Snapshot) -> Settled:
-    """Its sensors may fail meanwhile. An older agent can still join, and ignores the annotation."""
+def _paused(autoscaler: AnyAutoscaler) -> Settled:
+    """Its sensors may fail meanwhile."""
     resume = command("rollout resume", autoscaler.key)
-    if older := older_hosts(levels.ANNOTATIONS[autoscaler.KIND][PAUSED], snapshot):
-        reason = f"its pause is ignored by the older edgek on {named('host', older)}"
-        return Settled(UNSETTLED, reason, remedy=(UPGRADE, Step("run:", resume)))
     return Settled(SETTLED, f"it is paused, until you run: {resume}")
 
 

@@ -39,9 +39,7 @@ from edgek.controllers.settled import (
 )
 from edgek.network import backends
 from edgek.network.backends import selected_pods, target_port
-from edgek.network.routes.targets import is_direct
 from edgek.projects import wording
-from edgek.status.behaviours.base import UPGRADE, older_hosts
 from edgek.status.behaviours.pod import all_ready_s, worst_pod
 from edgek.status.explain.owners import tell
 
@@ -121,9 +119,6 @@ def route_verdict(service: Service, port: ServicePort, snapshot: Snapshot, now: 
         reason, step = kept_out
         told = Told(f"A route fails because {reason}", "Requests that arrive there do not reach it")
         return Settled(UNSETTLED, reason, remedy=step, told=told)
-    if is_direct(service) and (older := older_hosts(4, snapshot)):
-        reason = f"the older edgek on {named('host', older)} needs a Service with a cluster IP"
-        return Settled(UNSETTLED, reason, remedy=UPGRADE)
     if found.state == SETTLED:
         return found
     reason = f"Service {service.metadata.name}: {found.reason}"

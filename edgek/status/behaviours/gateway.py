@@ -6,15 +6,12 @@ from collections.abc import Iterable, Iterator
 
 from attrs import evolve
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Secret
 from edgek.api.decoding import unhonoured
 from edgek.api.kinds.gateway import (
     ALLOW_LIST,
     CONTROLLER,
     PORTS,
-    SERVE,
     Gateway,
     GatewayClass,
     ReferenceGrant,
@@ -23,7 +20,7 @@ from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute, ParentReferen
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Settled, at_rest, named
+from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Settled, at_rest
 from edgek.network.routes import gateway_backends, gateway_rules, gateways
 from edgek.network.routes.model import Problem
 from edgek.status.behaviours.backends import proxy_verdict, route_verdict
@@ -46,7 +43,7 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
         return evolve(faulty(gateway, [problem], now), causes=(first,) * (first != gateway.key))
     if not gateways.is_ours(gateway, snapshot):
         return at_rest(gateway, snapshot, now)
-    found: list[object] = [_older_members(gateway, snapshot)]
+    found: list[object] = []
     parts = [proxy_verdict(snapshot, gateway.key)]
     for listener in gateway.spec.listeners:
         secrets, host = list(gateways.secrets(gateway, listener, snapshot)), listener.hostname
@@ -76,15 +73,6 @@ def _not_apart(gateway: Gateway, snapshot: Snapshot) -> Iterator[Caution]:
     if min(asking, default=None) == gateway.key and any(wish != asked[0] for wish in asked):
         text = "Gateways share all addresses, so whoever reaches one reaches the routes of all"
         yield Caution(text, f"{ALLOW_LIST}, then remove each one's addresses and infrastructure")
-
-
-def _older_members(gateway: Gateway, snapshot: Snapshot) -> Problem | None:
-    class_ = snapshot.get(GatewayClass, "", gateway.spec.gateway_class_name)
-    older = levels.lacking(levels.ANNOTATIONS[GatewayClass.KIND][SERVE], snapshot.list(Member))
-    if not (older and class_ and class_.spec.controller_name != CONTROLLER):
-        return None
-    message = f"the older edgek on {named('host', older)} does not honour {SERVE}"
-    return Problem("OlderMember", message, "upgrade edgek there")
 
 
 def _gateway_why(gateway: Gateway, snapshot: Snapshot, now: float) -> Iterator[str]:

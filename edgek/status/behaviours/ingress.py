@@ -38,7 +38,7 @@ from edgek.network.routes.middlewares import MISSING
 from edgek.network.routes.model import Problem
 from edgek.projects import wording
 from edgek.status.behaviours.backends import failing_verdict, proxy_verdict, route_verdict
-from edgek.status.behaviours.base import Behaviour, older_hosts
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.certificates import certificate_lines, certificate_verdict, unissued
 from edgek.status.explain.owners import tell
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
@@ -59,13 +59,6 @@ def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
         return _in_labels(ingress, found[0], faulty(ingress, found, now), snapshot)
     if not is_ours(ingress, snapshot):
         return at_rest(ingress, snapshot, now)
-    if (older := older_hosts(4, snapshot)) and (what := next(_of_level_4(ingress, snapshot), "")):
-        reason = f"the older edgek on {named('host', older)} does not know {what}"
-        return faulty(ingress, [Problem("OlderMember", reason, "upgrade edgek there")], now)
-    if (newer := annotations_of(ingress).newer) and (older := older_hosts(3, snapshot)):
-        reason = f"the older edgek on {named('host', older)} does not honour {newer[0]}"
-        remedy = "upgrade edgek there: that host refuses the requests, or ignores the annotation"
-        return faulty(ingress, [Problem("OlderMember", reason, remedy)], now)
     parts = [route_verdict(*backend, snapshot, now) for backend in _backends(ingress, snapshot)]
     parts += (
         certificate_verdict(*used, snapshot, now) for used in _certificates(ingress, snapshot)
@@ -81,16 +74,6 @@ def _in_labels(ingress: Ingress, first: Problem, verdict: Settled, snapshot: Sna
     happened, mend = _OF_LABELS[first.reason]
     told = tell(ingress, snapshot, happened, "Requests for that route do not reach it")
     return evolve(verdict, remedy=wording.edit(mend, ingress), told=told)
-
-
-def _of_level_4(ingress: Ingress, snapshot: Snapshot) -> Iterator[str]:
-    if annotations_of(ingress).renames_entry_points:
-        yield "its entry points"
-    for backend in backends(ingress):
-        service = snapshot.get(Service, ingress.key.namespace, backend.name)
-        port, asked = service and port_of(service, backend), backend.port
-        if port and (asked.name or asked.number) not in (port.name, port.port):
-            yield f"a target port of Service {backend.name}"
 
 
 def faulty(obj: Object, found: list[Problem], now: float) -> Settled:
@@ -143,7 +126,7 @@ def _backends(ingress: Ingress, snapshot: Snapshot) -> Iterator[tuple[Service, S
         service = snapshot.get(Service, ingress.key.namespace, backend.name)
         if service is not None and (port := port_of(service, backend)) is not None:
             yield service, port
-    if annotations_of(ingress).newer:
+    if annotations_of(ingress).given:  # Only an annotation asks for a login.
         yield from login_servers(ingress, snapshot)
 
 

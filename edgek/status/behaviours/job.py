@@ -141,7 +141,7 @@ def _why(job: Job, snapshot: Snapshot, now: float) -> Iterator[str]:
             *reservations(job.metadata.uid or "", snapshot),
         )
         yield from filter(None, causes)
-    yield from interrupted.why(job, record, snapshot)
+    yield from interrupted.why(record)
     if failed := _last_failed(pods):
         yield from _last_failure(failed)
     if results := spec.template.spec.results:

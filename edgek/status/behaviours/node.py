@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node
@@ -265,9 +264,6 @@ def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
     members = snapshot.list(Member) if marked else ()
     if name != part_time.preferred_home(members, marked, presence):
         return
-    if older := ", ".join(levels.lacking(part_time.LEVEL, members)):
-        text = f"an older edgek ignores which hosts are part-time, so runs may be missed: {older}"
-        yield Caution(text, "upgrade edgek there")
     if not part_time.pinning(members, marked, presence):
         return
     from edgek.status.explain import absences  # An idle agent does not need its memory.

@@ -22,7 +22,7 @@ from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
 from edgek.status.printers.tables import AGE, NAME, NONE, Column
 
-CHECK_S = 35.0  # A check takes no longer. An older member never makes one.
+CHECK_S = 35.0  # A check takes no longer.
 
 
 def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:

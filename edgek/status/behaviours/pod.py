@@ -7,9 +7,8 @@ from itertools import islice
 
 from attrs import evolve
 
-from edgek.api import levels, released_texts, results
+from edgek.api import released_texts, results
 from edgek.api.advice import command, namespace_flag
-from edgek.api.cluster import Member
 from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
@@ -559,7 +558,7 @@ def if_placed(
     workload: Workload, reason: str, ready_s: float, snapshot: Snapshot, now: float
 ) -> Settled:
     """Return the verdict of a workload whose pods are all ready: Settled, if its rules hold."""
-    from edgek.controllers.workloads.moves import by_hand  # An idle agent needs neither.
+    # An idle agent does not need its memory.
     from edgek.controllers.workloads.placement_rules import broken_rule
 
     is_top = workload_of(workload, snapshot) is None
@@ -568,13 +567,7 @@ def if_placed(
         return Settled(SETTLED, reason, ready_s)
     if breach.move is None:
         return Settled(UNSETTLED, breach.reason, remedy=breach.remedy)
-    if not (older := claims.older_members(snapshot)):
-        return Settled(SETTLING, breach.reason)
-    # The workload's controller may run on a member that makes no moves.
-    if left_s := snapshot.presence.stable_in_s(GRACE_S, now):
-        return Settled(SETTLING, breach.reason, changes_in_s=left_s)
-    remedy = f"upgrade edgek on {', '.join(older)}, or {by_hand(breach.move.pod, snapshot)}"
-    return Settled(UNSETTLED, breach.reason, remedy=remedy)
+    return Settled(SETTLING, breach.reason)
 
 
 def refused(key: ObjectKey, reason: str, quota: str, since_s: float = 0.0) -> Settled:
@@ -724,9 +717,7 @@ def _multicast(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
     hosts = {p.spec.node_name or "" for peer in peers.values() for p in (pod, peer)}
     for name in sorted(hosts):
         node = snapshot.get(Node, "", name)
-        if name in levels.lacking(multicast.LEVEL, snapshot.list(Member)):
-            yield f"no multicast on node {name} until its edgek is upgraded"
-        elif node and (problem := get_condition(node.status.conditions, MULTICAST_COPIED)):
+        if node and (problem := get_condition(node.status.conditions, MULTICAST_COPIED)):
             yield f"multicast is limited on node {name}: {problem.message}"
 
 

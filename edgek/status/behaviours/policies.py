@@ -4,17 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.core import Service
 from edgek.api.kinds.networkpolicy import unused_rules
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.api.pod import Pod
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
 from edgek.api.priority import PriorityClass
-from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Caution, named
-from edgek.network.policy.ranges import RELAY_LEVEL
-from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts
+from edgek.controllers.settled import named
+from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.policies import judged_by, of_budget, of_policy
 from edgek.status.printers.tables import AGE, NAME, Column, at, count, selector_at
 from edgek.util.humanize import counted
@@ -43,28 +40,8 @@ def _why_network_policy(policy: NetworkPolicy, snapshot: Snapshot, now: float) -
         yield f"no policy applies to hostNetwork {named('pod', exempt)}"
 
 
-def _older_hosts(policy: NetworkPolicy, snapshot: Snapshot) -> Iterator[Caution]:
-    """An older host neither checks a client for another host nor accepts that host's check."""
-    rules = policy.spec.ingress if "Ingress" in policy.spec.policy_types else ()
-    if not any(peer.ip_block for rule in rules for peer in rule.from_):
-        return
-    if (older := older_hosts(RELAY_LEVEL, snapshot)) and any(
-        (s.spec.type in ("NodePort", "LoadBalancer") or s.spec.external_ips)
-        and s.spec.external_traffic_policy != "Local"
-        for s in snapshot.list(Service, policy.key.namespace)
-    ):
-        local = "give the namespace's Services externalTrafficPolicy: Local"
-        yield Caution(
-            f"with the older edgek on {named('host', older)}, its ipBlock can be compared with a "
-            "forwarding host's address instead of the client's",
-            f"upgrade edgek there, or {local}",
-            steps=(UPGRADE, Step(local)),
-        )
-
-
 NETWORK_POLICY = Behaviour(
     kind=NetworkPolicy,
-    settled=judged_by(_older_hosts),
     why=_why_network_policy,
     columns=(
         NAME,

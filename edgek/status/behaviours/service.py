@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from edgek.api import levels, released_texts
+from edgek.api import released_texts
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool
@@ -12,9 +12,7 @@ from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.node import WIRELESS
 from edgek.api.kinds.service import (
     MOVE_ADDRESS,
-    OWN_ADDRESS,
     POOL_KEYS,
-    SOURCE_RANGES,
     address_annotations,
     has_node_ports,
     held_addresses,
@@ -141,9 +139,6 @@ def _external_problem(service: Service, snapshot: Snapshot) -> _Problem:
 def _own_address_problem(service: Service, snapshot: Snapshot) -> _Problem:
     """Judge a LoadBalancer whose address needs no pool."""
     ip = own_address(service)
-    if older := older_hosts(levels.ANNOTATIONS[Service.KIND][OWN_ADDRESS], snapshot):
-        reason = f"the older edgek on {named('host', older)} cannot serve the address {ip}"
-        return reason, UPGRADE
     how = "set x-edgek.address to" if wording.is_of_compose(service) else "choose"
     remedy = wording.edit(f"{how} an unused address of the hosts' LAN", service)
     if ip not in held_addresses(service):
@@ -213,11 +208,6 @@ def _restriction_problem(service: Service, snapshot: Snapshot) -> _Problem:
         return None
     if reason := source_ranges_problem(ranges):
         return reason, wording.edit("list blocks such as 192.0.2.0/24,2001:db8::/32", service)
-    if older := older_hosts(levels.ANNOTATIONS[Service.KIND][SOURCE_RANGES], snapshot):
-        reason = f"the older edgek on {named('host', older)} ignores annotation {SOURCE_RANGES}"
-        spec = {"loadBalancerSourceRanges": [block.strip() for block in ranges]}
-        field = Step("use the field:", patch_command(service.key, {"spec": spec}))
-        return f"{reason} and serves every client", (UPGRADE, field)
     return None
 
 

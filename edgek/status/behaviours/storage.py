@@ -7,11 +7,8 @@ from pathlib import Path
 
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.advice import UP, command
-from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.kinds import restorepoint
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import ANY_SIZE, PersistentVolumeClaim
@@ -276,7 +273,7 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
     from edgek.controllers.storage import move_checks
 
     claim = claims.claim_of(now, snapshot)
-    if claim and claim.folder() and not levels.lacking(restorepoint.LEVEL, snapshot.list(Member)):
+    if claim and claim.folder():
         here, there = (edgek("project", "move", claim.key.namespace, v.node()) for v in (now, old))
         back = Step("bring the data back into it with", there)
         stay = Step(f"give the project a folder on {now.node()} with", here)
@@ -407,7 +404,7 @@ def _claim_settled(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float)
         return _settled(state, volume, now)
     if volume is not None and _why_unreachable(volume, snapshot):
         found = (each.problem_since for each in reports_of(volume, snapshot.list(Node)).values())
-        since = max(filter(None, found), default=None)  # An older node does not report it.
+        since = max(filter(None, found), default=None)
         return evolve(state, since_s=seconds_since(since, now) if since else 0.0)
     if lost := losses.pending(claim):
         return evolve(state, since_s=max(0.0, now - max(loss.until for loss in lost)))

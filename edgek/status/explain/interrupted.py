@@ -4,20 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import indexset, levels
-from edgek.api.cluster import Member
+from edgek.api import indexset
 from edgek.api.kinds.job import Job
 from edgek.api.steps import Step, remedy_of
-from edgek.cluster.cache import part_time
-from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.jobs.interruptions import are_excused
 from edgek.controllers.jobs.records import JobRecord
-from edgek.controllers.partition import home
 from edgek.controllers.settled import Caution
 from edgek.util.humanize import counted
 
 OFTEN = 3  # interruptions of one slot
-LEVEL = 7  # Members below this feature level count an interruption as a failure.
 
 
 def warnings(job: Job, record: JobRecord) -> Iterator[Caution]:
@@ -34,10 +28,6 @@ def warnings(job: Job, record: JobRecord) -> Iterator[Caution]:
     yield Caution(text, remedy_of(steps), steps=steps)
 
 
-def why(job: Job, record: JobRecord, snapshot: Snapshot) -> Iterator[str]:
-    node = home.home_of(job, snapshot)
+def why(record: JobRecord) -> Iterator[str]:
     if count := sum(record.interruptions.values()):
         yield f"part-time hosts have caused {counted(count, 'interruption')}"
-    is_exposed = record.verdict is None and are_excused(job) and part_time.hosts(snapshot)
-    if is_exposed and node in levels.lacking(LEVEL, snapshot.list(Member)):
-        yield f"an interruption counts as a failure until edgek is upgraded on its home node {node}"

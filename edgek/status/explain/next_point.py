@@ -6,11 +6,9 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import cast
 
-from edgek.api import levels
 from edgek.api.answers.projects import Lack, NextPoint, Withdrawal
-from edgek.api.cluster import Member
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.restorepoint import LEVEL, ImageVersion, RestorePoint
+from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import digests
@@ -56,8 +54,6 @@ def describe(project: str, snapshot: Snapshot, changed: Sequence[Object] = ()) -
 
 def of_apply(objects: Sequence[Object], snapshot: Snapshot, now: float) -> Iterator[NextPoint]:
     """Describe the point of each Compose project to which the objects bring a new version."""
-    if levels.lacking(LEVEL, snapshot.list(Member)):
-        return
     for project, own in _services(objects).items():
         known = _known_images(project, snapshot)
         updated = [

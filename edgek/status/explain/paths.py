@@ -7,9 +7,7 @@ import shlex
 from collections.abc import Mapping
 from typing import Any
 
-from edgek.api import levels
 from edgek.api.apps import EndpointSlice
-from edgek.api.cluster import Member
 from edgek.api.core import Service
 from edgek.api.kinds.node import PODS_REACH_PEERS, Node
 from edgek.api.meta import Condition, ObjectKey, get_condition
@@ -37,8 +35,6 @@ _RESTART = "in agent.toml on both hosts, and restart their agents"
 VPN = f"connect the hosts by a VPN, set node_ip to the host's address in the VPN {_RESTART}"
 _UNFILTER = "turn off the check of source addresses for both hosts in the switch or the cloud"
 _PERMANENT = ", and add both to the hosts' network settings, since a boot undoes them"
-_PRIVATE = re.compile(r"(10|172\.(1[6-9]|2\d|3[01])|192\.168)\.")  # RFC 1918
-_LEVEL = 7  # From this level on, a host reports it if it cannot connect to another.
 _PLAIN = {
     OK: "Pods on {} reach pods on {}.",
     NOT_RUN: "The path from pods on {} to pods on {} has not been probed yet.",
@@ -125,13 +121,11 @@ def _condition(name: str, type_: str, snapshot: Snapshot) -> Condition | None:
 def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, Steps]:
     what, theirs = "cannot reach", faults_of(peer, snapshot).get(name)
     between = f"in the firewall between {path.here} and {path.there}"
-    is_inside = path.port and _PRIVATE.match(path.here) and not _PRIVATE.match(path.there)
-    may_be_nat = is_inside and peer in levels.lacking(_LEVEL, snapshot.list(Member))
     if path.state == LOSES_LARGE:
         what, now = "lose large packets to", "Small ones arrive, so connections open and then hang."
         last = evolve(_lower_mtu(peer, path.here, path), after=_PERMANENT)
         steps: Steps = (evolve(_lower_mtu(name, path.there, path), then=last),)
-    elif path.state == NAT or (theirs.state == NAT if theirs else may_be_nat):
+    elif path.state == NAT or (theirs and theirs.state == NAT):
         now = f"Host {peer if path.state == NAT else name} seems to be behind NAT."
         steps = Step(VPN), Step(f"open edgek's ports {between}", condition="if there is no NAT")
     elif path.port:

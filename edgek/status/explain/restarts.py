@@ -9,15 +9,14 @@ from edgek.api.kinds.controllerrevision import ControllerRevision
 from edgek.api.stored.restarts import STAMP, restarts_of
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
-from edgek.cluster.cache.claims import older_members
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLED, SETTLING, Settled, named
+from edgek.controllers.settled import SETTLED, SETTLING, Settled
 from edgek.projects.updates.restarts import compare
 
 
 def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
     """A restart changes no generation, so the status cannot tell that one is about to begin."""
-    if workload.metadata.deletion_timestamp or older_members(snapshot):
+    if workload.metadata.deletion_timestamp:
         return verdict
     record, uid = restarts_of(workload), workload.metadata.uid or ""
     if changed := compare(workload, record, snapshot)[1]:
@@ -34,8 +33,6 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
 
 def why(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
     if names := " or ".join(compare(workload, restarts_of(workload), snapshot)[0]):
-        older = older_members(snapshot)
-        unless = f", but only once edgek is upgraded on {named('host', older)}" if older else ""
-        yield f"its pods restart when {names} changes{unless}"
+        yield f"its pods restart when {names} changes"
         if (update := update_of(workload)) and update.state == ROLLED_BACK:
             yield "a change of one of those tries the template in the spec again"

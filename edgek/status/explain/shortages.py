@@ -125,7 +125,7 @@ def claim_steps(claim: ObjectKey) -> Steps:
 
 
 def _of_largest_user(facts: Mapping[str, str], node: str, snapshot: Snapshot) -> Steps:
-    if PATH not in facts:  # An older member has reported it.
+    if PATH not in facts:  # An earlier release has stored it, and its host is still away.
         return (Step(FREE_SPACE),)
     namespace, _, name = facts.get(USER, "").partition("/")
     if facts.get(USED_BY) == USED_BY_PODS and (pod := snapshot.get(Pod, namespace, name)):

@@ -9,9 +9,7 @@ from pathlib import Path
 
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.advice import command, namespace_flag, namespace_words
-from edgek.api.cluster import Member
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.meta import Object
@@ -21,7 +19,7 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.replicas import replicas_of
 from edgek.controllers.policies import policy_for
-from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told
+from edgek.controllers.settled import UNSETTLED, Settled, Told
 from edgek.controllers.storage import places
 from edgek.controllers.storage.places import FOLDER, IMAGE, SHARE, Place
 from edgek.controllers.workloads.snapshots import restoring
@@ -30,7 +28,6 @@ from edgek.projects import wording
 from edgek.projects.project import compose_name
 from edgek.projects.updates.attempts import coverage
 
-WAIVER_LEVEL = 4
 _AS_CLAIM = Step("make it a claim, as", edgek("help", "data"), " shows")
 _CREATE = edgek("create", "-f", "-")
 _APPLY = "apply the project again, and follow what it prints about a grant"
@@ -53,19 +50,11 @@ def settled(obj: Object, snapshot: Snapshot, verdict: Settled) -> Settled:
         title = wording.place_title(place, snapshot)
         told = Told(f"Service {service} of {place.namespace}: {title} {what}", service=service)
     cover = tuple((it is _AS_CLAIM and _in_compose(place, snapshot)) or it for it in cover)
-    if levels.lacking(WAIVER_LEVEL, snapshot.list(Member)):  # Nobody could waive it yet.
-        caution = Caution(reason, "; or ".join(map(_released, cover)), steps=cover, told=told)
-        return evolve(verdict, warnings=(*verdict.warnings, caution))
     waive = edgek("data", "--waive", place.name, *namespace_words(obj.key))
     steps = (*cover, Step("accept that with", waive))
     return Settled(
         UNSETTLED, reason, warnings=verdict.warnings, remedy=steps, told=told, topic=place.title()
     )
-
-
-def _released(step: Step) -> str:
-    """Return the step as it is in a warning's id."""
-    return f"on node {step.host}, " * bool(step.host) + evolve(step, host="").text()
 
 
 def in_compose(place: Place, snapshot: Snapshot) -> str:

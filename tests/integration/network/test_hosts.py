@@ -9,7 +9,6 @@ import time
 
 import pytest
 
-from edgek.api import levels
 from edgek.api.machinery.dualstack import pair
 from edgek.config import Config
 from edgek.host.facts.ipv6 import ipv6_missing
@@ -355,9 +354,8 @@ def test_a_policy_judges_the_real_client_through_every_host(balancers, echo, ext
     ]
     ways = [(external, 80), (f"{lan_}3", 80), *((f"{lan_}{n}", NODE_PORT) for n in (1, 2, 3))]
 
-    def admit(*cidrs, level=levels.LEVEL):
+    def admit(*cidrs):
         members = [member(host)[0] for host in hosts.values()]
-        members[1]["metadata"]["annotations"] = {levels.ANNOTATION: str(level)}
         policy = document(ingress=[{"from": [block(cidr) for cidr in cidrs]}])
         for host in hosts.values():
             host.tell(put=[*docs, service, slice_, *members, policy])
@@ -371,11 +369,6 @@ def test_a_policy_judges_the_real_client_through_every_host(balancers, echo, ext
     admit(*of_hosts)
     assert [ask(stranger, "tcp", *way) for way in ways] == [REFUSED] * len(ways)
     assert ask(hosts["n1"].space, "tcp", *ways[2])[0] == "b"
-    # An older host knows no relay address, so it must see the address that it saw before.
-    admit(*of_hosts, f"{lan_}4/{bits}", level=2)
-    name, source = ask(stranger, "tcp", *ways[2])
-    assert name == "b"
-    assert source not in pair(PREFIX, "10.42.1.255")
 
 
 def test_a_serving_host_keeps_its_address_through_a_return_and_a_restart(balancers, echo):

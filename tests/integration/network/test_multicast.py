@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.config import Config
 from edgek.network import multicast
 from edgek.network.links.host import host_end
@@ -56,7 +55,7 @@ class Site:
 
     def __init__(self, hosts, stack, reachable=("near", "far")):
         self.hosts, self.ears, self.addresses, pods = hosts, {}, {}, {}
-        self.set_level(levels.LEVEL)
+        self.put(*(member(host)[0] for host in hosts.values()))
         places = {"talker": "n1", "near": "n1", "far": "n2", "outside": "n2"}
         for number, (name, node) in enumerate(places.items(), 2):
             pod, address = hosts[node].pod(number)
@@ -82,12 +81,6 @@ class Site:
     def put(self, *docs):
         for host in self.hosts.values():
             host.tell(put=docs)
-
-    def set_level(self, level):
-        docs = [member(host)[0] for host in self.hosts.values()]
-        for doc in docs:
-            doc["metadata"]["annotations"] = {levels.ANNOTATION: str(level)}
-        self.put(*docs)
 
     def expect(self, *names, sender="talker", to=GROUP, size=8):
         """Send one datagram. Exactly these pods hear it, each once."""
@@ -122,9 +115,6 @@ def test_a_group_hears_its_pods_and_nobody_else_does(network):
         site.expect("near")
         site.expect("talker", "near", sender="far")
         site.put(SHIELD | {"spec": {**SHIELD["spec"], "ingress": [{}]}})
-        site.set_level(multicast.LEVEL - 1)
-        site.expect("near")
-        site.set_level(multicast.LEVEL)
 
         for command in ("flush ruleset", "flush table ip edgek-multicast"):
             first.sh(f"nft {command}")

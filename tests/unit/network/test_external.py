@@ -9,7 +9,6 @@ from attrs import evolve
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.codec import unstructure
 from edgek.api.core import Node, NodeAddress, NodeStatus
@@ -92,12 +91,8 @@ def test_a_host_whose_cable_was_out_gives_way(serving, unplugged):
     assert announced(ADDRESSES, serving, frozenset(claims), claims) == set(ADDRESSES)
 
 
-@pytest.mark.parametrize("other", [{"level": 2}, {"level": 3, "adrift": True}])
-def test_claims_count_only_if_every_announcer_knows_them(other):
-    peers = {
-        "n1": Peer(name="n1", node_id="1", level=3),
-        "n2": Peer(name="n2", node_id="2", **other),
-    }
+def test_claims_count_only_if_every_announcer_knows_them():
+    peers = {"n1": Peer(name="n1", node_id="1"), "n2": Peer(name="n2", node_id="2", adrift=True)}
     view = View(me="n1", peers=peers)
     assert not heeds_claims(view, frozenset(peers))
     assert heeds_claims(view, frozenset({"n1"}))
@@ -132,23 +127,21 @@ def test_an_address_of_ipv6_is_announced_by_who_has_one() -> None:
 
 
 @pytest.mark.parametrize(
-    ("address", "level", "devices"),
+    ("address", "devices"),
     [
-        ("192.0.2.200", 7, {"n1": "eth0", "n2": "", "n3": ""}),
-        ("192.0.2.9", 7, {"n1": "eth1", "n2": "", "n3": ""}),
-        ("2001:db8::200", 7, {"n1": "", "n2": "eth0", "n3": ""}),
-        ("203.0.113.1", 7, {"n1": "", "n2": "", "n3": ""}),
-        ("192.0.2.200", 6, {}),
+        ("192.0.2.200", {"n1": "eth0", "n2": "", "n3": ""}),
+        ("192.0.2.9", {"n1": "eth1", "n2": "", "n3": ""}),
+        ("2001:db8::200", {"n1": "", "n2": "eth0", "n3": ""}),
+        ("203.0.113.1", {"n1": "", "n2": "", "n3": ""}),
     ],
 )
-def test_which_device_of_each_host_is_on_an_addresss_network(address, level, devices) -> None:
+def test_which_device_of_each_host_is_on_an_addresss_network(address, devices) -> None:
     """n3 has only an address without a network, as in some clouds, and n4 has not reported."""
     snapshot = snapshot_of(
         on_networks("n1", {"192.0.2.0/24": "eth0", "192.0.2.0/28": "eth1"}),
         on_networks("n2", {"198.51.100.0/24": "eth0", "2001:db8::/64": "eth0"}),
         on_networks("n3", {}),
         node("n4"),
-        Member(metadata=ObjectMeta(name="n4", annotations={levels.ANNOTATION: str(level)})),
     )
     assert devices_near(address, snapshot) == devices
 

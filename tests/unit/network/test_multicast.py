@@ -10,8 +10,6 @@ from attrs import evolve
 from hypothesis import given
 from hypothesis import strategies as st
 
-from edgek.api import levels
-from edgek.api.cluster import Member, MemberSpec
 from edgek.api.core import Namespace, Node, NodeStatus
 from edgek.api.kinds.node import MULTICAST_COPIED
 from edgek.api.meta import Condition, ObjectMeta
@@ -126,18 +124,13 @@ def test_a_group_that_is_too_large_gets_no_copies_and_why_says_so():
 def test_why_names_each_limit():
     pods = [grouped(2, "n1", "a"), grouped(3, "n2", "a"), grouped(4, "n3", "a")]
     assert not [*_multicast(pods[0], world_of(pods[0]))]
-    older = Member(
-        metadata=ObjectMeta(name="n2", annotations={levels.ANNOTATION: "6"}),
-        spec=MemberSpec(node_id="n2"),
-    )
     problem = Condition(type=MULTICAST_COPIED, status="False", message="its kernel refuses")
     refusing = Node(metadata=ObjectMeta(name="n3"), status=NodeStatus(conditions=(problem,)))
-    world = world_of(*pods, older, refusing, policy(app="p4", policyTypes=["Ingress"]))
+    world = world_of(*pods, refusing, policy(app="p4", policyTypes=["Ingress"]))
     assert [*_multicast(pods[0], world)] == [
         "shares multicast and broadcast with the network a: only UDP over IPv4, and 2000 packets "
         "a second from each pod",
         "multicast does not pass both ways with pod p4: "
         "NetworkPolicies do not allow every UDP port",
-        "no multicast on node n2 until its edgek is upgraded",
         "multicast is limited on node n3: its kernel refuses",
     ]

@@ -16,9 +16,8 @@ from edgek.api.pod import (
 )
 from edgek.cluster.store.api import Bind, PutStatus
 from edgek.controllers.jobs.records import JobRecord
-from edgek.status.behaviours.registry import explain, settled
+from edgek.status.behaviours.registry import settled
 from tests.support.benches.clusterkit import Cluster
-from tests.support.benches.spreading import set_level
 from tests.support.objects.jobkit import (
     HOUR,
     active,
@@ -186,14 +185,6 @@ def test_a_run_stays_if_no_host_suits_it():
     cluster.apply(json.dumps(doc))
     cluster.advance(3 * HOUR)
     assert len(cluster.snapshot.list(Job)) == 3
-
-
-def test_an_older_home_node_is_named():
-    cluster = on_n2(lab(), job_doc())
-    for level, is_named in ((6, True), (7, False)):
-        set_level(cluster, "n1", level)
-        lines = "\n".join(explain(job_of(cluster), cluster.snapshot, cluster.now))
-        assert ("upgraded on its home node n1" in lines) == is_named
 
 
 def test_the_record_of_an_older_member_is_merged():

@@ -21,7 +21,6 @@ from tests.support.benches.controllerkit import service_yaml
 from tests.support.objects.annotations import (
     BASIC,
     LAN,
-    NGINX,
     ROOT,
     admitted,
     annotated,
@@ -250,11 +249,6 @@ def test_a_backend_may_name_a_target_port_unless_a_port_has_that_number(bench):
     for asked in (8080, 82):
         assert route(bench, {}, f"web.test/ Prefix two:{asked}").backends[0].port == 82
         assert state(bench) == [(80, None)]
-
-
-def test_a_redirect_counts_as_something_that_an_older_host_leaves_out():
-    key = f"{NGINX}force-ssl-redirect"
-    assert (read({key: "true"}).newer, read({key: "false"}).newer) == ((key,), ())
 
 
 @pytest.mark.parametrize("given", [nginx(BASIC), nginx({"auth-url": "x"}), using("a-b")])

@@ -238,10 +238,9 @@ def test_a_client_is_checked_for_another_host_only_while_its_pod_has_an_ip_block
         )
         return done.packet.source if done.verdict == "forward" else done.verdict
 
-    for upgraded, source in (({"n1"}, "masqueraded"), ({"n1", "n2"}, "10.42.0.255")):
-        host.guard.set_hosts(BLOCKS, upgraded)
-        host.keep()
-        assert (seen(STRANGER), seen("198.51.100.10")) == (source, "reset")
+    host.guard.set_hosts(BLOCKS)
+    host.keep()
+    assert (seen(STRANGER), seen("198.51.100.10")) == ("10.42.0.255", "reset")
     host.guard.put(pod("far", FAR).key, None)
     host.keep()
     assert seen(STRANGER) == "masqueraded"
@@ -251,12 +250,12 @@ def test_a_client_is_checked_for_another_host_only_while_its_pod_has_an_ip_block
 
 def test_a_relay_address_gets_only_the_ports_that_an_ip_block_opens():
     host = GuardedTable(policy(ingress=[FROM_STRANGER]), policy("closed", app="db"))
-    host.guard.set_hosts(BLOCKS, {"n1", "n2"})
+    host.guard.set_hosts(BLOCKS)
     host.keep()
     assert host.ask("10.42.7.255", WEB)
     assert not host.ask("10.42.7.255", WEB, 9000)
     assert not host.ask("10.42.7.255", DB)
     assert not host.ask("10.42.7.1", WEB)
-    host.guard.set_hosts({"n1": BLOCKS["n1"]}, {"n1"})
+    host.guard.set_hosts({"n1": BLOCKS["n1"]})
     host.keep()
     assert not host.ask("10.42.7.255", WEB)

@@ -7,9 +7,7 @@ import shlex
 import pytest
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.apps import Deployment
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -83,14 +81,6 @@ def test_a_second_claim_gets_its_label_and_its_replica_as_printed():
     assert verdict(cluster).reason == "the claim default/logs has no replica"
     kit.submit(cluster, re.search("echo '(.*?)'", verdict(cluster).remedy)[1])
     assert verdict(cluster).state == "Settled"
-
-
-def test_it_is_a_warning_while_a_member_could_not_store_a_waiver():
-    cluster, older = running(app("/srv/a"), schedule()), {levels.ANNOTATION: "3"}
-    cluster.edit(Member, "n2", lambda doc: doc["metadata"].update(annotations=older), "")
-    found = verdict(cluster)
-    assert found.state == "Settled"
-    assert "is in no backup" in found.warnings[0].text
 
 
 def test_a_verdict_reads_no_other_workloads_pods_or_claims():

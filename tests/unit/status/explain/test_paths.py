@@ -2,7 +2,6 @@
 
 import pytest
 
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import PODS_REACH_PEERS
 from edgek.network.path_probe import NAT, NO_PATH, Path, Record
@@ -49,14 +48,6 @@ def test_two_hosts_that_report_each_other_are_one_cause_until_one_is_away():
     assert cause.told.now == "Host n3 seems to be behind NAT."
     cluster.away("n2")
     assert [each.key.name for each in causes(cluster)] == ["n2"]
-
-
-def test_a_host_at_home_suspects_nat_only_if_the_server_is_too_old_to_report_it():
-    path = PATH._replace(here="192.168.50.10", there="198.51.100.10")
-    cluster = three_nodes()
-    assert told(cluster, path)[1] == "Their tunnel's packets (UDP 4789) do not arrive."
-    cluster.edit(Member, "n2", lambda doc: doc["metadata"].update(annotations={}), "")
-    assert told(cluster, path)[1] == "Host n1 seems to be behind NAT."
 
 
 @pytest.mark.parametrize("fact", ["", "something newer", PATH._replace(state="newer").fact()])

@@ -5,9 +5,8 @@ from functools import partial
 
 from attrs import evolve
 
-from edgek.api import levels, released_texts
+from edgek.api import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
-from edgek.api.cluster import Member
 from edgek.api.kinds.autoscaler import PAUSED
 from edgek.autoscaling import status
 from edgek.autoscaling.decision import Decision
@@ -102,11 +101,6 @@ def stops_pods(cluster):
     cluster.settle()
 
 
-def downgrades(cluster):
-    older = {levels.ANNOTATION: "2"}
-    cluster.edit(Member, "n2", lambda doc: doc["metadata"].update(annotations=older), "")
-
-
 def healthy(*more, kind="Autoscaler", **spec):
     every = (workload("web"), redis(), service("redis"), scaler(kind, **spec), *more)
     return steps(applied(*every, wait_s=60), reports())
@@ -157,11 +151,6 @@ def of_both(kind, target, sensors):
             field="its pause", when="It is paused, even if a sensor fails.", state="Settled",
             broken=steps(applied(scaler(kind, paused="true")), fails("refused")),
             words="edgek rollout resume",
-        ),
-        case(
-            field="its pause", when="A host has an older edgek, which ignores the pause.",
-            broken=steps(applied(scaler(kind, paused="true")), downgrades), words="host n2",
-            remedy="upgrade", mended=applied(scaler(kind, paused="false")),
         ),
     )  # fmt: skip
 

@@ -20,7 +20,6 @@ from tests.unit.status.behaviours.delivered.cases_routes import (
     DAY,
     RULE,
     TYPO,
-    downgrades,
     without_proxy,
 )
 
@@ -52,11 +51,6 @@ CASES = (
         kind="Gateway", field="`gatewayClassName`", when=CLASS,
         healthy=HEALTHY, broken=applied(gateway(class_="cilium")), words="no GatewayClass cilium",
         remedy="create gatewayclass cilium", mended=applied(gateway_class("cilium")),
-    ),
-    Case(
-        kind="Gateway", field="`gatewayClassName`", broken=downgrades, words="edgek on host n2",
-        when="A host's older edgek ignores `edgek.dev/serve`.",
-        healthy=applied(gateway_class("web", "x.test/y", SERVE), gateway(class_="web")),
     ),
     Case(
         kind="Gateway", field="`addresses`, `infrastructure`", state=WARNING, name="inner",

@@ -20,7 +20,6 @@ from edgek.status.behaviours.registry import settled
 from tests.support.benches.controllerkit import START, deployment_yaml, service_yaml
 from tests.support.objects.ingresses import CLASS, ingress_yaml, key_pair, secret_yaml
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, steps
-from tests.unit.status.behaviours.delivered.cases_autoscalers import downgrades
 
 DAY = 86_400
 RULE = "web.test/ Prefix web:80"
@@ -41,6 +40,11 @@ def limits_clients(cluster):
     ranges = {"loadBalancerSourceRanges": ["10.0.0.0/8"]}
     cluster.edit(Service, "web", lambda doc: doc["spec"].update(ranges))
     cluster.settle()
+
+
+def downgrades(cluster):
+    older = {levels.ANNOTATION: str(levels.LEVEL_MIN)}
+    cluster.edit(Member, "n2", lambda doc: doc["metadata"].update(annotations=older), "")
 
 
 def upgrades(cluster):
@@ -240,12 +244,6 @@ CASES = (
         causes=("Service",), mended=applied(LOGIN),
     ),
     Case(
-        kind="Ingress", field="annotations", when="A host's older edgek does not honour them.",
-        healthy=applied(*SITE[:2], SITE[2].replace("default", f"default, annotations: {HTTPS}")),
-        broken=downgrades, words="host n2 does not honour", remedy="upgrade",
-        mended=applied(SITE[2]),
-    ),
-    Case(
         kind="Ingress", field="`tls`", when="The Secret is missing, or has no usable certificate.",
         healthy=applied(*SITE), broken=applied(ingress_yaml("web", RULE, more=TLS)),
         words="no Secret web", remedy="edgek create secret tls web", mended=certified(),
@@ -372,12 +370,6 @@ CASES = (
         mended=balancer(annotations=RANGES),
     ),
     Case(
-        kind="Service", field="annotations",
-        when="A host has an older edgek, which ignores the annotation with its source ranges.",
-        healthy=balancer(annotations=RANGES), broken=downgrades, words="serves every client",
-        mended=upgrades,
-    ),
-    Case(
         kind="Service", field="`loadBalancerSourceRanges`", state=WARNING,
         when="A host has an older edgek, which does not apply them to node ports.",
         healthy=steps(balancer(), limits_clients), broken=downgrades, words="at its node ports",
@@ -409,15 +401,5 @@ CASES = (
         when="It refuses everything. A route that it keeps out says so.",
         healthy=applied(WEB, service_yaml()), broken=applied(policy("[]")), state="Settled",
         words="",
-    ),
-    Case(
-        kind="NetworkPolicy", field="`ipBlock`", state=WARNING, words="older edgek on host n2",
-        when="A host has an older edgek, which hides the address of a client from outside.",
-        healthy=applied(
-            WEB, service_yaml(extra="  type: NodePort\n"),
-            policy("[{from: [{ipBlock: {cidr: 192.0.2.0/24}}]}]"), wait_s=60,
-        ),
-        broken=downgrades, remedy="upgrade",
-        mended=applied(service_yaml(extra="  type: NodePort\n  externalTrafficPolicy: Local\n")),
     ),
 )  # fmt: skip
