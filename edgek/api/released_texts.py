@@ -183,11 +183,6 @@ def emptied_at(cause: str) -> float | None:
         return None
 
 
-def is_undone_by_hand(fault: str) -> bool:
-    """Return whether a group is rolled back because a person asked for it."""
-    return fault == UNDONE
-
-
 _SERVICE = r"(?:service|container) (?P<service>\S+)"
 _EXIT = r"exit code (?P<code>\d+)(?:, signal \d+)?"
 _LAST_EXIT = rf"last {_EXIT} \((?P<reason>Error|Completed|OOMKilled|no reason)\)"

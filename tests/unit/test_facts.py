@@ -1,6 +1,9 @@
 """What a member writes is understood whatever its wording, and so is a release's text alone."""
 
+import json
+
 import pytest
+import yaml
 from attrs import evolve
 
 from edgek.api import codec, released_texts
@@ -21,6 +24,7 @@ from edgek.network.external import Unannounced, unannounced_facts
 from edgek.server import statuses
 from edgek.status.explain import remedies
 from edgek.storage.offsite import layout
+from tests.support.benches.controllerkit import deployment_yaml
 from tests.support.objects import apikit
 
 either_form = pytest.mark.parametrize("change", [{"message": "reworded"}, {"facts": {}}])
@@ -68,9 +72,10 @@ def test_a_loss_by_a_rollback_is_known(cause, reason, is_rollback):
 
 
 def test_a_reason_overrules_the_text():
-    group = group_record.Group(policy="a", fault=group_record.UNDONE)
-    assert group.is_undone_by_hand
-    assert not evolve(group, reason=group_record.FAILED).is_undone_by_hand
+    stored = {"policy": "a", "fault": "a person undid the update with its data"}
+    assert group_record.decode(stored).is_undone_by_hand
+    assert not group_record.decode(stored | {"reason": group_record.FAILED}).is_undone_by_hand
+    assert not group_record.decode(stored | {"fault": "it exited"}).is_undone_by_hand
     volume = NodeVolume(name="a", problem=f"/a {released_texts.FOLDER_MISSING}")
     assert volume.reason() == "FolderMissing"
     assert evolve(volume, problem_reason="Other").reason() == "Other"
@@ -96,7 +101,11 @@ def test_a_failed_pull_is_classified_without_the_name_of_its_image():
 
 
 def test_the_cause_of_a_failed_check_overrules_its_text():
-    released = offers.Offer(problem=released_texts.NO_LOGIN)
+    text = json.dumps({"serial": 1, "tags": {"a:1": {"problem": released_texts.NO_LOGIN}}})
+    doc = yaml.safe_load(deployment_yaml())
+    doc["metadata"]["annotations"] = {f"{offers.PREFIX}n1": text}
+    doc["spec"]["template"]["spec"]["containers"][0]["image"] = "a:1"
+    released = offers.known(codec.structure_lenient(doc))["a:1"]
     assert released.needs_login()
     assert not released.with_problem(EdgekError(released.problem)).needs_login()
     refused = released.with_problem(EdgekError("reworded").with_facts(cause=offers.LOGIN_NEEDED))

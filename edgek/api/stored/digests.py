@@ -56,10 +56,7 @@ class Digests:
 
     def text(self) -> str:
         """Return the record as the value of an annotation."""
-        doc = asdict(self)
-        if not self.stand_ins:  # A release's record keeps its text.
-            del doc["stand_ins"]
-        return orjson.dumps(doc).decode()
+        return orjson.dumps(asdict(self)).decode()
 
 
 def of_import(image_id: str) -> str:

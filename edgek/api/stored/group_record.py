@@ -6,11 +6,14 @@ One node writes it on every member in one commit, so it outlasts the policy and 
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from edgek.api import records, released_texts
 from edgek.api.duration import Duration
 from edgek.api.kinds import workloadpolicy
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, PolicyRollback
-from edgek.util.classes import asdict, frozen
+from edgek.util.classes import fields_dict, frozen
 
 PHASES = (
     "Waiting",
@@ -50,7 +53,7 @@ class Group:
     keep: int = KEEP_SNAPSHOTS
     cause: str = ""  # the uid of the member that failed last
     fault: str = ""
-    reason: str = ""  # of `fault`: REQUESTED or FAILED. An older leader gives none.
+    reason: str = ""  # of `fault`: REQUESTED or FAILED.
     earlier: tuple[str, ...] = ()  # once passed: "UID HASH" of each template that it replaced
     # The remaining fields are only for an attempt that takes a restore point, named `snapshot`.
     # Until that is taken, `claims` has all claims of the point.
@@ -69,14 +72,6 @@ class Group:
     # good template again, and wait until a person has chosen their data.
     withdrawn: tuple[str, ...] = ()
 
-    def stored(self) -> dict[str, object]:
-        """Return the record as JSON values. One that a release could have written has no other
-        keys than that release's."""
-        doc = asdict(self)
-        names = list(doc)
-        added = ("reason", *names[names.index("earlier") + 1 :])
-        return {name: value for name, value in doc.items() if value or name not in added}
-
     @property
     def is_led(self) -> bool:
         """Return whether only the leader may change the record."""
@@ -85,9 +80,7 @@ class Group:
     @property
     def is_undone_by_hand(self) -> bool:
         """Return whether it is rolled back because a person asked for it."""
-        if self.reason:
-            return self.reason == REQUESTED
-        return released_texts.is_undone_by_hand(self.fault)
+        return self.reason == REQUESTED
 
     @property
     def is_over(self) -> bool:
@@ -106,3 +99,12 @@ class Group:
             Duration.parse(t) if t else None for t in (self.probation, self.deadline)
         )
         return PolicyRollback(probation=probation, deadline=deadline, data=workloadpolicy.RESTORE)
+
+
+def decode(doc: Mapping[str, Any]) -> Group:
+    """Read a stored record, and ignore the fields of newer versions."""
+    known = ((k, v) for k, v in doc.items() if k in fields_dict(Group))
+    values: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
+    if not values.get("reason") and values.get("fault") == UNDONE:  # as the first releases store it
+        values["reason"] = REQUESTED
+    return Group(**values)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
+from typing import Any
 
 import orjson
 
@@ -40,7 +41,7 @@ class Offer:
     since: float = 0.0  # when it got this state
     refusal: str = ""  # why it was not taken unattended
     problem: str = ""  # why the last scheduled check failed
-    cause: str = ""  # of the problem: LOGIN_NEEDED or "Other". An older node leaves it out.
+    cause: str = ""  # of the problem: LOGIN_NEEDED or "Other".
 
     def with_problem(self, error: EdgekError | None) -> Offer:
         """Return the offer with the outcome of a check."""
@@ -50,9 +51,7 @@ class Offer:
 
     def needs_login(self) -> bool:
         """Return whether the check failed because it had no pull Secret."""
-        if self.cause:
-            return self.cause == LOGIN_NEEDED
-        return released_texts.needs_login(self.problem)
+        return self.cause == LOGIN_NEEDED
 
 
 def of(workload: Workload, *, failed: bool = False) -> Mapping[str, Offer]:
@@ -86,8 +85,13 @@ def _latest(workload: Workload) -> tuple[int, Mapping[str, Offer]]:
 
 @lru_cache(128)
 def _read(text: str) -> tuple[int, Mapping[str, Offer]]:
-    doc, names = orjson.loads(text), fields_dict(Offer)
-    return doc["serial"], {
-        image: Offer(**{name: value for name, value in entry.items() if name in names})
-        for image, entry in doc["tags"].items()
-    }
+    doc = orjson.loads(text)
+    return doc["serial"], {image: _decode(entry) for image, entry in doc["tags"].items()}
+
+
+def _decode(entry: Mapping[str, Any]) -> Offer:
+    """Read one entry. The first releases stored a problem without its cause."""
+    offer = Offer(**{name: value for name, value in entry.items() if name in fields_dict(Offer)})
+    if not offer.cause and released_texts.needs_login(offer.problem):
+        return evolve(offer, cause=LOGIN_NEEDED)
+    return offer

@@ -16,7 +16,7 @@ from edgek.api import records
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
-from edgek.api.stored import digests, restarts
+from edgek.api.stored import digests, group_record, restarts
 from edgek.api.stored.group_record import PHASES, Group
 from edgek.api.workload import Workload
 from edgek.util.classes import asdict, evolve, fields_dict, frozen
@@ -65,7 +65,7 @@ class Update:
     def text(self) -> str:
         doc = {k: v for k, v in asdict(self, recurse=False).items() if v is not None}
         doc |= {k: unstructure_part(doc[k]) for k in ("good", "new") if k in doc}
-        doc |= {"group": self.group.stored()} if self.group else {}
+        doc |= {"group": asdict(self.group)} if self.group else {}
         return orjson.dumps({"good": None, **doc}).decode()
 
 
@@ -157,7 +157,5 @@ def _read(text: str) -> Update:
         pod = cast("Pod", structure_lenient({"kind": Pod.KIND, **doc[name]}))
         doc[name] = PodTemplateSpec(metadata=pod.metadata, spec=pod.spec)
     if "group" in doc:
-        known = ((k, v) for k, v in doc["group"].items() if k in fields_dict(Group))
-        stored: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
-        doc["group"] = Group(**stored)
+        doc["group"] = group_record.decode(doc["group"])
     return Update(**{**doc, "undone": tuple(doc["undone"])})

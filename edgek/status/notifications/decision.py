@@ -25,7 +25,6 @@ from edgek.status.explain.causes import Cause
 from edgek.status.notifications.messages import REASON_BYTES_MAX, Message, of_project
 from edgek.status.notifications.record import (
     RESOLVED,
-    UNNAMED,
     UNSETTLED,
     UPDATED,
     WARNING,
@@ -108,8 +107,6 @@ class Decider:
         waiting = self._waiting | present | updates if owner else {}
         self._waiting = {id_: c for id_, c in waiting.items() if id_ not in self.record.causes}
         self._observed = (self._observed & told.keys()) | present.keys()
-        if any(cause.recurring for cause in present.values()):
-            self._observed.add(UNNAMED)
         # Whether a problem has outlived its pods shows only when their replacements have started.
         changing = {tuple(k) for c in causes if c.state == SETTLING for k in (c.key, *c.affects)}
         self._calm_at = {
@@ -252,8 +249,6 @@ class Decider:
                     resolved_at=None if id_ in self._present else wall,
                     pending=True,
                 )
-        if any(cause.state == UNSETTLED for cause in self._present.values()):
-            causes.pop(UNNAMED, None)  # It may be any of them, so it is not called resolved.
         return causes
 
     def _state(self, causes: dict[str, Told], resolved: dict[str, Told]) -> str:

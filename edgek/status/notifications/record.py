@@ -2,9 +2,6 @@
 
 Each node writes its own annotation (`api/records.py`). It holds a version vector, so that records
 from the two sides of a partition are recognised as concurrent without trusting any clock.
-
-2026.12.1 knows no causes. It skips the keys that it does not know, and leaves them out when it
-writes. The keys that it does know therefore keep their meaning.
 """
 
 from __future__ import annotations
@@ -24,7 +21,6 @@ from edgek.util.classes import asdict, evolve, field, fields_dict, frozen
 
 UNSETTLED, WARNING, RESOLVED, TEST = "Unsettled", "Warning", "Resolved", "Test"
 UPDATED = "Updated"  # the state of news that is told once, and has no end
-UNNAMED = "-"  # the id of whatever a message of 2026.12.1 was about
 # The mark of a record whose texts hold no output of a container. An earlier release leaves it out.
 _UNQUOTED = "unquoted"
 
@@ -94,28 +90,15 @@ def encode(record: Record) -> str:
         for name in ("warning", "recurring", "update", "relapses", "pending"):
             if not told[name]:
                 del told[name]
-    faults = [told for told in record.open.values() if not told.warning]
-    first = next((told for told in (*faults, *record.causes.values()) if told.reason), Told())
-    for_older = {
-        "unsettled": bool(faults),
-        "cause": str(first),
-        "recurring": any(told.recurring for told in faults),
-        "relapses": max((told.relapses for told in faults), default=0),
-    }
-    return orjson.dumps(doc | for_older | {_UNQUOTED: True}).decode()
+    return orjson.dumps(doc | {_UNQUOTED: True}).decode()
 
 
 def decode(text: str) -> Record:
     doc = orjson.loads(text)
     if "causes" not in doc:
-        told = {
-            "reason": doc["cause"],
-            "recurring": doc["recurring"],
-            "relapses": doc["relapses"],
-            "resolved_at": None if doc["unsettled"] else doc["at"],
-            "pending": not doc["delivered"],
-        }
-        doc |= {"state": UNSETTLED if doc["unsettled"] else RESOLVED, "causes": {UNNAMED: told}}
+        # 2026.12.1 stored no causes, so the open ones are sent once more. The number stays, because
+        # a receiver drops a message with one that it has seen.
+        return Record(number=doc["number"], version=doc["version"])
     doc["causes"] = {
         id_: Told(**_known(Told, told | {"key": tuple(told.get("key", ()))}))
         for id_, told in doc["causes"].items()

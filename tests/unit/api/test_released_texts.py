@@ -19,7 +19,6 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
     [
         (texts.exceeded_quota, "exceeded quota: small, requested: pods=1", "small"),
         (texts.is_rollback, "an update was rolled back with its data", True),
-        (texts.is_undone_by_hand, "a person undid the update with its data", True),
         (texts.volume_problem_reason, "/home/pi/data: Permission denied", "PathDenied"),
         (
             texts.volume_problem_reason,

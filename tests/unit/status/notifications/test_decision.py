@@ -10,7 +10,7 @@ from functools import cache
 from types import ModuleType, SimpleNamespace
 
 import pytest
-from attrs import asdict, evolve
+from attrs import evolve
 
 from edgek.api.duration import Duration
 from edgek.api.kinds.notifier import NotifierSpec
@@ -37,23 +37,16 @@ HOST = cause("attic", "it is unreachable", kind="Node", namespace="")
 EXPIRING = cause("site", "its certificate expires", state="Warning")
 MIXED = pytest.mark.skipif(not release.is_available(), reason="needs the release's commit")
 
-RENAMED = {
-    "edgek.notifications.": "released_",
-    "edgek.store.": "edgek.cluster.store.",
-    "edgek.explain.settled": "edgek.controllers.settled",
-}
-
 
 @cache
 def released():
-    """The modules `record` and `decision` of 2026.12.1."""
+    """The modules `record` and `decision` of the last release."""
     modules = []
     for name in ("record", "decision"):
-        path = f"{release.LEVEL_2}:edgek/notifications/{name}.py"
+        path = f"{release.LAST}:edgek/status/notifications/{name}.py"
         source = subprocess.check_output(["git", "-C", release.ROOT, "show", path], text=True)
         module = sys.modules[f"released_{name}"] = ModuleType(f"released_{name}")
-        for old, new in RENAMED.items():
-            source = source.replace(old, new)
+        source = source.replace("edgek.status.notifications.record", "released_record")
         exec(source, vars(module))
         modules.append(module)
     return modules
@@ -62,7 +55,7 @@ def released():
 class NotifyingNodes:
     """Nodes with one copy of the annotations each. The first live node of a side is its owner.
 
-    The nodes in `older` run the code of 2026.12.1. The receiver drops duplicates, as advised.
+    The nodes in `older` run the last release. The receiver drops duplicates, as advised.
     """
 
     def __init__(self, seed=0, older="", **spec):
@@ -82,10 +75,8 @@ class NotifyingNodes:
         self.reasons.update(dict.fromkeys(names, reasons))
 
     def boot(self, name):
-        older = name in self.older
-        self.nodes[name] = (
-            released()[1].Decider(name, self.now) if older else Decider(name, "uid", self.now)
-        )
+        decider = released()[1].Decider if name in self.older else Decider
+        self.nodes[name] = decider(name, "uid", self.now)
 
     def run(self, seconds, step_s=1):
         for _ in range(0, int(seconds), step_s):
@@ -103,30 +94,24 @@ class NotifyingNodes:
         return _read(texts, name in self.older)
 
     def _step(self, name, owner):
-        node, causes, older = self.nodes[name], self.reasons[name], name in self.older
-        if older:
-            faults = (c for c in causes if c.state == "Unsettled")
-            reasons = tuple(released()[1].Reason(c.key, c.reason, c.recurring) for c in faults)
-            node.see(self.stored(name), reasons, self.now, owner=owner)
-        else:
-            node.see(self.spec, self.stored(name), causes, Moment(self.now, self.now), owner)
+        node, causes = self.nodes[name], self.reasons[name]
+        node.see(self.spec, self.stored(name), causes, Moment(self.now, self.now), owner)
         if owner and node.due() <= self.now:
-            message = node.begin(self.now) if older else node.begin()
+            message = node.begin()
             self._save(name)
             self.attempts += 1
             outcome = self.outcome()
             if outcome != "refused":
                 self.numbers.append(node.record.number)
-                self.received.append("RU"[message.unsettled] if older else message.state[0])
-                if not older:
-                    self._receive(message, causes)
+                self.received.append(message.state[0])
+                self._receive(message, causes)
             if outcome == "crash":
                 del self.nodes[name]
                 return
             if outcome != "ok":
                 node.failed(outcome, self.now, self.rng)
             else:
-                node.delivered() if older else node.delivered(self.now)
+                node.delivered(self.now)
         self._save(name)
 
     def _receive(self, message, causes):
@@ -145,8 +130,7 @@ class NotifyingNodes:
         record = self.nodes[name].record
         if not self.full and not self.stored(name).includes(record):
             self.writes += 1
-            older = name in self.older
-            text = json.dumps(asdict(record)) if older else records.encode(record)
+            text = (released()[0] if name in self.older else records).encode(record)
             self.stores[name][name] = (self.writes, text)
 
     @property
@@ -444,7 +428,7 @@ def test_an_older_member_takes_over_without_repeating_and_ends_it():
     del world.nodes["a"]
     world.run(100)
     assert (world.said, world.writes) == ("U", 2)
-    assert world.stored("b").cause == "Deployment default/web: it cannot be scheduled"
+    assert world.stored("b").open.keys() == {BAD[0].id, EXPIRING.id}
     world.verdict(())
     world.run(30)
     world.boot("a")
@@ -464,8 +448,20 @@ def test_an_upgraded_owner_goes_on_from_what_the_release_said(causes, said):
     world.run(100)
     assert (world.said, world.writes) == (said, 4)
     assert world.believed == {c.id for c in causes}
-    ended = [str(told) for told in world.messages[0].resolved.values()]
-    assert ended == ([] if causes else ["the problem that was reported earlier"])
+    ended = [str(told) for told in world.messages[-1].resolved.values()]
+    assert ended == ([] if causes else [f"{BAD[0].key}: the problem that was reported earlier"])
+
+
+@pytest.mark.parametrize(("causes", "said"), [(BAD, "U"), ((), "")])
+def test_after_a_record_without_causes_the_open_ones_are_sent_under_a_new_number(causes, said):
+    stored = {"number": 7, "unsettled": True, "cause": "Deployment default/web: it is down"}
+    stored |= {"recurring": False, "relapses": 0, "delivered": True, "error": "", "at": 0.0}
+    world = NotifyingNodes()
+    world.stores["b"]["b"] = (0, json.dumps(stored | {"node": "b", "version": {"b": 3}}))
+    world.verdict(causes)
+    world.run(100)
+    assert world.said == said
+    assert world.numbers == ([8] if causes else [])
 
 
 @pytest.mark.parametrize(
@@ -500,8 +496,7 @@ def test_after_any_storm_the_receiver_knows_the_truth_and_all_is_quiet(seed, old
         world.boot(name)
     world.run(1500, 20)
     assert ("R" + world.said).endswith("U") == any(c.state == "Unsettled" for c in truth)
-    if not older:
-        assert world.believed == {c.id for c in truth}
+    assert world.believed == {c.id for c in truth}
     before = (world.attempts, world.writes)
     world.run(2000, 100)
     assert (world.attempts, world.writes) == before
