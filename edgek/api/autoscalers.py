@@ -17,9 +17,7 @@ AUTOSCALERS: tuple[type[Any], ...] = (Autoscaler, HorizontalPodAutoscaler)
 ABLE_TO_SCALE = "AbleToScale"  # False if the target is missing or cannot be written
 SCALING_ACTIVE = "ScalingActive"  # False if a sensor fails, Unknown while a reading is incomplete
 SCALING_LIMITED = "ScalingLimited"  # True if a bound or a policy overrules the sensors
-# It ends the message of ScalingLimited. The reason stays Kubernetes' own, and an older agent that
-# takes over the loop overwrites the message, which it would not do with another condition.
-OVERLOADED = released_texts.OVERLOADED
+OVERLOADED = released_texts.OVERLOADED  # It ends the message of ScalingLimited.
 
 
 def is_paused(autoscaler: AnyAutoscaler) -> bool:
@@ -28,9 +26,7 @@ def is_paused(autoscaler: AnyAutoscaler) -> bool:
 
 def is_overloaded(autoscaler: AnyAutoscaler) -> bool:
     limited = get_condition(autoscaler.status.conditions, SCALING_LIMITED)
-    if limited is not None and limited.facts:
-        return limited.facts.get("cause") == "Overloaded"
-    return limited is not None and released_texts.is_overloaded(limited.message or "")
+    return limited is not None and limited.facts.get("cause") == "Overloaded"
 
 
 def failure_facts(failures: Sequence[Mapping[str, str]]) -> dict[str, str]:
@@ -44,13 +40,11 @@ def failure_facts(failures: Sequence[Mapping[str, str]]) -> dict[str, str]:
 
 def sensor_failures(active: Condition) -> list[dict[str, str]]:
     """Return the facts of each failed sensor."""
-    if not active.facts:
-        return released_texts.sensor_failures(active.message or "")
     failures: dict[str, dict[str, str]] = {}
     for key, value in active.facts.items():
         number, _, name = key.partition(".")
         failures.setdefault(number, {})[name] = value
-    return list(failures.values())
+    return list(failures.values()) or [{}]  # The first releases stored a failure without facts.
 
 
 def autoscalers_of(view: Any, workload: ObjectKey) -> tuple[AnyAutoscaler, ...]:

@@ -85,17 +85,15 @@ def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
-    """Return a Status's `details.facts`, or else those that a release gives in its message."""
+    """Return a Status's `details.facts`. For an unknown kind, 2026.12.6 gives only the message, and
+    so do the older agents that `install` and `node upgrade` ask, for an unknown path."""
     details = status.get("details")
     if isinstance(details, dict) and isinstance(details.get("facts"), dict):
         return dict(details["facts"])
     message = str(status.get("message", ""))
     if "no such path" in message or message == "the server could not find the requested resource":
         return {"cause": "UnknownRoute"}
-    if budget := _capture(r"The disruption budget (\S+) needs", message):
-        return {"budget": budget}
-    denied = re.search(r"(?s) is forbidden: (?P<field>\w+[.\[]\S*): (?P<message>.*)", message)
-    return denied.groupdict() if denied else {}
+    return {}
 
 
 def blames_role(message: str) -> bool:
@@ -119,11 +117,6 @@ def is_about_cluster_port(finding: Mapping[str, Any]) -> bool:
     if "setting" in finding:
         return finding["setting"] in settings
     return any(setting in finding["message"] for setting in settings)
-
-
-def exceeded_quota(message: str) -> str:
-    """Return the name of the quota for which admission refused an object, or ""."""
-    return _capture(r"exceeded quota: ([^,]+)", message)
 
 
 # --- ids of causes -----------------------------------------------------------------------------
@@ -247,36 +240,9 @@ def is_gap_of(problem: str, namespace: str, images: Iterable[str]) -> bool:
 # --- pods and images ---------------------------------------------------------------------------
 
 
-_WAITING = {
-    "HostStarted": f"^{HOST_STARTED}$",
-    "PostStartHook": f"^{IN_HOOK}(?P<since>.+)",
-    "NotRestored": f"(?s)^(?P<why>{NOT_RESTORED}.*?)(?:; (?P<remedy>.*))?$",
-    "MissingObject": (
-        r'\b(?P<kind>configmap|secret|serviceaccount|RuntimeClass) "(?P<name>[^"]+)" not found'
-    ),
-    "MissingKey": r"couldn't find key (?P<key>\S+) in (?P<kind>ConfigMap|Secret) \S+/(?P<name>\S+)",
-    "CdiSpec": "CDI spec ",
-    "MissingItem": "non-existent key",
-    "HostPath": "hostPath ",
-    "Share": "edgek-shares/",
-    "RuntimeHandler": "needs the handler",
-    "UnknownManifest": "manifest unknown",
-    "RateLimited": r" \(hint: .*rate limit",
-}
-
-
 def facts_of_waiting(message: str) -> dict[str, str]:
-    """Return the facts of a waiting container whose status has none."""
-    for cause, pattern in _WAITING.items():
-        if match := re.search(pattern, message):
-            return {"cause": cause, **match.groupdict("")}
-    return {}
-
-
-def facts_of_ports(message: str) -> dict[str, str]:
-    """Return the facts of a pod's condition PortsOpen that has none."""
-    lists = (" ".join(re.findall(r"[0-9]{1,5}", part)) for part in message.split(";"))
-    return dict(zip(("closed", "open", "loopback"), lists, strict=False))
+    """Return the one fact that a new agent needs from the status which its predecessor left."""
+    return {"cause": "HostStarted"} if message == HOST_STARTED else {}
 
 
 def grantable_devices(message: str) -> dict[str, bool]:
@@ -297,94 +263,9 @@ def unkept_paths(message: str) -> list[str]:
     return [path for paths in lists for path in paths.split(", ")]
 
 
-def names_stale_object(message: str, kind: str, name: str) -> bool:
-    """Return whether a pod's ConfigCurrent without facts names this ConfigMap or Secret."""
-    return f" {kind} {name} " in message
-
-
 def needs_login(problem: str) -> bool:
     """Return whether the check of a tag failed because it had no pull Secret."""
     return NO_LOGIN in problem
-
-
-def scheduling_obstacles(message: str) -> list[str]:
-    """Return the codes of the scheduler's reasons to reject nodes."""
-    codes = {
-        "is only for": "Architecture",
-        "has its volume on node": "VolumeNode",
-        "ersistentvolumeclaim": "Claim",
-        "Insufficient cpu": "Requests",
-        "Insufficient memory": "Requests",
-        "Insufficient ephemeral-storage": "Requests",
-        "Insufficient pids": "Requests",
-        "Insufficient": "Device",
-        "free ports": "Port",
-        "anti-affinity": "Spread",
-        "topology spread": "Spread",
-        "unschedulable": "Cordon",
-        "node affinity/selector": "Selector",
-    }
-    return [code for words, code in codes.items() if words in message]
-
-
-# --- conditions of an autoscaler ---------------------------------------------------------------
-
-
-def is_overloaded(message: str) -> bool:
-    """Return whether ScalingLimited says that the maximum has long been too low."""
-    return message.endswith(OVERLOADED)
-
-
-def has_no_ready_pod(message: str) -> bool:
-    """Return whether ScalingActive says that there is no pod to measure."""
-    return message == NO_PODS
-
-
-def silent_nodes(message: str) -> list[str]:
-    """Return the nodes whose readings are missing according to ScalingActive."""
-    names = message.partition("no answer from ")[2]
-    return names.split(", ") if names else []
-
-
-def sensor_failures(message: str) -> list[dict[str, str]]:
-    """Return the facts of each failed sensor, for a ScalingActive that has none."""
-    return [
-        {
-            "cause": "NoEndpoint" if lacks_endpoint(text) else "Failed",
-            "ingress": starved_ingress(text),
-            "pod": unread_pod(text),
-            "service": unread_service(text),
-        }
-        for text in message.split("; sensor ")
-    ]
-
-
-def facts_of_reading(message: str) -> dict[str, str]:
-    """Return the facts of an incomplete reading, for a ScalingActive that has none."""
-    if has_no_ready_pod(message):
-        return {"cause": "NoPods"}
-    return {"silent": " ".join(silent_nodes(message))}
-
-
-def starved_ingress(failure: str) -> str:
-    """Return the Ingress at which a sensor sees requests but no answers, or ""."""
-    return _capture(r"\(ingress (\S+)\): it has had no reading", failure)
-
-
-def unread_pod(failure: str) -> str:
-    """Return the pod that a sensor failed to read, or ""."""
-    return _capture(r": port \d+ of pod ([a-z0-9.-]+)", failure)
-
-
-def unread_service(failure: str) -> str:
-    """Return the Service that a sensor failed to read, or ""."""
-    pattern = r"(?:at|:) Service ([a-z0-9-]+) (?:\(|has no ready endpoint|does not exist)"
-    return _capture(pattern, failure)
-
-
-def lacks_endpoint(failure: str) -> bool:
-    """Return whether a sensor failed because nothing is ready behind its Service."""
-    return "has no ready endpoint" in failure
 
 
 # --- the network -------------------------------------------------------------------------------
@@ -399,32 +280,6 @@ def announced_epochs(message: str) -> dict[str, int]:
     """Return the epoch of each address that a node's condition says it announces."""
     claims = re.findall(r"(\S{1,45}) \(epoch (\d{1,18})\)", message)
     return {address: int(epoch) for address, epoch in claims}
-
-
-def facts_of_network(message: str) -> dict[str, str]:
-    """Return the facts of a node's NetworkUnavailable that has none."""
-    problems = {
-        problem.partition(" ")[0]: problem
-        for problem in message.split("; ")
-        if " is not announced" in problem
-    }
-    outside = (address for address, problem in problems.items() if "lb_pool" in problem)
-    return {**problems, "outsidePools": " ".join(outside)}
-
-
-def refuses_route_of(message: str, key: str) -> bool:
-    """Return whether a node lists this object among those whose routes HAProxy refuses."""
-    return f" {key}," in message.partition(":")[0] + ","
-
-
-def backend_failure(message: str, key: str) -> dict[str, str]:
-    """Return `fault`, `remedy` and `since` if a node says that the object's requests fail."""
-    for line in message.split(" | "):
-        if line.startswith(f"{key}: "):
-            text, _, since = line.removeprefix(f"{key}: ").partition(" (since ")
-            fault, _, remedy = text.partition("; ")
-            return {"fault": fault, "remedy": remedy, "since": since.removesuffix(")")}
-    return {}
 
 
 def is_exec_without_command(message: str) -> bool:

@@ -10,7 +10,6 @@ import re
 from collections.abc import Collection, Iterable, Iterator, Sequence, Set
 from functools import lru_cache
 
-from edgek.api import released_texts
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds.pod import PORTS_OPEN
 from edgek.api.machinery.indexes import label_pair
@@ -94,8 +93,7 @@ def sockets_of(pod: Pod) -> Sockets:
     condition = get_condition(pod.status.conditions, PORTS_OPEN)
     if condition is None:
         return Sockets()
-    facts = condition.facts or released_texts.facts_of_ports(condition.message or "")
-    parts = (facts.get(name, "") for name in _PORT_LISTS)
+    parts = (condition.facts.get(name, "") for name in _PORT_LISTS)
     return Sockets(*(tuple(map(int, re.findall(r"[0-9]{1,5}", part))) for part in parts))
 
 

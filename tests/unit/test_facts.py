@@ -34,10 +34,9 @@ def pod_with(condition):
     return codec.unstructure(Pod(status=PodStatus(conditions=(condition,))))
 
 
-@either_form
-def test_closed_ports_are_read(change):
+def test_closed_ports_are_read():
     sockets = Sockets((80, 81), (), (81,))
-    stored = pod_with(evolve(sockets.condition(), **change))
+    stored = pod_with(evolve(sockets.condition(), message="reworded"))
     assert sockets_of(codec.structure_lenient(stored)) == sockets
 
 
@@ -81,17 +80,18 @@ def test_a_reason_overrules_the_text():
     assert evolve(volume, problem_reason="Other").reason() == "Other"
 
 
-@either_form
-def test_an_exceeded_quota_is_read(change):
-    text = "exceeded quota: q, requested: pods=1"
-    failure = Condition(type="ReplicaFailure", status="True", message=text, facts={"quota": "q"})
-    assert remedies.exceeded_quota(evolve(failure, **change)) == "q"
+def test_an_exceeded_quota_is_read():
+    failure = Condition(type="ReplicaFailure", status="True", message="a", facts={"quota": "q"})
+    assert remedies.exceeded_quota(failure) == "q"
 
 
-def test_unannounced_addresses_are_told_to_newer_and_older_members():
+def test_unannounced_addresses_are_told_by_address():
     problems = [Unannounced("::9", "no lb_pool", is_outside_pools=True), Unannounced("::8", "down")]
-    message = "; ".join(problem.message for problem in problems)
-    assert unannounced_facts(problems) == released_texts.facts_of_network(message)
+    assert unannounced_facts(problems) == {
+        "::9": "::9 is not announced: no lb_pool",
+        "::8": "::8 is not announced: down",
+        "outsidePools": "::9",
+    }
 
 
 def test_a_failed_pull_is_classified_without_the_name_of_its_image():
@@ -122,12 +122,12 @@ def test_the_warnings_of_a_backup_count_only_without_fields():
     assert layout.other_notes(about | {"warningsByVolume": {"a": "x", "b": "y"}}, {"a"}) == ["y"]
 
 
-@either_form
-def test_stale_objects_are_read(change, tmp_path):
+def test_stale_objects_are_read(tmp_path):
     container = {"name": "a", "envFrom": [{"secretRef": {"name": "db2"}}]}
     pod = codec.structure_lenient(apikit.pod() | {"spec": {"containers": [container]}})
     staleness.note(tmp_path, "a", {"Secret db2": "another digest"})
     written = staleness.condition(pod, pod.spec.containers, tmp_path, lambda _: None)
-    older = evolve(written, **change)
+    older = evolve(written, message="reworded")
     assert staleness.is_stale(older, ObjectKey("Secret", "default", "db2"))
     assert not staleness.is_stale(older, ObjectKey("Secret", "default", "db"))
+    assert staleness.is_stale(evolve(written, facts={}), ObjectKey("Secret", "default", "db"))

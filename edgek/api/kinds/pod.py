@@ -66,7 +66,7 @@ class ContainerStateWaiting:
     facts: StrMap = field(factory=dict)  # What the message says, for members. Answers omit it.
 
     def fact(self, name: str) -> str:
-        """Return a fact, such as the "cause", or "". An older node gives only the message."""
+        """Return a fact, such as the "cause", or ""."""
         facts = self.facts or released_texts.facts_of_waiting(self.message or "")
         return facts.get(name, "")
 

@@ -13,7 +13,6 @@ from typing import Any
 
 import orjson
 
-from edgek.api import released_texts
 from edgek.api.container import Container
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import Condition, ObjectKey
@@ -67,9 +66,9 @@ def condition(pod: Pod, running: Iterable[Container], folder: Path, find: Find) 
 
 def is_stale(older: Condition, key: ObjectKey) -> bool:
     """Return whether ConfigCurrent says that a container runs on older values of this object."""
-    if "objects" in older.facts:
-        return f"{key.kind} {key.name}" in older.facts["objects"].split(",")
-    return released_texts.names_stale_object(older.message or "", key.kind, key.name)
+    if "objects" not in older.facts:  # An earlier release has stored it, so it may mean any object.
+        return True
+    return f"{key.kind} {key.name}" in older.facts["objects"].split(",")
 
 
 def _read_once(

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api import released_texts
 from edgek.api.advice import command
 from edgek.api.autoscalers import (
     ABLE_TO_SCALE,
@@ -118,10 +117,9 @@ def _by_readings(
         return Settled(UNSETTLED, reason, held_s, remedy=step, told=told)
     if active.status != "True":
         found = _waiting(message, since_s, edit("check what its sensors read", autoscaler))
-        facts = active.facts or released_texts.facts_of_reading(message)
-        silent = facts.get("silent", "").split()
+        silent = active.facts.get("silent", "").split()
         away = tuple(ObjectKey(Node.KIND, "", n) for n in silent if n in snapshot.presence.away)
-        no_pods = facts.get("cause") == "NoPods"
+        no_pods = active.facts.get("cause") == "NoPods"
         return evolve(found, causes=(autoscaler.target_key(),) if no_pods else away)
     if status.observed_generation != autoscaler.metadata.generation:
         return Settled(SETTLING, "waiting for its loop to see the change")

@@ -72,24 +72,15 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
             if problem.reason == PORT_IN_USE:
                 reason, remedy = released_texts.split_hint(reason)
             if problem.reason == ROUTE_REFUSED:  # The message can name other namespaces' objects.
-                if key is None or not _is_refused(problem, key):
+                if key is None or str(key) not in problem.facts:
                     continue
                 reason = f"HAProxy on host {name} refuses one of its routes or its certificate"
             return Settled(UNSETTLED, reason, remedy=remedy, causes=(node.key,), topic="proxy")
     return Settled(SETTLED)
 
 
-def _is_refused(served: Condition, key: ObjectKey) -> bool:
-    """Return whether a node lists the object among those whose routes HAProxy refuses."""
-    if served.facts:
-        return str(key) in served.facts
-    return released_texts.refuses_route_of(served.message or "", str(key))
-
-
 def _failure_of(reached: Condition, key: ObjectKey) -> dict[str, str]:
     """Return `fault`, `remedy` and `since` if a node reports that the object's requests fail."""
-    if not reached.facts:
-        return released_texts.backend_failure(reached.message or "", str(key))
     if f"{key} fault" not in reached.facts:
         return {}
     return {name: reached.facts.get(f"{key} {name}", "") for name in ("fault", "remedy", "since")}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from edgek.api import released_texts
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool
@@ -159,10 +158,9 @@ def _unannounced(service: Service, snapshot: Snapshot, step: Step | None = None)
         network = get_condition(node.status.conditions, "NetworkUnavailable")
         if network is None or network.reason != "PeersNotReached":
             continue
-        facts = network.facts or released_texts.facts_of_network(network.message or "")
-        outside = facts.get("outsidePools", "").split()
+        outside = network.facts.get("outsidePools", "").split()
         for address in addresses:
-            said = facts.get(address)
+            said = network.facts.get(address)
             if said and (
                 address in outside or own_address(service) or snapshot.list(IPAddressPool)
             ):

@@ -66,9 +66,7 @@ _CHANGE_OF_SERVICE = {"Claim": "correct its volumes", "Requests": "reserve less 
 
 def obstacles_of(scheduled: Condition) -> list[str]:
     """Return the codes of the reasons for which the scheduler has rejected nodes."""
-    if "obstacles" in scheduled.facts:
-        return scheduled.facts["obstacles"].split()
-    return released_texts.scheduling_obstacles(scheduled.message or "")
+    return scheduled.facts.get("obstacles", "").split()
 
 
 def port_holder(pod: Pod, obstacles: list[str], snapshot: Snapshot) -> str:
@@ -139,9 +137,7 @@ def restart(pod: Pod, snapshot: Snapshot) -> Command:
 
 def exceeded_quota(failure: Condition) -> str:
     """Return the name of the quota that causes a ReplicaFailure, or ""."""
-    if "quota" in failure.facts:
-        return failure.facts["quota"]
-    return released_texts.exceeded_quota(failure.message or "")
+    return failure.facts.get("quota", "")
 
 
 def of_refusal(quota: str, key: ObjectKey) -> Step:

@@ -7,17 +7,12 @@ from edgek.api.pod import ContainerStateWaiting
 from edgek.api.stored import holds
 
 AT = "2026-12-01T10:00:00Z"
-NO_ENDPOINT = "sensor queue: Service redis has no ready endpoint"
-OUTSIDE = "10.0.0.9 is not announced: it is not in this host's lb_pool or in an IPAddressPool"
-NO_CDI = 'RuntimeClass "nvidia" needs a CDI spec with a GPU of this node'
-NO_PORT = "1 node(s) didn't have free ports for the requested pod ports"
 NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such image (HTTP 401)"
 
 
 @pytest.mark.parametrize(
     ("read", "text", "fact"),
     [
-        (texts.exceeded_quota, "exceeded quota: small, requested: pods=1", "small"),
         (texts.is_rollback, "an update was rolled back with its data", True),
         (texts.volume_problem_reason, "/home/pi/data: Permission denied", "PathDenied"),
         (
@@ -26,16 +21,6 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
             "FolderMissing",
         ),
         (texts.needs_login, NO_LOGIN, True),
-        (texts.scheduling_obstacles, NO_PORT, ["Port"]),
-        (texts.scheduling_obstacles, "1 node(s) were unschedulable", ["Cordon"]),
-        (texts.is_overloaded, "maxReplicas is 3, and the load stays well over its target", True),
-        (texts.has_no_ready_pod, "no pod is ready", True),
-        (texts.silent_nodes, "sensor load: no answer from n2, n3", ["n2", "n3"]),
-        (texts.starved_ingress, "(ingress web): it has had no reading for more than ", "web"),
-        (texts.unread_pod, "sensor load: port 9090 of pod web-0: refused", "web-0"),
-        (texts.unread_service, NO_ENDPOINT, "redis"),
-        (texts.unread_service, "sensor jobs: /stats at Service api (10.0.0.1:80): ", "api"),
-        (texts.lacks_endpoint, NO_ENDPOINT, True),
         (texts.is_served_by_edgek, "edgek serves 1 of 2 listeners", True),
         (texts.announced_epochs, "10.0.0.9 (epoch 2), ::9 (epoch 1)", {"10.0.0.9": 2, "::9": 1}),
     ],
@@ -49,26 +34,14 @@ def test_a_text_counts_only_for_the_object_that_it_names():
     renamed = "nothing uses its data, and the new claim site/db2 has taken its place"
     assert texts.names_successor(renamed, "site", "db2")
     assert not texts.names_successor(renamed, "site", "db")
-    refused = "HAProxy refuses a part of Ingress a/web2, Ingress a/api: Ingress a/web, bad"
-    assert texts.refuses_route_of(refused, "Ingress a/api")
-    assert not texts.refuses_route_of(refused, "Ingress a/web")
-    facts = texts.facts_of_network(f"other; {OUTSIDE}")
-    assert facts == {"10.0.0.9": OUTSIDE, "outsidePools": "10.0.0.9"}
     assert texts.empty_paths(["other", "path n1:/my photos has no files"]) == ["n1:/my photos"]
 
 
 def test_texts_are_split_into_their_parts():
     assert texts.split_hint("failed (hint: wait (a bit))") == ("failed", "wait (a bit)")
     assert texts.split_hint("failed (twice)") == ("failed (twice)", "")
-    failing = f"Ingress a/api: x; y (since {AT}) | Ingress a/web: down; start it (since {AT})"
-    failure = texts.backend_failure(failing, "Ingress a/web")
-    assert failure == {"fault": "down", "remedy": "start it", "since": AT}
     closed = {name: f"container {name} cannot open the device /dev/dri," for name in "ab"}
     assert texts.devices_by_container("; ".join(closed.values())) == closed
-    assert texts.scheduling_obstacles(f"1 node(s) were unschedulable, {NO_PORT}") == [
-        "Port",
-        "Cordon",
-    ]
 
 
 @pytest.mark.parametrize(
@@ -76,8 +49,6 @@ def test_texts_are_split_into_their_parts():
     [
         ("the server could not find the requested resource", {"cause": "UnknownRoute"}),
         ("find path: no such path", {"cause": "UnknownRoute"}),
-        ("The disruption budget db needs 2 healthy pods ", {"budget": "db"}),
-        ('pods "a" is forbidden: spec.hostPID: no', {"field": "spec.hostPID", "message": "no"}),
         ('pods "a" not found', {}),
     ],
 )
@@ -87,25 +58,10 @@ def test_the_message_of_a_status_counts_only_without_facts(message, facts):
     assert texts.facts_of_status(stated) == {"budget": "web"}
 
 
-@pytest.mark.parametrize(
-    ("message", "cause", "facts"),
-    [
-        ("this host was started anew: its containers do not run yet", "HostStarted", {}),
-        (f"its postStart hook has been running since {AT}", "PostStartHook", {"since": AT}),
-        ("its data is another revision's, and x; choose", "NotRestored", {"remedy": "choose"}),
-        ('secret "db" not found', "MissingObject", {"kind": "secret", "name": "db"}),
-        ("couldn't find key url in Secret shop/db", "MissingKey", {"key": "url", "name": "db"}),
-        (NO_CDI, "CdiSpec", {}),
-        ("the share at /mnt/edgek-shares/nas is not mounted", "Share", {}),
-        ("reading manifest 2 in r.example/a: manifest unknown", "UnknownManifest", {}),
-        ("toomanyrequests (hint: wait for the rate limit to end; or log in)", "RateLimited", {}),
-        ("Pulling image", "", {}),
-    ],
-)
-def test_the_message_of_a_waiting_container_counts_only_without_facts(message, cause, facts):
-    released = ContainerStateWaiting(message=message)
-    assert released.fact("cause") == cause
-    assert {name: released.fact(name) for name in facts} == facts
+def test_the_message_of_a_waiting_container_counts_only_without_facts():
+    message = "this host was started anew: its containers do not run yet"
+    assert ContainerStateWaiting(message=message).fact("cause") == "HostStarted"
+    assert ContainerStateWaiting(message="Pulling image").fact("cause") == ""
     assert ContainerStateWaiting(message=message, facts={"cause": "X"}).fact("cause") == "X"
 
 
