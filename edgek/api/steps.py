@@ -88,6 +88,7 @@ def remedy_of(steps: Iterable[Step]) -> str:
     """Return all the alternatives as one line, which is the key `remedy` of an answer."""
     line = ""
     for step in steps:
-        joint = "; " if step.condition else ", or "
-        line += joint * bool(line) + step.text(is_remedy=True)
+        if line:
+            line += "; " if step.condition else ", or "
+        line += step.text(is_remedy=True)
     return line

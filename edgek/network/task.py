@@ -571,7 +571,7 @@ class _Reconciler:
             fail(reason="KernelRefuses", message=health.error)
         elif self._routes.lans:
             blocking = self._is_in_lan(self.tracker.block())
-            message = "Its pods have no network. " * blocking + overlaps
+            message = f"Its pods have no network. {overlaps}" if blocking else overlaps
             fail(reason="LanOverlap", message=message, blocking=blocking)
         elif missing := self._routes.missing:
             fail(reason="AddressMissing", message=missing, blocking=False)

@@ -121,12 +121,17 @@ class MiddlewareHeaders:
 
     def response(self) -> dict[str, str]:
         """Return the headers of an answer. An empty value removes one."""
-        sts = f"max-age={self.sts_seconds}" + "; includeSubDomains" * self.sts_include_subdomains
-        xss = self.custom_browser_xss_value or "1; mode=block" * self.browser_xss_filter
+        sts = f"max-age={self.sts_seconds}"
+        if self.sts_include_subdomains:
+            sts += "; includeSubDomains"
+        if self.sts_preload:
+            sts += "; preload"
+        xss = self.custom_browser_xss_value or ("1; mode=block" if self.browser_xss_filter else "")
+        frames = self.custom_frame_options_value or ("DENY" if self.frame_deny else "")
         found = {
-            "Strict-Transport-Security": self.sts_seconds and sts + "; preload" * self.sts_preload,
-            "X-Frame-Options": self.custom_frame_options_value or "DENY" * self.frame_deny,
-            "X-Content-Type-Options": "nosniff" * self.content_type_nosniff,
+            "Strict-Transport-Security": self.sts_seconds and sts,
+            "X-Frame-Options": frames,
+            "X-Content-Type-Options": "nosniff" if self.content_type_nosniff else "",
             "X-XSS-Protection": xss,
             "Content-Security-Policy": self.content_security_policy,
             "Content-Security-Policy-Report-Only": self.content_security_policy_report_only,

@@ -65,7 +65,7 @@ def _refused() -> Iterator[Row]:
     for name in sorted(classes.keys() & types.keys()):
         cls = classes[name]
         for wire in sorted(types[name].fields.keys() - set(fields.wire_names(cls))):
-            shown = wire + " (planned)" * (f"{name}.{wire}" in unsupported.PLANNED)
+            shown = f"{wire} (planned)" if f"{name}.{wire}" in unsupported.PLANNED else wire
             if values := unsupported.ignored_values(cls).get(wire):
                 each = (_ignored(value) for value in values)
                 shown += f" ({', '.join(each)})"
@@ -82,7 +82,7 @@ def _kinds() -> Iterator[Row]:
     responses = {"APIGroupDiscovery", "Scale", "Status"}
     for name in sorted({*load().kinds, *unsupported.KINDS} - {*responses, *unsupported.REQUESTS}):
         if KINDS.get(name) is None:
-            shown = name + " (planned)" * (name in unsupported.PLANNED)
+            shown = f"{name} (planned)" if name in unsupported.PLANNED else name
             yield "", shown, unsupported.KINDS.get(name, "")
 
 

@@ -192,8 +192,9 @@ def batch(uid: str, addresses: tuple[str, ...], mtu: int, ipv6_mtu: int) -> str:
     for address, gateway in zip(addresses, POD_GATEWAYS, strict=False):
         ipv6 = ":" in address
         how = f"mtu {ipv6_mtu}" if ipv6 else f"src {address}"
+        flags = " nodad" if ipv6 else ""
         lines += [
-            f"address replace {address}/{bits(address)} dev eth0" + " nodad" * ipv6,
+            f"address replace {address}/{bits(address)} dev eth0{flags}",
             f"route replace {gateway}/{bits(gateway)} dev eth0 scope link",
             f"neighbour replace {gateway} lladdr {mac(uid, 0)} dev eth0 nud permanent",
             f"route replace default via {gateway} dev eth0 {how}",

@@ -79,8 +79,11 @@ def program(
     for f in ipv6:  # without hooks of its own: IPv4's chains send its packets here
         chains6 = (Chain(f.chain(c.name), c.rules) for c in _chains(f, pods, services, encrypted))
         chains = (*(_with_ipv6_branch(c, f) for c in chains), *chains6)
-    how = f" ipv6 {ipv6_prefix}" * bool(prefix) + " encrypted" * encrypted
-    marker = f"edgek dataplane {FORMAT} pods {pods} services {services}{how}"
+    marker = f"edgek dataplane {FORMAT} pods {pods} services {services}"
+    if prefix:
+        marker += f" ipv6 {ipv6_prefix}"
+    if encrypted:
+        marker += " encrypted"
     return Program(marker, chains, prefix, pods)
 
 

@@ -107,7 +107,7 @@ def _why(cron: CronJob, snapshot: Snapshot, now: float) -> Iterator[str]:
         yield waiting
     if why := controller.refusal(cron, snapshot):
         yield f"the next run has to wait: {why.message}"
-    forbids = "; no other run starts meanwhile" * (cron.spec.concurrency_policy == "Forbid")
+    forbids = "; no other run starts meanwhile" if cron.spec.concurrency_policy == "Forbid" else ""
     for job in controller.running(cron, snapshot):
         yield f"Job {job.metadata.name} is running{forbids}"
     if record.scheduled is not None:

@@ -40,7 +40,8 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
     if problem := gateways.class_problem(gateway, snapshot):
         name = gateway.spec.gateway_class_name  # The first Gateway of a class is the one cause.
         first = min(g.key for g in snapshot.list(Gateway) if g.spec.gateway_class_name == name)
-        return evolve(faulty(gateway, [problem], now), causes=(first,) * (first != gateway.key))
+        causes = () if first == gateway.key else (first,)
+        return evolve(faulty(gateway, [problem], now), causes=causes)
     if not gateways.is_ours(gateway, snapshot):
         return at_rest(gateway, snapshot, now)
     found: list[object] = []

@@ -52,8 +52,10 @@ def _taken(route: IngressRoute, snapshot: Snapshot) -> Iterator[Problem]:
 
 
 def _place(match: Match) -> tuple[object, ...]:
-    path = match.path.replace("\\", "").removesuffix("/" * (match.kind == "Prefix")) or "/"
-    return match.kind == "Exact", path, match.method, match.headers, match.query
+    path = match.path.replace("\\", "")
+    if match.kind == "Prefix":
+        path = path.removesuffix("/")
+    return match.kind == "Exact", path or "/", match.method, match.headers, match.query
 
 
 def _rules(doc: Document, _now: float) -> str:

@@ -350,9 +350,8 @@ def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settle
     if (first := unready_since(pod, snapshot)) < podstate.created_at(pod):
         since_s = max(since_s, now - first)
         group = group_of(top_workload(pod, snapshot))  # Its update replaces pods that never ran.
-        reason += "; the pods that it replaces were not ready either" * (
-            not (group and group.is_led)
-        )
+        if not (group and group.is_led):
+            reason += "; the pods that it replaces were not ready either"
     if since_s <= PATIENCE_S:
         return Settled(SETTLING, reason, since_s)
     causes = remedies.unmountable(pod, snapshot)
@@ -694,8 +693,9 @@ def _policies(pod: Pod, snapshot: Snapshot) -> Iterator[str]:
     for type_ in ("Ingress", "Egress"):
         names = [p.metadata.name for p in mine if type_ in p.spec.policy_types]
         if names:
-            extra = len(names) - POLICIES_SHOWN_MAX
-            shown = ", ".join(names[:POLICIES_SHOWN_MAX]) + f" and {extra} more" * (extra > 0)
+            shown = ", ".join(names[:POLICIES_SHOWN_MAX])
+            if len(names) > POLICIES_SHOWN_MAX:
+                shown += f" and {len(names) - POLICIES_SHOWN_MAX} more"
             yield f"isolated for {type_.lower()} by NetworkPolicy {shown}"
 
 

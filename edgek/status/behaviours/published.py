@@ -24,7 +24,8 @@ def judged(pod: Pod, ready: Settled) -> Settled:
         return ready
     port = min(closed, key=lambda p: p.container_port not in sockets.loopback)
     numbers = ", ".join(f"{p.port}:{p.container_port}" for p in closed[:NAMED_MAX])
-    numbers += " and more" * (len(closed) > NAMED_MAX)
+    if len(closed) > NAMED_MAX:
+        numbers += " and more"
     reason = f"nothing listens behind the published port {numbers}"
     remedy = "if that port is not used, remove it from `ports`"
     if is_local := port.container_port in sockets.loopback:

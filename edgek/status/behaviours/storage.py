@@ -86,8 +86,9 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
 def _losses_for_owner(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     pending = losses.pending(claim)
     shown = [losses.sentence(loss, snapshot, "host") for loss in pending[-losses.SHOWN_MAX :]]
-    earlier = len(pending) - len(shown)
-    return "; ".join(shown + [f"{earlier} more came before these"] * bool(earlier))
+    if earlier := len(pending) - len(shown):
+        shown.append(f"{earlier} more came before these")
+    return "; ".join(shown)
 
 
 def _after_loss(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Steps:

@@ -84,9 +84,9 @@ def of_node(node: str, snapshot: Snapshot, now: float) -> Settled:
     projects = sorted({c.key.namespace for c in here if COMPOSE_PROJECT in c.metadata.labels})
     waiting = failovers.waiting_for(node, snapshot)
     gated = "cannot start after a boot until it is back or you run the failover"
-    goes_on = ", and the cluster goes on without it" * (node in presence.off)
+    goes_on = ", and the cluster goes on without it" if node in presence.off else ""
     reason, facts = node_liveness.away_message(node, away) + goes_on, []
-    how = " (it announced that it was leaving)" * away.left
+    how = " (it announced that it was leaving)" if away.left else ""
     happened = f"Host {node} is away since {away.when()}{how}{goes_on}"
     if projects:
         reason += f"; it has the data of {', '.join(projects)}"
@@ -124,7 +124,8 @@ def _ways_without(
         yield evolve(mark, condition="if it is often off on purpose")
     copies = list(dict.fromkeys(map(_copies, sorted(stranded, key=lambda claim: claim.key))))
     for command in copies[:NAMED_MAX]:
-        more = " and likewise for its other data" * (command in copies[NAMED_MAX - 1 : -1])
+        has_more = command in copies[NAMED_MAX - 1 : -1]
+        more = " and likewise for its other data" if has_more else ""
         yield Step("see", command, more, condition="for the data that a replica does not have")
     yield from _ways_if_gone(node)
 

@@ -202,7 +202,8 @@ class _Graph:
         verdict = self._verdicts[source]
         remedies = [verdict.steps, *(finding.steps for finding in verdict.findings[:1])]
         if quoted and key in self._edges:  # Only a pod knows better than its owner what helps.
-            remedies.insert(len(remedies) * (source.kind == Pod.KIND), self._verdicts[key].steps)
+            position = len(remedies) if source.kind == Pod.KIND else 0
+            remedies.insert(position, self._verdicts[key].steps)
         steps = next(filter(None, remedies), ())
         return Cause(
             key,

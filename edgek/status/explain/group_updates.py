@@ -40,7 +40,8 @@ def verdict(
     rollback = f"rollback ({state.fault})" if state.fault else "restore"
     doing = rollback if state.phase == REVERTING else "update"
     reason = f"its group's {doing} {'waits' if state.wait.steps else 'is under way'}"
-    reason += f": {state.wait.awaited}" * bool(state.wait.awaited)
+    if state.wait.awaited:
+        reason += f": {state.wait.awaited}"
     if state.wait.steps:
         told = _waiting(workload, state) if wording.service_of(workload, snapshot) else None
         return Settled(UNSETTLED, reason, since_s, remedy=state.wait.steps, told=told, topic=topic)

@@ -109,7 +109,8 @@ def _changing(source: Pod | Workload, snapshot: Snapshot) -> Told | None:
     pods = _pods(source, snapshot)
     waits = (c.state.waiting for pod in pods for c in podstate.container_statuses(pod))
     awaited = next((wait.message for wait in waits if wait and wait.message), "")
-    return told(source, snapshot, " is not ready yet" + f": {awaited}" * bool(awaited))
+    detail = f": {awaited}" if awaited else ""
+    return told(source, snapshot, f" is not ready yet{detail}")
 
 
 def _held_up(cause: Cause, snapshot: Snapshot) -> list[str]:

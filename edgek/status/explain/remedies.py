@@ -163,8 +163,9 @@ def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled
         what = _CHANGE_OF_SERVICE.get(obstacle, what)
     if excess := obstacle == "Requests" and _excess(pod, snapshot):
         what, other = f"{excess}, so {what}", "add a larger host"
-    steps = [change(what, pod, snapshot)] * bool(what)
-    steps += [Step(other.format("services" if service else "pods"))] * bool(other)
+    steps = [change(what, pod, snapshot)] if what else []
+    if other:
+        steps.append(Step(other.format("services" if service else "pods")))
     if obstacle == "Selector":
         steps.append(Step("label a host:", edgek("label", "node", "NODE", "KEY=VALUE")))
     move = volume_moves.for_pod(pod, snapshot)
@@ -175,9 +176,9 @@ def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled
         names = [name for name in names if name == move.source]
     if "Cordon" in obstacles and not excess and (names or move is None):
         uncordon = edgek("uncordon", names[0] if len(names) == 1 else "NODE")
-        suitable = "if a cordoned host suits it" * (obstacle != "Cordon")
+        suitable = "" if obstacle == "Cordon" else "if a cordoned host suits it"
         steps.insert(0, Step("run", uncordon, condition=suitable))
-    log = (scheduled.message or "") * (obstacle == "Other")
+    log = (scheduled.message or "") if obstacle == "Other" else ""
     told = owners.told(pod, snapshot, f" cannot be placed: {lack}", owners.IS_DOWN, log)
     return Settled(UNSETTLED, reason, remedy=steps, told=told, causes=causes)
 
@@ -311,7 +312,7 @@ def of_failed_pull(pod: Pod, image: str, message: str, correct: Step) -> Steps:
     error, hint = released_texts.split_hint(message)
     if not hint and image.startswith(LOCAL_IMAGE):
         hint = "bring the image with `edgek image push` or `edgek image import`"
-    host = (pod.spec.node_name or "") * pull_advice.is_of_host(image, error)
+    host = (pod.spec.node_name or "") if pull_advice.is_of_host(image, error) else ""
     own = Step(hint or "check the registry and its login", host=host)
     is_service = COMPOSE_SERVICE in pod.metadata.labels
     return (correct, own) if is_service and pull_advice.is_refusal(image, error) else (own, correct)

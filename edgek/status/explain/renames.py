@@ -139,7 +139,8 @@ def _namesakes(old: PersistentVolumeClaim, snapshot: Snapshot) -> Iterator[Persi
     for new in snapshot.list(PersistentVolumeClaim):
         if new.key.name == name and _is_volume(new, snapshot) and _is_used(new, snapshot):
             there = (snapshot.get(PersistentVolumeClaim, new.key.namespace, n) for n in names)
-            yield from [new] * all(there)
+            if all(there):
+                yield new
 
 
 def _is_volume(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:

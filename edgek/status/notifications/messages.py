@@ -194,8 +194,9 @@ def _item(cause: Cause, size: int, details: bool) -> str:
         _, *rest = in_words.lines(cause.message, subject=subject)
         lines += (f"  {_line(line, size)}" for line in rest)
     if details and cause.affects:
-        more = len(cause.affects) - NAMED_MAX
-        names = ", ".join(map(str, cause.affects[:NAMED_MAX])) + f" and {more} more" * (more > 0)
+        names = ", ".join(map(str, cause.affects[:NAMED_MAX]))
+        if len(cause.affects) > NAMED_MAX:
+            names += f" and {len(cause.affects) - NAMED_MAX} more"
         lines.append(f"  Affects: {_line(names, size)}")
     return "\n".join(lines)
 

@@ -193,7 +193,8 @@ def _cautions(workload: Workload, snapshot: Snapshot) -> Iterator[str]:
     template = workload.template()
     containers = template.spec.containers
     if not any(c.readiness_probe or c.liveness_probe or c.startup_probe for c in containers):
-        unless = "unless its image has one, " * (HEALTHCHECK in template.metadata.annotations)
+        uses_image_check = HEALTHCHECK in template.metadata.annotations
+        unless = "unless its image has one, " if uses_image_check else ""
         ports = " and its published TCP ports" if port_check.probed_ports(template) else ""
         if port_check.recorded(workload, snapshot):
             ports = " and the TCP ports on which it listens"

@@ -178,7 +178,7 @@ def _data_changes(project: Project) -> Iterator[Wait]:
         volume = update_marks.volume_named(project.name, name, snapshot.find)
         if volume and FROM_COPY in volume.metadata.annotations:
             progress, is_stalled = move.state(volume, snapshot)
-            steps = [group_waits.claim_step(project.name, name)] * is_stalled
+            steps = [group_waits.claim_step(project.name, name)] if is_stalled else []
             yield Wait(f"{wording.claim_title(project.name, name, snapshot)}: {progress}", steps)
 
 

@@ -54,7 +54,8 @@ def _with_affected(told: Told, cause: Cause, projects: list[str]) -> Told:
         names.append("and other workloads" if names else "workloads outside Compose")
     if not names:
         return told
-    affects = f"This {'also ' * bool(told.projects)}affects {', '.join(names)}."
+    verb = "also affects" if told.projects else "affects"
+    affects = f"This {verb} {', '.join(names)}."
     return evolve(told, now=f"{_with_period(told.now)} {affects}".lstrip())
 
 
