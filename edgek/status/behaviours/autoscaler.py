@@ -44,7 +44,7 @@ from edgek.controllers.settled import (
 from edgek.network.backends import selected_pods, workloads_in
 from edgek.projects.wording import edit
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.pod import all_ready_s
+from edgek.status.behaviours.owned_pods import all_ready_s
 from edgek.status.printers.describe import Reader, plain
 from edgek.status.printers.describe_pods import Page, conditions
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at, count

@@ -40,7 +40,7 @@ from edgek.controllers.settled import (
 from edgek.network import backends
 from edgek.network.backends import selected_pods, target_port
 from edgek.projects import wording
-from edgek.status.behaviours.pod import all_ready_s, worst_pod
+from edgek.status.behaviours.owned_pods import all_ready_s, worst_pod
 from edgek.status.explain.owners import tell
 
 LISTEN_S = 30.0  # A pod that listens in the wrong place has this long to open the right port too.

@@ -21,7 +21,7 @@ from edgek.controllers.partition import home
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, judge, seconds_since
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.job import JOB, after_failure, describe_settings
-from edgek.status.behaviours.pod import because_of, refused
+from edgek.status.behaviours.owned_pods import because_of, refused
 from edgek.status.explain import absences
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import age, human

@@ -17,7 +17,13 @@ from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, nam
 from edgek.controllers.workloads import daemonset, history
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.pod import all_ready_s, because_of, refused, waited_for, worst_pod
+from edgek.status.behaviours.owned_pods import (
+    all_ready_s,
+    because_of,
+    refused,
+    waited_for,
+    worst_pod,
+)
 from edgek.status.behaviours.replicaset import pods_status
 from edgek.status.explain.dry_run import PodSet, active_pods, uid_of
 from edgek.status.printers.describe import Reader

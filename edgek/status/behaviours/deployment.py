@@ -26,7 +26,7 @@ from edgek.controllers.workloads.deployment import (
 )
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.pod import (
+from edgek.status.behaviours.owned_pods import (
     all_ready_s,
     awaited_images,
     because_of,

@@ -24,7 +24,7 @@ from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, sec
 from edgek.controllers.start_errors import last_exit
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.pod import refused, waited_for, worst_pod
+from edgek.status.behaviours.owned_pods import refused, waited_for, worst_pod
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import interrupted, owners
 from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of

@@ -18,7 +18,7 @@ from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, seconds_sinc
 from edgek.controllers.workloads import progress
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.pod import (
+from edgek.status.behaviours.owned_pods import (
     all_ready_s,
     because_of,
     if_placed,

@@ -41,7 +41,7 @@ from edgek.network.routes.usage import routed_ports
 from edgek.projects import wording
 from edgek.status.behaviours.backends import backend_verdict, patch_command, selector_step
 from edgek.status.behaviours.base import UPGRADE, Behaviour, older_hosts
-from edgek.status.behaviours.pod import waited_for
+from edgek.status.behaviours.owned_pods import waited_for
 from edgek.status.explain.owners import tell
 from edgek.status.explain.why import PODS_SHOWN_MAX
 from edgek.status.printers.describe import Reader

@@ -21,7 +21,7 @@ from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, named
 from edgek.controllers.workloads.statefulset import State, observe, plan, status_of
 from edgek.controllers.workloads.statefulset_pods import missing_claims, pod_name
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.behaviours.pod import (
+from edgek.status.behaviours.owned_pods import (
     all_ready_s,
     awaited_images,
     because_of,

@@ -35,7 +35,7 @@ from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import group_state, migrations, next_update, rewind_limits
 from edgek.projects.updates.points import new_points, timeline
 from edgek.projects.updates.records import empty_points, versions
-from edgek.status.behaviours.pod import all_ready_s, awaited_images
+from edgek.status.behaviours.owned_pods import all_ready_s, awaited_images
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import open_updates, remedies, rollback_words
 

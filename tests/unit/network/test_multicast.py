@@ -16,7 +16,7 @@ from edgek.api.meta import Condition, ObjectMeta
 from edgek.network import multicast
 from edgek.network.nftables.expressions import UDP, Compare, Jump, Load
 from edgek.network.policy.compiler import Guard
-from edgek.status.behaviours.pod import _multicast
+from edgek.status.behaviours.pod_why import _multicast
 from tests.support.network.nethost_child import ToldCache
 from tests.support.network.policies import NAMESPACES, GuardedTable, grouped, pod, policy
 

@@ -1,0 +1,133 @@
+"""What the state of its pods means for a workload, a Service or an autoscaler."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from edgek.api import released_texts
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.kinds.pod import (
+    VOLUMES_KEPT,
+)
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import (
+    Pod,
+)
+from edgek.api.workload import NEXT_IMAGES, Workload
+from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.controllers import findings
+from edgek.controllers.findings import top_workload
+from edgek.controllers.settled import (
+    SETTLED,
+    SETTLING,
+    UNSETTLED,
+    Settled,
+    seconds_since,
+)
+from edgek.controllers.start_errors import (
+    MESSAGE_CHARS_MAX,
+)
+from edgek.host.runtime.pull_advice import CORRECT_NAME
+from edgek.projects import wording
+from edgek.status.behaviours.pod_why import condition_messages, older_values
+from edgek.status.behaviours.registry import settled
+from edgek.status.explain import owners, remedies
+from edgek.status.explain.why import PODS_SHOWN_MAX
+from edgek.util.humanize import counted
+
+
+def worst_pod(
+    pods: Iterable[Pod], snapshot: Snapshot, now: float
+) -> tuple[ObjectKey, Settled] | None:
+    """Return the least settled pod: Unsettled before Settling, then the longest in that state.
+
+    Last comes a pod that waits for a part-time host. It is given as Unsettled because of itself, so
+    that an owner which passes that on waits for the same host."""
+    answers = [(pod.key, settled(pod, snapshot, now)) for pod in pods]
+    bad = [a for a in answers if a[1].state != SETTLED] or [
+        (key, Settled(UNSETTLED, its.reason, its.since_s, causes=(key,)))
+        for key, its in answers
+        if its.awaited_hosts
+    ]
+    return min(bad, key=lambda a: (a[1].state != UNSETTLED, -a[1].since_s, a[0]), default=None)
+
+
+def because_of(key: ObjectKey, verdict: Settled, snapshot: Snapshot) -> Settled:
+    """Return the verdict of an owner that passes on that of what it owns."""
+    owned = snapshot.find(key)
+    is_service = owned is not None and wording.service_of(owned, snapshot)
+    return Settled(
+        verdict.state,
+        verdict.reason if is_service else f"{key}: {verdict.reason}",
+        verdict.since_s,
+        remedy=verdict.steps,
+        told=verdict.told if is_service else None,
+        causes=verdict.causes,
+        quotes=(key, *verdict.quotes),
+    )
+
+
+def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) -> Settled | None:
+    """Return the verdict of a workload whose old pods run until their nodes have the new images."""
+    asking = [pod for pod in pods if NEXT_IMAGES in pod.metadata.annotations]
+    if not asking:
+        return None
+    from edgek.controllers.workloads.next_images import pending
+
+    waits = [(error, pod) for pod in asking if (error := pending(pod, snapshot)) is not None]
+    if not waits:
+        return None
+    error, pod = max(waits, key=lambda wait: wait[0])
+    old = "the old version" if wording.service_of(pod, snapshot) else pod.key
+    reason = f"{old} keeps running until node {pod.spec.node_name} has the new images"
+    if not error:
+        return Settled(SETTLING, reason, quotes=(pod.key,))
+    running = {spec.image for spec in pod.spec.every_container}
+    wanted = (spec.image for spec in workload.template().spec.every_container)
+    image = next((name for name in wanted if name and name not in running), "")
+    steps = remedies.of_failed_pull(pod, image, error, wording.edit(CORRECT_NAME, workload))
+    reason += f": {released_texts.split_hint(error)[0][:MESSAGE_CHARS_MAX]}"
+    now, said = "The old version keeps running.", released_texts.pull_error(error)
+    told = owners.told(workload, snapshot, " cannot get its new image", now, said)
+    return Settled(UNSETTLED, reason, remedy=steps, told=told, quotes=(pod.key,))
+
+
+def if_placed(
+    workload: Workload, reason: str, ready_s: float, snapshot: Snapshot, now: float
+) -> Settled:
+    """Return the verdict of a workload whose pods are all ready: Settled, if its rules hold."""
+    # An idle agent does not need its memory.
+    from edgek.controllers.workloads.placement_rules import broken_rule
+
+    is_top = workload_of(workload, snapshot) is None
+    breach = broken_rule(workload, snapshot, now) if is_top else None
+    if breach is None:
+        return Settled(SETTLED, reason, ready_s)
+    if breach.move is None:
+        return Settled(UNSETTLED, breach.reason, remedy=breach.remedy)
+    return Settled(SETTLING, breach.reason)
+
+
+def refused(key: ObjectKey, reason: str, quota: str, since_s: float = 0.0) -> Settled:
+    """Return the verdict of a workload that admission does not let create something."""
+    return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_refusal(quota, key))
+
+
+def all_ready_s(pods: Iterable[Pod], now: float) -> float:
+    """Return the seconds for which all the pods have been ready."""
+    conditions = [c for pod in pods if (c := podstate.ready_condition(pod)) is not None]
+    return min((seconds_since(c.last_transition_time, now) for c in conditions), default=0.0)
+
+
+def waited_for(pods: tuple[Pod, ...], snapshot: Snapshot, now: float) -> Iterator[str]:
+    """List the pods that are not settled, with the reason for each."""
+    yield from condition_messages(pods, VOLUMES_KEPT)
+    yield from older_values(pods, snapshot)
+    answers = [(pod, settled(pod, snapshot, now)) for pod in pods]
+    waiting = [(pod, answer) for pod, answer in answers if answer.state != SETTLED]
+    for pod, answer in waiting[:PODS_SHOWN_MAX]:
+        yield f"waiting for Pod {pod.metadata.name}: {answer.reason} (for {answer.since_s:.0f}s)"
+    if len(waiting) > PODS_SHOWN_MAX:
+        yield f"and for {counted(len(waiting) - PODS_SHOWN_MAX, 'more pod')}"
+    for pod, answer in [w for w in waiting if w[1].findings][:1]:
+        yield from findings.lines(answer.findings, (top_workload(pod, snapshot) or pod).key)
