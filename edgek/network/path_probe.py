@@ -26,6 +26,7 @@ class Path(NamedTuple):
     mtu: str = ""  # for the hosts' devices, if large packets are lost
 
     def fact(self) -> str:
+        """Return it as one fact of the Node, in the form that 2026.12.6 writes and reads."""
         return " ".join(f"{name}={value}" for name, value in self._asdict().items())
 
 

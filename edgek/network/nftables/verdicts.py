@@ -150,7 +150,7 @@ class Walk:
             return _known(field) if len(field) == length else None
         if name == "ct":
             state = _ESTABLISHED if p.reply else _NEW
-            return {0: _native(state), 2: _native(_STATUS_DNAT * p.translated)}.get(key)
+            return {0: _native(state), 2: _native(_STATUS_DNAT if p.translated else 0)}.get(key)
         return {
             1: b"\x86\xdd" if p.ipv6 else b"\x08\x00",  # protocol
             3: _native(0),  # mark
@@ -182,7 +182,7 @@ def _ports(p: Packet) -> tuple[int, int]:
 
 def _xt_match(name: str, revision: int, info: bytes, p: Packet) -> bool | None:
     """Evaluate a match that iptables-nft passes to the kernel's xtables code."""
-    state = (_ESTABLISHED if p.reply else _NEW) | _XT_DNAT * p.translated
+    state = (_ESTABLISHED if p.reply else _NEW) | (_XT_DNAT if p.translated else 0)
     source_port, port = _ports(p)
     if name == "comment":
         return True

@@ -209,7 +209,8 @@ class Decider:
 
     def _calm_time(self, id_: str, told: Told) -> float:
         unknown = told.recurring and id_ not in self._observed
-        return max(self._seen.now + CALM_S[told.relapses], self.started + RELEARN_S * unknown)
+        earliest = self.started + RELEARN_S if unknown else self.started
+        return max(self._seen.now + CALM_S[told.relapses], earliest)
 
     def _is_new(self, cause: Cause) -> bool:
         told = self.record.causes.get(cause.id)
