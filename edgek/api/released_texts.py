@@ -11,7 +11,6 @@ import errno
 import os
 import re
 from collections.abc import Iterable, Mapping
-from datetime import datetime
 from typing import Any
 
 # The writers build their messages from these parts.
@@ -156,24 +155,14 @@ def is_disk_failure(refusal: str) -> bool:
 # --- volumes and backups -----------------------------------------------------------------------
 
 
-def is_rollback(cause: str) -> bool:
-    """Return whether the cause of a claim's loss is the rollback of an update."""
-    return cause == ROLLED_BACK
-
-
 def is_restore(cause: str) -> bool:
     """Return whether a loss's cause is a restore in place of a failover."""
     return cause.startswith(RESTORED_FROM)
 
 
-def emptied_at(cause: str) -> float | None:
-    """Return the time of the first copy without the files, if a loss's cause is their removal."""
-    if not cause.startswith(EMPTIED):
-        return None
-    try:
-        return datetime.fromisoformat(cause.rpartition(" ")[2]).timestamp()
-    except ValueError:
-        return None
+def is_undone_by_hand(fault: str) -> bool:
+    """Return whether a group is rolled back because a person asked for it."""
+    return fault == UNDONE
 
 
 _SERVICE = r"(?:service|container) (?P<service>\S+)"
@@ -269,11 +258,6 @@ def needs_login(problem: str) -> bool:
 
 
 # --- the network -------------------------------------------------------------------------------
-
-
-def is_served_by_edgek(message: str) -> bool:
-    """Return whether edgek wrote the condition Accepted of a Gateway or GatewayClass."""
-    return message.startswith(SERVED)
 
 
 def announced_epochs(message: str) -> dict[str, int]:

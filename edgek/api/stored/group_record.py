@@ -102,9 +102,10 @@ class Group:
 
 
 def decode(doc: Mapping[str, Any]) -> Group:
-    """Read a stored record, and ignore the fields of newer versions."""
+    """Read a stored record. The first releases stored a fault without its reason, and the fields of
+    newer versions are ignored."""
     known = ((k, v) for k, v in doc.items() if k in fields_dict(Group))
     values: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
-    if not values.get("reason") and values.get("fault") == UNDONE:  # as the first releases store it
+    if not values.get("reason") and released_texts.is_undone_by_hand(values.get("fault", "")):
         values["reason"] = REQUESTED
     return Group(**values)

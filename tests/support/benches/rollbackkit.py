@@ -28,8 +28,9 @@ def version(number, kind="Deployment", claims=(), env_from=(), **spec):
     return manifest(kind, "web", "apps/v1", spec=spec)
 
 
-def wait_for(bench, pod, reason, message=""):
-    state = ContainerState(waiting=ContainerStateWaiting(reason=reason, message=message))
+def wait_for(bench, pod, reason, message="", **facts):
+    waiting = ContainerStateWaiting(reason=reason, message=message, facts=facts)
+    state = ContainerState(waiting=waiting)
     statuses = (ContainerStatus(name="c", state=state),)
     bench._status(pod, ready=False, phase="Pending", container_statuses=statuses)
 

@@ -13,7 +13,6 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
 @pytest.mark.parametrize(
     ("read", "text", "fact"),
     [
-        (texts.is_rollback, "an update was rolled back with its data", True),
         (texts.volume_problem_reason, "/home/pi/data: Permission denied", "PathDenied"),
         (
             texts.volume_problem_reason,
@@ -21,7 +20,6 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
             "FolderMissing",
         ),
         (texts.needs_login, NO_LOGIN, True),
-        (texts.is_served_by_edgek, "edgek serves 1 of 2 listeners", True),
         (texts.announced_epochs, "10.0.0.9 (epoch 2), ::9 (epoch 1)", {"10.0.0.9": 2, "::9": 1}),
     ],
 )

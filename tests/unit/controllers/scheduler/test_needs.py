@@ -152,10 +152,11 @@ def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     apply(bench, {})
     (pod,) = bench.pods()
     stale = "the CDI spec /etc/cdi/a.yaml names /lib/a.so: No such file or directory"
-    waits = ContainerState(waiting=ContainerStateWaiting(reason="X", message=stale))
+    waiting = ContainerStateWaiting(reason="X", message=stale, facts={"cause": "CdiSpec"})
+    waits = ContainerState(waiting=waiting)
     rejected = ContainerStateTerminated(exit_code=128, message="unresolvable CDI devices a/b=0")
     status = ContainerStatus(name="c", state=waits, last_state=ContainerState(terminated=rejected))
-    assert start_errors.waits_for_a_person(ContainerStateWaiting(message=stale))
+    assert start_errors.waits_for_a_person(waiting)
     assert "edgek help devices" in remedies.waiting(pod, status, bench.snapshot).remedy
     assert "rejects the CDI spec" in remedies.of_exit(pod, status, bench.snapshot).text()
 

@@ -3,7 +3,6 @@
 import pytest
 from attrs import evolve
 
-from edgek.api import released_texts
 from edgek.api.codec import unstructure
 from edgek.api.decoding.validation import validate
 from edgek.api.machinery import times
@@ -170,9 +169,9 @@ def test_a_post_start_hook_that_hangs_misses_the_deadline():
     wait_for(bench, bench.start(2), "ContainerCreating")
     bench.advance(3600)
     pod = bench.first_pod(2)
-    wait_for(
-        bench, pod, "ContainerCreating", released_texts.IN_HOOK + times.epoch_to_wire(bench.now)
-    )
+    since = times.epoch_to_wire(bench.now)
+    message = f"its postStart hook has been running since {since}"
+    wait_for(bench, pod, "ContainerCreating", message, cause="PostStartHook", since=since)
     bench.advance(DEADLINE_S - 2)
     assert bench.update.state == PROBATION
     bench.advance(3)
@@ -181,19 +180,19 @@ def test_a_post_start_hook_that_hangs_misses_the_deadline():
 
 
 @pytest.mark.parametrize(
-    ("reason", "message", "state"),
+    ("reason", "cause", "state"),
     [
-        ("CreateContainerConfigError", 'secret "key" not found', ROLLED_BACK),
-        ("ContainerCreating", 'configmap "conf" not found', ROLLED_BACK),
-        ("ImagePullBackOff", "reading manifest 2 in r.example/img: manifest unknown", ROLLED_BACK),
-        ("ImagePullBackOff", "pinging container registry: connection refused", PROBATION),
-        ("CreateContainerError", "Podman does not answer", PROBATION),
+        ("CreateContainerConfigError", "MissingObject", ROLLED_BACK),
+        ("ContainerCreating", "MissingObject", ROLLED_BACK),
+        ("ImagePullBackOff", "UnknownManifest", ROLLED_BACK),
+        ("ImagePullBackOff", "Other", PROBATION),
+        ("CreateContainerError", "Other", PROBATION),
         ("ContainerCreating", "", PROBATION),
     ],
 )
-def test_a_pod_that_cannot_start_is_blamed_only_for_its_template(reason, message, state):
+def test_a_pod_that_cannot_start_is_blamed_only_for_its_template(reason, cause, state):
     bench = Rollouts()
-    wait_for(bench, bench.start(2), reason, message)
+    wait_for(bench, bench.start(2), reason, "it cannot start", cause=cause)
     bench.advance(3600)
     assert bench.update.state == state
 

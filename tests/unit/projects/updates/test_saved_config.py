@@ -166,7 +166,8 @@ def test_values_that_the_pods_do_not_run_on_are_not_saved():
     site.apply(settings("new"), secret("renewed"))
     for pod in site.live():
         message = "container c runs on older values of ConfigMap settings than are stored"
-        older = Condition(type=CONFIG_CURRENT, status="False", message=message)
+        facts = {"objects": "ConfigMap settings"}
+        older = Condition(type=CONFIG_CURRENT, status="False", message=message, facts=facts)
         site.commit(
             *put_status(pod, evolve(pod.status, conditions=(*pod.status.conditions, older)))
         )

@@ -215,7 +215,10 @@ def test_a_second_policy_can_admit_the_proxy(cluster, rules, state):
 def test_a_route_that_haproxy_refuses_unsettles_only_its_ingress(cluster, named, state):
     applied(*SITE)(cluster)
     node, message = cluster.node("n2"), f"HAProxy refuses a part of {named}: Ingress default/web,"
-    refused = Condition(type=ROUTES_SERVED, status="False", reason=ROUTE_REFUSED, message=message)
+    facts = dict.fromkeys(named.split(", "), "refused")
+    refused = Condition(
+        type=ROUTES_SERVED, status="False", reason=ROUTE_REFUSED, message=message, facts=facts
+    )
     conditions = (*node.status.conditions, refused)
     cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
     assert verdict(cluster, Ingress).state == state
@@ -226,9 +229,12 @@ def test_a_route_that_haproxy_refuses_unsettles_only_its_ingress(cluster, named,
 def test_requests_that_keep_failing_unsettle_only_their_ingress(cluster, name):
     applied(*SITE)(cluster)
     node, (old, new) = cluster.node("n2"), (epoch_to_wire(cluster.now - s) for s in (56, 14))
-    message = f"Ingress a/web: no; no (since {old}) | "
-    message += f"Ingress default/{name}: down; mend (since {new})"
-    failing = Condition(type=BACKENDS_REACHED, status="False", reason="Failing", message=message)
+    failures = {
+        "Ingress a/web": {"fault": "no", "remedy": "no", "since": old},
+        f"Ingress default/{name}": {"fault": "down", "remedy": "mend", "since": new},
+    }
+    facts = {f"{key} {fact}": v for key, each in failures.items() for fact, v in each.items()}
+    failing = Condition(type=BACKENDS_REACHED, status="False", reason="Failing", facts=facts)
     conditions = (*node.status.conditions, failing)
     cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
     found = verdict(cluster, Ingress)

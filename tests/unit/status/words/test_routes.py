@@ -147,6 +147,7 @@ def test_a_missing_secret_comes_with_the_command_that_creates_it():
     cluster = after(applied(cases_routes.WEB))
     (pod,) = cluster.live()
     waiting = {"reason": "CreateContainerConfigError", "message": 'secret "smtp" not found'}
+    waiting["facts"] = {"cause": "MissingObject", "kind": "secret", "name": "smtp"}
     statuses = [{"name": pod.spec.containers[0].name, "state": {"waiting": waiting}}]
     cluster.commit(PutStatus(pod.key, {"phase": "Pending", "containerStatuses": statuses}))
     cluster.advance(60)

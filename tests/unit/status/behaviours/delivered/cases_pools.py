@@ -39,6 +39,7 @@ def network_says(message):
         ready = cluster.doc(Node, "n2", "")["status"]["conditions"]
         said = {"type": "NetworkUnavailable", "status": "False", "message": message}
         said["reason"] = "PeersNotReached" if message else "NetworkReady"
+        said["facts"] = {part.split()[0]: part for part in message.split("; ") if part}
         report(cluster, "n2", conditions=[*(c for c in ready if c["type"] != said["type"]), said])
 
     return step

@@ -132,8 +132,14 @@ def without_proxy(cluster):
 
 
 def failing(cluster):
-    node, message = cluster.node("n2"), "Ingress default/web: it takes no connection; start it"
-    told = Condition(type=BACKENDS_REACHED, status="False", reason="Failing", message=message)
+    node, key, fault = cluster.node("n2"), "Ingress default/web", "it takes no connection"
+    told = Condition(
+        type=BACKENDS_REACHED,
+        status="False",
+        reason="Failing",
+        message=f"{key}: {fault}; start it",
+        facts={f"{key} fault": fault, f"{key} remedy": "start it"},
+    )
     conditions = (*node.status.conditions, told)
     cluster.commit(*put_status(node, evolve(node.status, conditions=conditions)))
 

@@ -53,7 +53,7 @@ def workload(kind, replicas=2, name="web", **spec):
     return manifest(kind, name, "apps/v1", spec=whole)
 
 
-def waits(reason, message="", *, ended=None):
+def waits(reason, message="", *, ended=None, **facts):
     """The container of the first pod waits. If it has `ended` for a reason, it did so 3 times."""
 
     def step(cluster):
@@ -61,7 +61,9 @@ def waits(reason, message="", *, ended=None):
         last = ContainerStateTerminated(exit_code=1, reason=ended, started_at=at, finished_at=at)
         container = ContainerStatus(
             name="c",
-            state=ContainerState(waiting=ContainerStateWaiting(reason=reason, message=message)),
+            state=ContainerState(
+                waiting=ContainerStateWaiting(reason=reason, message=message, facts=facts)
+            ),
             last_state=ContainerState(terminated=last if ended else None),
             restart_count=3 if ended else 0,
         )
@@ -69,6 +71,11 @@ def waits(reason, message="", *, ended=None):
         cluster.settle()
 
     return step
+
+
+def lacks(reason, kind, name):
+    message = f'{kind} "{name}" not found'
+    return waits(reason, message, cause="MissingObject", kind=kind, name=name)
 
 
 def runs(cluster, ready=True):
@@ -206,16 +213,17 @@ CASES = (
            "raise its memory limit"),
     of_pod("`command`", CRASHES, exits(1), "failed", "edgek delete pod/web", mended=deleted(Pod)),
     of_pod("`env`, `volumes`", LACKS,
-           waits("CreateContainerConfigError", 'secret "db" not found'), 'secret "db"',
+           lacks("CreateContainerConfigError", "secret", "db"), 'secret "db"',
            "create the secret db in the namespace default", mended=runs),
     of_pod("`env`, `volumes`", LACKS,
-           waits("CreateContainerConfigError", "couldn't find key url in ConfigMap default/db"),
+           waits("CreateContainerConfigError", "couldn't find key url in ConfigMap default/db",
+                 cause="MissingKey", kind="ConfigMap", name="db", key="url"),
            "key url", "edgek edit configmap/db"),
     of_pod("`env`, `volumes`", LACKS,
-           steps(waits("ContainerCreating", 'volume "v": configmap "site" not found'), later(30)),
+           steps(lacks("ContainerCreating", "configmap", "site"), later(30)),
            'configmap "site"', "create the configmap site", mended=runs),
     of_pod("`env`, `volumes`", "It has been missing for less than 30 s.",
-           steps(waits("ContainerCreating", 'RuntimeClass "kata" not found'), later(29)),
+           steps(lacks("ContainerCreating", "RuntimeClass", "kata"), later(29)),
            "RuntimeClass", state="Settling"),
     of_pod("`edgek.dev/depends-on`", "It has waited for another container for 10 minutes.",
            steps(waits("WaitingForDependency", "it waits for the container db"), later(601)),
