@@ -11,6 +11,7 @@ from edgek.cluster.store.api import Document
 from edgek.controllers.workloads.deployment import LAST_APPLIED
 from edgek.status.printers.pod_summary import pod_status
 from edgek.status.printers.tables import NONE
+from edgek.util.humanize import padded_line
 
 FIELD_WIDTH = 24
 _HIDDEN = (LAST_APPLIED, records.PREFIX)
@@ -43,11 +44,10 @@ class Page:
             return
         self.heading(name)
         dashes = tuple("-" * len(c) for c in columns)
-        whole = [tuple(columns), dashes, *rows]
-        widths = [max(len(str(row[i])) for row in whole) for i in range(len(columns))]
+        whole = [tuple(map(str, row)) for row in (columns, dashes, *rows)]
+        widths = [max(len(row[i]) for row in whole) for i in range(len(columns))]
         for row in whole:
-            cells = (f"{cell!s:<{width}}" for cell, width in zip(row, widths, strict=True))
-            self.line("  " + "  ".join(cells))
+            self.line("  " + padded_line(row, widths, gap="  "))
 
     def text(self) -> str:
         return "\n".join(self._lines) + "\n"

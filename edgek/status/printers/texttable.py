@@ -15,9 +15,9 @@ from edgek.api.registry import Kind
 from edgek.cluster.store.api import Document
 from edgek.status.printers.tables import EVENT_HOST, NONE, Column
 from edgek.util.classes import define, field, frozen
+from edgek.util.humanize import padded_line
 from edgek.util.sliced import Sliced, at_once, mapping
 
-GAP = "   "
 _CONTROL = dict.fromkeys((*range(32), 127), "?")  # a message must not move the reader's cursor
 
 
@@ -76,7 +76,7 @@ class TextTable:
         if self._widths:
             widths = [max(a, b) for a, b in zip(widths, self._widths, strict=True)]
         self._widths = widths
-        return "".join((yield from mapping(lambda row: _line(row, widths), rows)))
+        return "".join((yield from mapping(lambda row: padded_line(row, widths), rows)))
 
     def _columns(self) -> Sequence[Column]:
         chosen = [c for c in self.columns if self.style.wide or not c.priority]
@@ -104,8 +104,3 @@ class TextTable:
         if self.style.labels:
             cells.append(",".join(f"{k}={v}" for k, v in sorted(labels.items())) or NONE)
         return cells
-
-
-def _line(row: Sequence[str], widths: Sequence[int]) -> str:
-    padded = (cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-    return GAP.join(padded).rstrip() + "\n"
