@@ -1,8 +1,8 @@
-"""Reads the facts that released versions of edgek store or answer only as text.
+"""Reads facts from the wording of edgek's own messages, where there is nothing else to read.
 
-This is the place for matching the wording of a message from another member or agent. Each text is
-a wire format: older members write it and read it, so it must not be reworded. A new fact gets a
-field, a reason code or an error type, and nothing here. The functions are pure.
+There are two such cases: 2026.12.6 writes only the text, or an earlier release has stored a text
+that is not written anew. These texts must not be reworded. A new fact gets a field, a reason code
+or an error type, and nothing here. The functions are pure.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import errno
 import os
 import re
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Any
 
 # The writers build their messages from these parts.
@@ -35,42 +36,14 @@ def _capture(pattern: str, text: str) -> str:
     return match[1] if match else ""
 
 
-# --- answers of an agent -----------------------------------------------------------------------
+# --- texts that 2026.12.6 writes without facts ---------------------------------------------------
+# Such a reader can go once the previous release writes its facts too, and no stored text needs it.
 
 
 def split_hint(message: str) -> tuple[str, str]:
     """Split the text of an error into its message and its hint, which may be empty."""
     text, _, hint = message.partition(" (hint: ")
     return text, hint.removesuffix(")")
-
-
-def pull_error(message: str) -> str:
-    """Return what the registry or Podman has said, from the message of a failed pull."""
-    return re.sub(r'^Back-off pulling image "[^"]*":? ?', "", split_hint(message)[0])
-
-
-def backup_problem(problem: str) -> tuple[str, str, str]:
-    """Split a BackupSchedule's problem into the failure, its advice and restic's own words."""
-    text, hint = split_hint(problem)
-    text, _, output = text.partition(" (restic: ")
-    if found := re.fullmatch(r"(.*the repository .*); ([^;]*)", text):
-        text, hint = found[1], hint or found[2]
-    return text, hint, output.removesuffix(")")
-
-
-def is_locked_out(problem: str) -> bool:
-    """Return whether a BackupSchedule's problem is another restic's lock."""
-    return " is locked by another restic; " in problem
-
-
-def unsaved_claim(failure: str) -> dict[str, str]:
-    """Return `namespace`, `name`, `node` and `error` if a backup has failed to save a claim."""
-    pattern = r"(?s)claim (?P<namespace>\S+)/(?P<name>\S+) on node (?P<node>\S+): (?P<error>.*)"
-    return found.groupdict() if (found := re.match(pattern, failure)) else {}
-
-
-def is_full_repository(failure: str) -> bool:
-    return "the repository " in failure and failure.endswith((" is full", " is probably full"))
 
 
 def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
@@ -100,16 +73,6 @@ def blames_role(message: str) -> bool:
     return bool(re.search(r'forbidden: (User ".*" cannot|.*only a cluster administrator)', message))
 
 
-def first_definition(message: str) -> str:
-    """Return the item that a cause without `otherField` names as defining the same object."""
-    return _capture(r"already defined by (items\[\d+\])$", message)
-
-
-def names_successor(reason: str, namespace: str, name: str) -> bool:
-    """Return whether a cause without the key `successor` says that this claim replaced another."""
-    return f"the new claim {namespace}/{name} " in reason
-
-
 def is_about_cluster_port(finding: Mapping[str, Any]) -> bool:
     """Return whether a finding of the doctor's check `ports` is about a port that members need."""
     settings = ("gossip_port", "peer_port")
@@ -118,26 +81,16 @@ def is_about_cluster_port(finding: Mapping[str, Any]) -> bool:
     return any(setting in finding["message"] for setting in settings)
 
 
-# --- ids of causes -----------------------------------------------------------------------------
-# All members must compute the same id. A Notifier stores the ids that it has sent, and would
-# report a cause whose id changes as resolved, and then as new.
-
-_ID_WORDS = 3
+def pull_error(message: str) -> str:
+    """Return what the registry or Podman has said, from the message of a failed pull."""
+    return re.sub(r'^Back-off pulling image "[^"]*":? ?', "", split_hint(message)[0])
 
 
-def reason_in_id(reason: str) -> str:
-    """Return the first words of a reason, without numbers, generated names and plurals."""
-    words = re.split(r"[:;,(]", reason, maxsplit=1)[0].split()
-    plain = (w for w in words if w.isalpha() and w not in ("is", "are", "has", "have"))
-    return " ".join([word.removesuffix("s") for word in plain][:_ID_WORDS])
-
-
-def remedy_in_id(remedy: str) -> str:
-    """Return a warning's remedy without its numbers."""
-    return re.sub(r"(?<!\S)\d\S*", "", remedy)
-
-
-# --- hosts -------------------------------------------------------------------------------------
+def exceeded_storage(message: str) -> str:
+    """Return the field of the storage limit that an evicted pod has exceeded, or ""."""
+    if message.startswith("Usage of EmptyDir volume"):
+        return "sizeLimit"
+    return "limits.ephemeral-storage" if "ephemeral" in message and "exceed" in message else ""
 
 
 def largest_users(message: str) -> tuple[str, list[tuple[str, ...]]]:
@@ -152,17 +105,33 @@ def is_disk_failure(refusal: str) -> bool:
     return any(os.strerror(number) in refusal for number in (errno.EROFS, errno.EIO))
 
 
-# --- volumes and backups -----------------------------------------------------------------------
+def backup_problem(problem: str) -> tuple[str, str, str]:
+    """Split a BackupSchedule's problem into the failure, its advice and restic's own words."""
+    text, hint = split_hint(problem)
+    text, _, output = text.partition(" (restic: ")
+    if found := re.fullmatch(r"(.*the repository .*); ([^;]*)", text):
+        text, hint = found[1], hint or found[2]
+    return text, hint, output.removesuffix(")")
+
+
+def is_locked_out(problem: str) -> bool:
+    """Return whether a BackupSchedule's problem is another restic's lock."""
+    return " is locked by another restic; " in problem
+
+
+def unsaved_claim(failure: str) -> dict[str, str]:
+    """Return `namespace`, `name`, `node` and `error` if a backup has failed to save a claim."""
+    pattern = r"(?s)claim (?P<namespace>\S+)/(?P<name>\S+) on node (?P<node>\S+): (?P<error>.*)"
+    return found.groupdict() if (found := re.match(pattern, failure)) else {}
+
+
+def is_full_repository(failure: str) -> bool:
+    return "the repository " in failure and failure.endswith((" is full", " is probably full"))
 
 
 def is_restore(cause: str) -> bool:
     """Return whether a loss's cause is a restore in place of a failover."""
     return cause.startswith(RESTORED_FROM)
-
-
-def is_undone_by_hand(fault: str) -> bool:
-    """Return whether a group is rolled back because a person asked for it."""
-    return fault == UNDONE
 
 
 _SERVICE = r"(?:service|container) (?P<service>\S+)"
@@ -193,24 +162,34 @@ def facts_of_fault(fault: str) -> tuple[dict[str, str], tuple[str, ...]]:
     return {**facts, "text": text}, lines
 
 
-def volume_problem_reason(problem: str) -> str:
-    """Return the reason of a volume's problem that a node reports without `problemReason`."""
-    if FOLDER_MISSING in problem:
-        return "FolderMissing"
-    return "PathDenied" if problem.endswith("Permission denied") else ""
+# --- texts that earlier releases have stored without facts ---------------------------------------
+# Records and backups keep them for good. A status keeps them until it is written anew, which may be
+# late or never: that of a finished pod, of a host that is away or of a suspended BackupSchedule.
 
 
-def exceeded_storage(message: str) -> str:
-    """Return the field of the storage limit that an evicted pod has exceeded, or ""."""
-    if message.startswith("Usage of EmptyDir volume"):
-        return "sizeLimit"
-    return "limits.ephemeral-storage" if "ephemeral" in message and "exceed" in message else ""
+def is_rollback(cause: str) -> bool:
+    """Return whether the cause of a claim's loss is the rollback of an update."""
+    return cause == ROLLED_BACK
 
 
-def empty_paths(warnings: Iterable[str]) -> list[str]:
-    """Return the empty paths that the warnings of a BackupSchedule without facts name."""
-    paths = (_capture(f"^path (.+) {NO_FILES}$", warning) for warning in warnings)
-    return list(filter(None, paths))
+def emptied_at(cause: str) -> float | None:
+    """Return the time of the first copy without the files, if a loss's cause is their removal."""
+    if not cause.startswith(EMPTIED):
+        return None
+    try:
+        return datetime.fromisoformat(cause.rpartition(" ")[2]).timestamp()
+    except ValueError:
+        return None
+
+
+def is_undone_by_hand(fault: str) -> bool:
+    """Return whether a group is rolled back because a person asked for it."""
+    return fault == UNDONE
+
+
+def needs_login(problem: str) -> bool:
+    """Return whether the check of a tag failed because it had no pull Secret."""
+    return NO_LOGIN in problem
 
 
 def is_about_volume(warning: str, name: str) -> bool:
@@ -226,7 +205,23 @@ def is_gap_of(problem: str, namespace: str, images: Iterable[str]) -> bool:
     return problem.startswith(tuple(starts))
 
 
-# --- pods and images ---------------------------------------------------------------------------
+def empty_paths(warnings: Iterable[str]) -> list[str]:
+    """Return the empty paths that the warnings of a BackupSchedule without facts name."""
+    paths = (_capture(f"^path (.+) {NO_FILES}$", warning) for warning in warnings)
+    return list(filter(None, paths))
+
+
+def volume_problem_reason(problem: str) -> str:
+    """Return the reason of a volume's problem that a node reports without `problemReason`."""
+    if FOLDER_MISSING in problem:
+        return "FolderMissing"
+    return "PathDenied" if problem.endswith("Permission denied") else ""
+
+
+def announced_epochs(message: str) -> dict[str, int]:
+    """Return the epoch of each address that a node's condition says it announces."""
+    claims = re.findall(r"(\S{1,45}) \(epoch (\d{1,18})\)", message)
+    return {address: int(epoch) for address, epoch in claims}
 
 
 def facts_of_waiting(message: str) -> dict[str, str]:
@@ -252,26 +247,20 @@ def unkept_paths(message: str) -> list[str]:
     return [path for paths in lists for path in paths.split(", ")]
 
 
-def needs_login(problem: str) -> bool:
-    """Return whether the check of a tag failed because it had no pull Secret."""
-    return NO_LOGIN in problem
+# --- ids of causes -----------------------------------------------------------------------------
+# All members must compute the same id. A Notifier stores the ids that it has sent, and would
+# report a cause whose id changes as resolved, and then as new.
+
+_ID_WORDS = 3
 
 
-# --- the network -------------------------------------------------------------------------------
+def reason_in_id(reason: str) -> str:
+    """Return the first words of a reason, without numbers, generated names and plurals."""
+    words = re.split(r"[:;,(]", reason, maxsplit=1)[0].split()
+    plain = (w for w in words if w.isalpha() and w not in ("is", "are", "has", "have"))
+    return " ".join([word.removesuffix("s") for word in plain][:_ID_WORDS])
 
 
-def announced_epochs(message: str) -> dict[str, int]:
-    """Return the epoch of each address that a node's condition says it announces."""
-    claims = re.findall(r"(\S{1,45}) \(epoch (\d{1,18})\)", message)
-    return {address: int(epoch) for address, epoch in claims}
-
-
-def is_exec_without_command(message: str) -> bool:
-    """Return whether an agent up to 2026.12.3 has refused an exec that it does not understand."""
-    return message == "exec in pod: no command given"
-
-
-def is_attach_too_late(message: str) -> bool:
-    """Return whether an agent up to 2026.12.3 has refused an attach because the program ended."""
-    is_ended = message.endswith("the container is not running")
-    return is_ended or message.startswith("attach to container: ")
+def remedy_in_id(remedy: str) -> str:
+    """Return a warning's remedy without its numbers."""
+    return re.sub(r"(?<!\S)\d\S*", "", remedy)

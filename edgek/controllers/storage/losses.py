@@ -11,7 +11,6 @@ import math
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
-from datetime import datetime
 
 from edgek.api import released_texts
 from edgek.api.document import Document
@@ -213,10 +212,8 @@ def _upgraded(doc: Document) -> Document:
 
     The annotation itself is never rewritten, so the loss keeps its name."""
     cause = str(doc["cause"])
-    if cause == released_texts.ROLLED_BACK and not doc.get("reason"):
+    if not doc.get("reason") and released_texts.is_rollback(cause):
         return {**doc, "reason": ROLLBACK}
-    if cause.startswith(released_texts.EMPTIED) and not doc.get("noticed"):
-        with suppress(ValueError):
-            noticed = datetime.fromisoformat(cause.rpartition(" ")[2])
-            return {**doc, "noticed": noticed.timestamp()}
+    if not doc.get("noticed") and (noticed := released_texts.emptied_at(cause)):
+        return {**doc, "noticed": noticed}
     return doc

@@ -20,6 +20,8 @@ NO_LOGIN = "reg.test refuses a client without a pull Secret, or has no such imag
             "FolderMissing",
         ),
         (texts.needs_login, NO_LOGIN, True),
+        (texts.is_rollback, "an update was rolled back with its data", True),
+        (texts.is_undone_by_hand, "a person undid the update with its data", True),
         (texts.announced_epochs, "10.0.0.9 (epoch 2), ::9 (epoch 1)", {"10.0.0.9": 2, "::9": 1}),
     ],
 )
@@ -28,10 +30,7 @@ def test_a_fact_is_read_only_from_its_text(read, text, fact):
     assert not read("its replica on node n2 was promoted")
 
 
-def test_a_text_counts_only_for_the_object_that_it_names():
-    renamed = "nothing uses its data, and the new claim site/db2 has taken its place"
-    assert texts.names_successor(renamed, "site", "db2")
-    assert not texts.names_successor(renamed, "site", "db")
+def test_only_the_warnings_about_empty_paths_name_one():
     assert texts.empty_paths(["other", "path n1:/my photos has no files"]) == ["n1:/my photos"]
 
 
