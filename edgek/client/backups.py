@@ -109,7 +109,8 @@ def restore_objects(
 ) -> Restoration:
     """Create the objects in one transaction, with the staged volumes that the request names."""
     lines = (json.dumps(doc).encode() + b"\n" for doc in (request, *objects))
-    return cast("Restoration", _upload(client, "backup/objects" + "?dryRun=All" * dry_run, lines))
+    route = "backup/objects?dryRun=All" if dry_run else "backup/objects"
+    return cast("Restoration", _upload(client, route, lines))
 
 
 def _upload(client: Client, path: str, chunks: Iterator[bytes]) -> Doc:

@@ -88,7 +88,7 @@ def backup(
         reports.show({**_summary(found), "leftOut": left_out}, form)
     else:
         output.write(printable(_listing(found) if verb else ""))
-        but = f"; {counted(len(left_out), 'place')} with data left out" * bool(left_out)
+        but = f"; {counted(len(left_out), 'place')} with data left out" if left_out else ""
         output.write(f"{path} {'is intact' if verb else 'written'}: {_totals(found)}{but}\n")
     notes = list(about["warnings"])
     if volumes:

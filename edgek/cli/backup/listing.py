@@ -66,5 +66,5 @@ def _gaps(points: list[RepositoryPoint]) -> Iterator[str]:
             for title in titles:
                 found.setdefault((how, title), []).append(point["id"])
     for (how, title), (*earlier, last) in sorted(found.items()):
-        more = f" and {counted(len(earlier), 'earlier point')}" * bool(earlier)
+        more = f" and {counted(len(earlier), 'earlier point')}" if earlier else ""
         yield f"{how} {last}{more}: {escaped(title)}\n"

@@ -113,7 +113,11 @@ def add(
 
     if take and discard:
         raise click.UsageError("--import and --discard cannot be used together")
-    flags = ["--import"] * take + ["--discard"] * discard
+    flags = []
+    if take:
+        flags.append("--import")
+    if discard:
+        flags.append("--discard")
     flags += (f"{lost_points.FLAG}={project}" for project in without_points)
     if old == "" or (old is None and (dry_run or points or form != "text")):
         raise click.UsageError("--dry-run, --point and --output need --replace with a node's name")

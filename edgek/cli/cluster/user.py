@@ -147,7 +147,9 @@ def list_(form: str) -> None:
     rows = [("NAME", "ROLES", "GROUPS", "EXPIRES")]
     for row in response["users"]:
         roles = (" in ".join(filter(None, (r["role"], r["namespace"]))) for r in row["roles"])
-        expires = (row["expires"] or "never") + " (expired)" * row["expired"]
+        expires = row["expires"] or "never"
+        if row["expired"]:
+            expires += " (expired)"
         rows.append((row["name"], ", ".join(roles) or "-", ",".join(row["groups"]) or "-", expires))
     output.write(output.table(rows) if len(rows) > 1 else "There are no users.\n")
     if logins := response["logins"]:

@@ -135,7 +135,7 @@ def _sources(
     else:
         found = pods.labelled(client, namespace, selector)
     if not found:
-        where = f" -n {namespace}" * (namespace != "default")
+        where = "" if namespace == "default" else f" -n {namespace}"
         raise Failure("no pods found", f"list them: edgek get pods --show-labels{where}")
     return [source for pod in found for source in _containers(pod, container, all_containers)]
 

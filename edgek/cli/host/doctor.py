@@ -111,7 +111,9 @@ def _adopted() -> Iterator[Finding]:
     with suppress(OSError):  # Only root reads the records.
         records = record.read_all().values()
         for each in (each for each in records if each.is_moving):
-            words = "--undo " * (each.state != record.ADOPTING) + shlex.quote(each.project)
+            words = shlex.quote(each.project)
+            if each.state != record.ADOPTING:
+                words = f"--undo {words}"
             message = f"The project {each.project} is {each.state}. If that was interrupted:"
             yield Finding("cluster", WARNING, message, (f"sudo edgek adopt {words}",))
         adopted = [each.project for each in records if each.state == record.ADOPTED]

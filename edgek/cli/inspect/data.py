@@ -99,7 +99,7 @@ def data(
     elif form != "text":
         reports.show(report, form)
     elif table:
-        below = "".join(f"\n{note}" for note in notes) + "\n" * bool(notes)
+        below = "\n".join(["", *notes, ""]) if notes else ""
         output.write(printable(output.table(table) + below))
     else:
         where = "" if everywhere else f" in {namespace}. `edgek data -A` lists that of all projects"

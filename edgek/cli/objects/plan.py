@@ -75,7 +75,8 @@ def _answer(
     rows = [row for row in rows if (row["kind"], row["namespace"], row["name"]) not in explained]
     for why, count in sum((Counter(row["waiting"]) for row in rows), Counter[str]()).items():
         whose = ", ".join(row["name"] for row in rows if why in row["waiting"])
-        yield f"  {counted(count, 'pod')}{f' of {whose}' * (len(waiting) > 1)} would wait: {why}"
+        of_whom = f" of {whose}" if len(waiting) > 1 else ""
+        yield f"  {counted(count, 'pod')}{of_whom} would wait: {why}"
 
 
 def lines(row: dict[str, Any]) -> Iterator[str]:

@@ -66,7 +66,7 @@ def _state(report: dict[str, Any], where: str) -> str:
     settled, count = report["settled"], report["unsettledCount"]
     states = Counter(cause["state"] for cause in report["causes"])
     parts = [
-        counted(n, _NOUNS.get(state, "cause")) + " in progress" * (state == "Settling")
+        counted(n, _NOUNS.get(state, "cause")) + (" in progress" if state == "Settling" else "")
         for state, n in states.items()
     ]
     parts += [counted(count, "object")] if count and not states else []
@@ -319,7 +319,7 @@ def _trouble(name: str, part: Part) -> list[str]:
 def _api(part: Part) -> list[str]:
     open_now, asked = part.get("connections", 0), part.get("requests", 0)
     report = f"{counted(open_now, 'connection')}, {counted(asked, 'request')}"
-    for field, text in (("refused",) * 2, ("evicted",) * 2, ("timeouts", "timed out")):
+    for field, text in (("refused", "refused"), ("evicted", "evicted"), ("timeouts", "timed out")):
         if part.get(field):
             report += f", {part[field]} {text}"
     return [report]

@@ -38,7 +38,9 @@ def text(report: Doc) -> str:
             lines += [f"{project}: {finding['text']}", *(f"  {step}" for step in finding["steps"])]
     lines += (f"{h['node']} was not checked: {h['message']}" for h in report["silentHosts"])
     table = output.table(rows) if report["projects"] else "No project has data yet.\n"
-    return table + "\n" * bool(lines) + "".join(f"{one_line(line)}\n" for line in lines)
+    if not lines:
+        return table
+    return table + "\n" + "".join(f"{one_line(line)}\n" for line in lines)
 
 
 def _cell(items: Sequence[Doc]) -> str:

@@ -46,13 +46,12 @@ def result_lines(
     found: Backup, plan: Restoration, namespace: str | None, *, dry_run: bool
 ) -> list[str]:
     left_out = omissions.left_out(found, namespace)
+    without = f", without the data of {counted(len(left_out), 'place')}" if left_out else ""
     lines = [f"{name} exists and is left as it is" for name in plan["kept"]]
     lines.append(
         f"{'would restore' if dry_run else 'restored'} {counted(plan['created'], 'object')}, "
         f"{counted(len(plan['images']), 'image')} and {counted(len(plan['volumes']), 'volume')} "
-        f"of {found.header['created']} on node {plan['node']}"
-        + f", without the data of {counted(len(left_out), 'place')}"
-        * bool(left_out)
+        f"of {found.header['created']} on node {plan['node']}{without}"
     )
     lines += [*plan.get("notes", ()), *_access(plan, namespace)]
     lines += (
@@ -121,7 +120,9 @@ def _finished_earlier(
         if copy := begun[item["name"]]:
             staged[item["name"]], text = copy, f"{what} is complete from an earlier attempt"
         else:
-            text = f"continuing {what}" + " (restic before 0.17 begins it again)" * is_off_site
+            text = f"continuing {what}"
+            if is_off_site:
+                text += " (restic before 0.17 begins it again)"
         console.note(text)
     return Sent(staged, [path for path in plan["images"] if path in plan.get("imported", ())], [])
 

@@ -13,10 +13,10 @@ def lack_lines(lacks: list[dict[str, Any]]) -> Iterator[str]:
         yield "The site lacks:"
     for lack in lacks:
         names = [
-            f"{kind.lower()}/{name}" + f" -n {at}" * (at not in ("", "default"))
+            f"{kind.lower()}/{name}" + ("" if at in ("", "default") else f" -n {at}")
             for kind, at, name in lack["objects"]
         ]
-        more = f" and {len(names) - OBJECTS_MAX} more" * (len(names) > OBJECTS_MAX)
+        more = f" and {len(names) - OBJECTS_MAX} more" if len(names) > OBJECTS_MAX else ""
         whose = f"  {lack['what']}, for {', '.join(names[:OBJECTS_MAX])}{more}"
         command = "  # ".join(filter(None, (lack["command"], lack["note"])))
         # A line break in a manifest's path must not look like the start of another command.

@@ -149,6 +149,7 @@ def browse_command(login: Login) -> str:
 
 
 def by_hand(login: Login, line: str, server: Server) -> str:
-    is_router = server.is_dropbear and login.user == "root"
-    file = "~/.ssh/authorized_keys" + " (on OpenWrt, /etc/dropbear/authorized_keys)" * is_router
+    file = "~/.ssh/authorized_keys"
+    if server.is_dropbear and login.user == "root":
+        file += " (on OpenWrt, /etc/dropbear/authorized_keys)"
     return f"add this line to {file} of {login}, and run this command again:\n  {line}"

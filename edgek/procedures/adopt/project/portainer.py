@@ -303,7 +303,9 @@ def _gather_variables(stack: Stack, root: Path, files: Sequence[str], name: str)
     stored = stack.copies.get(root / ENV, default)  # It begins with the repository's .env.
     header = HEADER.format(stack.name).encode()
     text = stored.read_bytes().removeprefix(header) if stored else b""
-    stack.env = header + text + b"\n" * (text[-1:] not in (b"", b"\n"))
+    stack.env = header + text
+    if text and not text.endswith(b"\n"):
+        stack.env += b"\n"
     read_env(text.decode(errors="replace"), ".env", ChainMap(stack.known), Report())
     tree = stack.tree()
     written = loading.load(files, tree, {}, purpose=Purpose.SHOW_WRITTEN)
