@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 from urllib.parse import urlencode
 
 import click
@@ -29,7 +30,34 @@ from edgek.projects.membership import service_of
 _HEAD = ("NAMESPACE", "WORKLOAD", "IMAGE", "RUNNING", "OFFERED", "AGE", "SIZE", "STATE")
 _COLUMNS = ("image", "running", "offered", "age", "size")
 _NOTHING_NEWER = "No newer image is known for the tags in use."
-Ask = Callable[..., list[Doc]]
+Ask = Callable[[str], list[Doc]]
+
+
+class _Request(NamedTuple):
+    """What the command line asks for, and the agent that is asked."""
+
+    client: Client
+    namespace: str  # or "" for all
+    workloads: list[str]  # as KIND/NAME, or none for all
+    takes: bool  # The newer images are taken, and not only listed.
+    is_confirmed: bool  # Nobody is asked whether a project is to be updated.
+    dry_run: bool
+    timeout_s: float  # for each project
+    form: str
+
+    def path(self, verb: str, namespace: str) -> str:
+        query = {"namespace": namespace, "workload": self.workloads}
+        if self.dry_run:
+            query["dryRun"] = "All"
+        return f"{cluster.BASE}/updates{verb}?{urlencode(query, doseq=True, errors='replace')}"
+
+    def ask(self, verb: str, namespace: str) -> list[Doc]:
+        """Return the workloads' items after "/check" or "/take", or with "" as they are."""
+        answer = self.client.request("POST" if verb else "GET", self.path(verb, namespace))
+        return list(answer.json()["items"])
+
+    def say(self, text: str) -> None:
+        click.echo(printable(text), err=self.form != "text")
 
 
 @click.command(
@@ -83,49 +111,65 @@ def update(
         return
     if is_bare:
         namespace, args = _project_called(client, args[0]), ()
-    names = [f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else []
-    scope = namespace if is_named or namespace != "default" else ""
+    request = _Request(
+        client,
+        namespace=namespace if is_named or namespace != "default" else "",
+        workloads=[f"{it.kind.name}/{it.name}" for it in targets.named(args)] if args else [],
+        takes=is_named or everything,
+        is_confirmed=bool(args) or everything,
+        dry_run=dry_run,
+        timeout_s=timeout_s,
+        form=form,
+    )
+    _check_and_update(request)
 
-    def path(verb: str, where: str) -> str:
-        query = {"namespace": where, "workload": names, "dryRun": ["All"] * dry_run}
-        return f"{cluster.BASE}/updates{verb}?{urlencode(query, doseq=True, errors='replace')}"
 
-    def ask(verb: str = "", where: str = scope) -> list[Doc]:
-        return list(client.request("POST" if verb else "GET", path(verb, where)).json()["items"])
-
-    def say(text: str) -> None:
-        click.echo(printable(text), err=form != "text")
-
-    items, takes = ask("/check"), is_named or everything
+def _check_and_update(request: _Request) -> None:
+    """List the newer images, take them if that is asked for, and report. Raises Failure."""
+    client, form = request.client, request.form
+    items = request.ask("/check", request.namespace)
     if form == "text":
-        say(_listing(client, items, takes=takes))
-    faults = [f"{_at(it)} was not checked" for it in items if takes and _is_unchecked(it)]
-    faults += [f"{_at(it)} was skipped" for it in items if args and it["state"] == "Skipped"]
-    due = [it for it in items if takes and it["state"] in ("Offered", "Updating", "Waiting")]
-    refusals = list[Undecided]()
-    for where in sorted({it["namespace"] for it in due}):
-        if not (dry_run or args or everything or _is_meant(where, due)):
-            faults.append(f"{where} was not updated")
-        elif refusal := _refusal(client, where, names, due, dry_run=dry_run):
-            faults.append(f"{where}: {refusal.message}")
-            refusals.append(refusal)
-        elif dry_run:
-            ask("/take", where)
-            say(f"would update {', '.join(_at(it) for it in due if it['namespace'] == where)}")
+        request.say(_listing(client, items, takes=request.takes))
+    faults, due, hints = list[str](), list[Doc](), list[str]()
+    if request.takes:
+        faults += [f"{_at(it)} was not checked" for it in items if _is_unchecked(it)]
+        due = [it for it in items if it["state"] in ("Offered", "Updating", "Waiting")]
+    if request.workloads:
+        faults += [f"{_at(it)} was skipped" for it in items if it["state"] == "Skipped"]
+    for project in sorted({it["namespace"] for it in due}):
+        if not (request.dry_run or request.is_confirmed or _is_meant(project, due)):
+            faults.append(f"{project} was not updated")
+        elif refusal := _refusal(request, project, due):
+            faults.append(f"{project}: {refusal.message}")
+            hints.append(refusal.hint)
         else:
-            deadline = Deadline(timeout_s)
-            wait = ProbationWait(client, where, deadline, undo_open, _services(where, due))
-            faults += _take(client, lambda verb, at=where: ask(verb, at), say, deadline, wait)
-    # This comes last, so that it uses up no request that an update needs.
-    newer = [] if faults else newer_versions.ask(client, path("/versions", scope), say)
+            faults += _update_project(request, project, due)
+    newer = []
+    if not faults:  # This comes last, so that it uses up no request that an update needs.
+        path = request.path("/versions", request.namespace)
+        newer = newer_versions.ask(client, path, request.say)
     if form != "text":
-        reports.show(
-            {"items": ask() if due and not dry_run else items, "newerVersions": newer}, form
-        )
+        if due and not request.dry_run:
+            items = request.ask("", request.namespace)
+        reports.show({"items": items, "newerVersions": newer}, form)
     elif lines := newer_versions.lines(newer, items, _at):
-        say("\n".join(lines))
+        request.say("\n".join(lines))
     if faults:
-        raise Failure("; ".join(faults), "\n  ".join(it.hint for it in refusals if it.hint))
+        raise Failure("; ".join(faults), "\n  ".join(filter(None, hints)))
+
+
+def _update_project(request: _Request, project: str, due: Sequence[Doc]) -> list[str]:
+    """Update one project, or in a dry run say what would be updated. Return what has failed."""
+    if request.dry_run:
+        request.ask("/take", project)
+        names = ", ".join(_at(it) for it in due if it["namespace"] == project)
+        request.say(f"would update {names}")
+        return []
+    deadline = Deadline(request.timeout_s)
+    wait = ProbationWait(request.client, project, deadline, undo_open, _services(project, due))
+    return _take(
+        request.client, lambda verb: request.ask(verb, project), request.say, deadline, wait
+    )
 
 
 def _project_called(client: Client, word: str) -> str:
@@ -171,14 +215,14 @@ def _begins_with_kind(args: Sequence[str]) -> bool:
     return False
 
 
-def _refusal(
-    client: Client, project: str, workloads: Sequence[str], due: Sequence[Doc], *, dry_run: bool
-) -> Undecided | None:
+def _refusal(request: _Request, project: str, due: Sequence[Doc]) -> Undecided | None:
     """Ask about what the project's restore point would lack. Return the error if nobody chose."""
     if all(it["state"] == "Updating" for it in due if it["namespace"] == project):
         return None
     try:
-        point_question.before_update(client, project, workloads, Terminal(), dry_run=dry_run)
+        point_question.before_update(
+            request.client, project, request.workloads, Terminal(), dry_run=request.dry_run
+        )
     except Undecided as refusal:
         return refusal
     return None
