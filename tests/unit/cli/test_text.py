@@ -23,7 +23,7 @@ from edgek.cli.root import edgek as root
 from edgek.cli.root import run
 from edgek.cli.verbs import SECTIONS, VERBS, overview
 from edgek.client import kinds, targets
-from edgek.client.durations import seconds
+from edgek.client.durations import LONGEST_S, seconds
 from edgek.client.failure import Failure
 from edgek.client.watching import condition_is
 from edgek.procedures.manifests.finding import expand
@@ -99,13 +99,23 @@ def test_one_object_means_one():
 
 
 @pytest.mark.parametrize(
-    ("text", "value"), [("90", 90), ("90s", 90), ("1h30m", 5400), ("500ms", 0.5), ("1.5m", 90)]
+    ("text", "value"),
+    [
+        ("90", 90),
+        ("90s", 90),
+        ("1h30m", 5400),
+        ("500ms", 0.5),
+        ("1.5m", 90),
+        ("30d", 30 * 86400),
+        ("0s", 0),
+        ("99999999d", LONGEST_S),
+    ],
 )
 def test_times(text, value):
     assert seconds(text) == value
 
 
-@pytest.mark.parametrize("text", ["", "s", "1x", "-5s", "1h 30m", "m5"])
+@pytest.mark.parametrize("text", ["", "s", "1x", "-5s", "-5", "-0s", "1h 30m", "m5"])
 def test_times_that_are_none(text):
     with pytest.raises(Failure):
         seconds(text)
