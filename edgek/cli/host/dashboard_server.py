@@ -25,6 +25,7 @@ import h11
 import orjson
 import trio
 
+from edgek.cli.host.proxy import listen
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.controllers.access.principal import Principal
@@ -37,6 +38,7 @@ from edgek.server.dashboard.sessions import (
     Sessions,
     token_of,
 )
+from edgek.util.http_client import Connection, HTTPError
 
 HEAD_TIMEOUT_S = 10.0
 READ_BYTES = 65_536
@@ -51,13 +53,7 @@ _FOR_API = (
 
 
 async def serve(client: Client, port: int, open_browser: bool) -> None:
-    try:
-        listeners = await trio.open_tcp_listeners(port, host="127.0.0.1")
-    except OSError as error:
-        raise Failure(
-            f"listen on 127.0.0.1:{port}: {error.strerror}", "choose another port with --port"
-        ) from error
-    port = listeners[0].socket.getsockname()[1]
+    listeners, port = await listen(port)
     gateway = Gateway(client)
 
     def link() -> str:
@@ -95,6 +91,10 @@ async def _link_for_each_line(link: Callable[[], str]) -> None:
                 return
 
 
+class _Http(Connection):
+    ROLE = h11.SERVER
+
+
 class Gateway:
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -102,7 +102,7 @@ class Gateway:
         self._open: dict[trio.CancelScope, Principal] = {}  # the connections of sessions
 
     async def attend(self, browser: trio.SocketStream) -> None:
-        gone = (trio.BrokenResourceError, trio.TooSlowError, h11.RemoteProtocolError, OSError)
+        gone = (trio.BrokenResourceError, trio.TooSlowError, HTTPError, OSError)
         with suppress(*gone):
             try:
                 await self._serve(browser)
@@ -114,8 +114,8 @@ class Gateway:
                 )
 
     async def _serve(self, browser: trio.SocketStream) -> None:
-        http = h11.Connection(h11.SERVER)
-        request = await _next_event(http, browser)
+        http = _Http(browser, silence_s=HEAD_TIMEOUT_S)
+        request = await http.event()
         if not isinstance(request, h11.Request):
             return
         method, target = request.method.decode(), request.target.decode("latin-1")
@@ -124,7 +124,10 @@ class Gateway:
         if not _LOCAL.fullmatch(host) or headers.get("origin") not in (None, f"http://{host}"):
             raise Forbidden("serve request: requests from other sites are not allowed")
         if (method, target) == ("POST", LOGIN_PATH):
-            login = self.sessions.login(await _small_body(http, browser))
+            body = await http.read(LOGIN_BYTES_MAX + 1)
+            if len(body) > LOGIN_BYTES_MAX:
+                raise BadRequest("read body: it is too long for a login")
+            login = self.sessions.login(body)
             self._close_ended()  # The oldest session may have made room.
             await _reply(browser, 200, login)
             return
@@ -141,7 +144,7 @@ class Gateway:
         with trio.CancelScope() as connection:
             self._open[connection] = self.sessions.user_of(token_of(headers))
             try:
-                await self._relay(browser, head + http.trailing_data[0], is_two_way=True)
+                await self._relay(browser, head + http.state.trailing_data[0], is_two_way=True)
             finally:
                 del self._open[connection]
 
@@ -181,22 +184,6 @@ class Gateway:
         except Failure as failure:
             raise Unavailable(failure.message) from failure
         return trio.SocketStream(trio.socket.from_stdlib_socket(connected))
-
-
-async def _next_event(http: h11.Connection, browser: trio.SocketStream) -> object:
-    with trio.fail_after(HEAD_TIMEOUT_S):
-        while (event := http.next_event()) is h11.NEED_DATA:
-            http.receive_data(bytes(await browser.receive_some(READ_BYTES)))
-    return event
-
-
-async def _small_body(http: h11.Connection, browser: trio.SocketStream) -> bytes:
-    body = b""
-    while isinstance(event := await _next_event(http, browser), h11.Data):
-        body += event.data
-        if len(body) > LOGIN_BYTES_MAX:
-            raise BadRequest("read body: it is too long for a login")
-    return body
 
 
 async def _reply(browser: trio.SocketStream, status: int, document: object) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import re
+from typing import TYPE_CHECKING
 
 import click
 
@@ -16,6 +17,9 @@ from edgek.cli import options
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.facts import local_users
+
+if TYPE_CHECKING:
+    import trio
 
 HEAD_BYTES_MAX = 65_536
 HEAD_TIMEOUT_S = 30.0
@@ -54,7 +58,8 @@ def proxy(port: int, all_users: bool) -> None:
         click.echo("", err=True)
 
 
-async def _serve(path: str, port: int, all_users: bool) -> None:
+async def listen(port: int) -> tuple[list[trio.SocketListener], int]:
+    """Listen on 127.0.0.1, and also return the port, which 0 leaves to the kernel."""
     import trio
 
     try:
@@ -63,7 +68,13 @@ async def _serve(path: str, port: int, all_users: bool) -> None:
         raise Failure(
             f"listen on 127.0.0.1:{port}: {error.strerror}", "choose another port with --port"
         ) from error
-    port = listeners[0].socket.getsockname()[1]
+    return listeners, listeners[0].socket.getsockname()[1]
+
+
+async def _serve(path: str, port: int, all_users: bool) -> None:
+    import trio
+
+    listeners, port = await listen(port)
     click.echo(f"kubectl --server http://127.0.0.1:{port} get pods")
     slots = trio.Semaphore(CONNECTIONS_MAX)
 
@@ -89,7 +100,7 @@ def _user_refusal(client: tuple[str, int], server: tuple[str, int], path: str) -
     return f"{head}content-length: {len(body)}\r\n\r\n{body}".encode()
 
 
-async def forward(stream, path: str, all_users: bool = False) -> None:  # type: ignore[no-untyped-def]  # noqa: ANN001
+async def forward(stream: trio.SocketStream, path: str, all_users: bool = False) -> None:
     """One connection, both ways, until either side ends it."""
     import trio
 
