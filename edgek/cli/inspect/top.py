@@ -16,19 +16,6 @@ from edgek.client.http import Client
 
 ROOT = "/apis/metrics.k8s.io/v1beta1"
 SUMMED = "edgek.dev/memory"  # Marks memory that was summed from processes.
-_UNITS = {
-    "n": 1e-9,
-    "u": 1e-6,
-    "m": 1e-3,
-    "": 1.0,
-    "k": 1e3,
-    "M": 1e6,
-    "G": 1e9,
-    "Ki": 1 << 10,
-    "Mi": 1 << 20,
-    "Gi": 1 << 30,
-    "Ti": 1 << 40,
-}
 
 Row = tuple[str, ...]
 
@@ -138,8 +125,9 @@ def _share(used: str, of: str | None) -> str:
 
 def quantity(text: str) -> float:
     """A Kubernetes quantity as the API writes it: "250m", "12Ki"."""
-    number = text.rstrip("numkKMGTi")
-    return float(number) * _UNITS[text[len(number) :]]
+    from edgek.api.quantity import Quantity  # It needs attrs, which is slow to import.
+
+    return float(Quantity.parse(text).value)
 
 
 def _footnotes(answer: dict[str, Any], items: list[dict[str, Any]]) -> None:
