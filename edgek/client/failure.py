@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 INTERRUPTED = 130  # The exit code after Ctrl-C: 128 + SIGINT.
 UNREACHABLE = frozenset({"ServiceUnavailable", "Timeout", "Disconnected"})  # reasons
@@ -21,10 +19,6 @@ class Failure(Exception):
         self.reason = reason
         self.facts: dict[str, str] = {}  # as in the details of the agent's Status
 
-    def is_unknown_route(self) -> bool:
-        """Return whether the agent lacks the route, as one that is too old does."""
-        return self.facts.get("cause") == "UnknownRoute"
-
     def __str__(self) -> str:
         return f"{self.message}\n  {self.hint}" if self.hint else self.message
 
@@ -40,17 +34,6 @@ class tolerating:
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> bool:
         return isinstance(error, Failure) and error.reason in self._reasons
-
-
-@contextmanager
-def explaining_older_agent(message: str, hint: str) -> Iterator[None]:
-    """Raise a Failure with these words if the agent lacks a route that the block needs."""
-    try:
-        yield
-    except Failure as failure:
-        if not failure.is_unknown_route():
-            raise
-        raise Failure(message, hint) from None
 
 
 def from_os_error(error: OSError) -> Failure:
