@@ -25,7 +25,11 @@ from edgek.api.stored.decisions import ACCEPT, EXTEND
 
 LEVEL = 8  # of this agent
 LEVEL_MIN = 7  # of the previous release, the oldest that this agent runs beside
+PREVIOUS_RELEASE = "2026.12.6"
 ANNOTATION = "edgek.dev/feature-level"  # on a Member; without it the level is 1
+# An accepted agent adds this to the spec of its Member. The previous release counts a template's
+# `results` as level 7 in an object of any kind, and then keeps older agents out too.
+LOCK_OUT = {"template": {"spec": {"results": f"This keeps out agents before {PREVIOUS_RELEASE}."}}}
 
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an
 # empty list. With "=" and a JSON value, as in "hostUsers=false", only that value counts.
@@ -149,6 +153,11 @@ def needed_to_store(kind: str, doc: Mapping[str, Any]) -> int:
     an upgrade would lock that agent out.
     """
     return max((level for _, level in _fields(kind, doc)), default=1)
+
+
+def has_lock_out(member: Mapping[str, Any]) -> bool:
+    """Whether a Member's document has LOCK_OUT."""
+    return bool(_values(member, "spec.template.spec.results"))
 
 
 def lacking(level: int, members: Iterable[Member], me: str = "") -> list[str]:

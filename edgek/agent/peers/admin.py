@@ -160,9 +160,7 @@ class ClusterAdmin:
             node_ip = self._config.node_ip
             own = tuple(join_address(a, me.peer_port) for a in self._peers.interfaces())
             imported = held if mode == "import" else []
-            # The agent made the histories, so an older cluster skips them and admits the rest.
-            needed = (doc for doc in imported if doc["kind"] != "ProjectHistory")
-            level = max((levels.needed(doc["kind"], doc) for doc in needed), default=1)
+            level = max((levels.needed(doc["kind"], doc) for doc in imported), default=1)
             network, witness = network_of(self._config), self._config.witness
             open_ranges = self._config.open_ranges
             who = Newcomer(name or me.name, key, node_ip, network, witness, level, own, open_ranges)

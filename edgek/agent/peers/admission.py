@@ -133,16 +133,16 @@ class Admission:
     def _check_entitled(self, ask: Ask) -> Document | None:
         """Checks the token, the level and the name. Returns its Member if it has one already."""
         self._count_use(ask, dry=True)  # First, so that names stay secret without a token.
-        if ask.level < self._store.level:
+        if ask.level < (level := levels.required(self._store)):
             raise Forbidden(
                 f"admit {ask.node_name}: its edgek is too old for this cluster, which uses feature "
-                f"level {self._store.level}; {ask.node_name} has level {ask.level}",
+                f"level {level}; {ask.node_name} has level {ask.level}",
                 hint=f"upgrade edgek on {ask.node_name}, then join again with the same token",
             )
         return self._known(ask)
 
     def _check_address(self, ask: Ask, remote: str) -> None:
-        """An older edgek announces its default route's address, which hosts behind NAT share."""
+        """Refuses an address of this node, which a host in another private network can have too."""
         claimed = next(iter(ask.addresses), remote)
         if claimed != remote and claimed in self._addresses():
             name = ask.node_name

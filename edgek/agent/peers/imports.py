@@ -33,7 +33,7 @@ from edgek.cluster.store.api import Create, Document, Store, key_in
 from edgek.cluster.store.disk import secretkeys
 from edgek.cluster.store.disk.encryption import SEALED, Seal
 from edgek.config import Config
-from edgek.controllers.admission import chain, feature_level
+from edgek.controllers.admission import chain
 from edgek.controllers.admission.batch import Batch
 from edgek.controllers.admission.request import Request
 from edgek.controllers.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
@@ -173,11 +173,11 @@ async def _create_missing(
 def _history_write(doc: Document, batch: Batch, config: Config) -> Create:
     """Return the write that creates a project's history, which admission lets no client create.
 
-    Raises an error if the cluster has other data in that project, or cannot store the history."""
+    Raises an error if the cluster has other data in that project, or lacks its namespace."""
     key = key_in(doc)
     if batch.list(PersistentVolumeClaim, key.namespace):
         raise AlreadyExists("the cluster has other claims in this namespace")
-    chain.run(Request(doc, None, batch, config), (feature_level.check, chain.namespace_lifecycle))
+    chain.run(Request(doc, None, batch, config), (chain.namespace_lifecycle,))
     return Create(key, doc)
 
 

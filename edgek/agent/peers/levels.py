@@ -1,34 +1,40 @@
-"""Keeps the feature levels on Members true, and keeps newer objects away from older agents.
+"""Keeps the feature levels on Members true, and keeps older agents out.
 
-Each agent records its own level on its Member, so that it counts while the host is away. An agent
-that was downgraded to 2026.12.0 cannot take its record back. Gossip shows the level of
-the running agent, so whichever member sees the difference lowers the record.
+Each agent records its own level on its Member, so that it counts while the host is away. After an
+upgrade it does so only once `edgek install` has accepted it. Until then no member admits anything
+of the new level, so the previous version can still open the store. The same write adds the
+lock-out (`api/levels.py`). Gossip shows the level of the running agent, so whichever member sees
+that another was downgraded lowers its record.
 
-A member can also be downgraded, or join, where the others cannot see it. If the cluster starts to
-use a newer feature meanwhile, that member gets no replication stream until it is upgraded. Both
-sides then behave as in a partition.
+A member gets no replication stream if it is older than the previous release, or lacks a level that
+the cluster began to use while it could not be seen. Until it is upgraded, both sides behave as in
+a partition.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from typing import Any
 
 import trio
 
 from edgek.agent.peers.directory import MEMBER
 from edgek.api import levels
 from edgek.api.meta import ObjectKey
-from edgek.cluster.membership import Membership
+from edgek.cluster.membership import Membership, Peer
 from edgek.cluster.store.api import Document, Replace, Revision, Store
 from edgek.errors import Compacted, EdgekError
 from edgek.host.facts.health import HealthRegistry
+from edgek.host.install import acceptance
 
 log = logging.getLogger(__name__)
 
 PART = "featureLevel"  # in the node's health registry
+INSTALL_PART = "install"
+ACCEPTANCE_POLL_S = 0.5
 GOSSIP_S = 2.0  # The record of an upgrade can arrive this much earlier than the gossip about it.
 RETRY_S = 5.0
 
@@ -37,21 +43,29 @@ def recorded(member: Document) -> int:
     return levels.advertised(member["metadata"].get("annotations"))
 
 
+def required(store: Store) -> int:
+    """The level that an agent needs to exchange objects with this one."""
+    return max(store.level, levels.LEVEL_MIN)
+
+
 def common(store: Store, me: str) -> int:
-    """The highest level that every member has."""
+    """The highest level that every member has, apart from those that are too old to count."""
     others = (
         recorded(member)
         for member in store.list(MEMBER).docs
         if member["metadata"]["name"] != me and not member["metadata"].get("deletionTimestamp")
     )
-    return min([levels.LEVEL, *others])
+    return max(levels.LEVEL_MIN, min([levels.LEVEL, *others]))
 
 
-async def record(store: Store, member: Document, level: int) -> bool:
+async def record(
+    store: Store, member: Document, level: int, more_spec: Mapping[str, Any] = {}
+) -> bool:
     """Write a level on a Member, unless it has changed since it was read. Returns success."""
     meta = member["metadata"]
     annotations = {**(meta.get("annotations") or {}), levels.ANNOTATION: str(level)}
-    doc = {**member, "metadata": {**meta, "annotations": annotations}}
+    spec = {**member["spec"], **more_spec}
+    doc = {**member, "metadata": {**meta, "annotations": annotations}, "spec": spec}
     key, expected = ObjectKey(MEMBER, "", meta["name"]), Revision(int(meta["resourceVersion"]))
     try:
         await store.commit([Replace(key, doc, expected=expected, uid=meta["uid"], base=member)])
@@ -65,11 +79,12 @@ async def run(
     store: Store,
     membership: Membership,
     health: HealthRegistry,
+    is_accepted: Callable[[], bool] = acceptance.is_accepted,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Correct the records whenever a Member or the membership changes. Runs until cancelled."""
-    changed = trio.Event()
+    changed, accepted = trio.Event(), is_accepted()
 
     def wake(_: object = None) -> None:
         changed.set()
@@ -81,18 +96,35 @@ async def run(
                     wake()
                     await watcher.batch()
 
+    async def await_acceptance() -> None:
+        nonlocal accepted
+        message = (
+            "`edgek install` has not accepted this version yet. If it was interrupted, run: "
+            "sudo edgek install"
+        )
+        health.report(INSTALL_PART, ok=False, reason="Unfinished", message=message, blocking=False)
+        while not accepted:
+            await trio.sleep(ACCEPTANCE_POLL_S)
+            accepted = is_accepted()
+        health.report(INSTALL_PART, ok=True, blocking=False)
+        wake()
+
     membership.listen(wake)
+    await _record_own(store, membership, accepted=accepted)  # before any manifest is admitted
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follow_members)
+        if not accepted:
+            nursery.start_soon(await_acceptance)
         task_status.started()
         lower_at: dict[str, float] = {}
         while True:
             changed, now, due = trio.Event(), trio.current_time(), math.inf
+            if not await _record_own(store, membership, accepted=accepted):
+                due = now + RETRY_S
             earlier, lower_at = lower_at, {}
-            for name, member, level in list(_wrong_records(store, membership)):
-                if name != membership.view.me:
-                    lower_at[name] = earlier.get(name, now + GOSSIP_S)
-                if lower_at.get(name, now) > now:
+            for name, member, level in list(_downgraded(store, membership)):
+                lower_at[name] = earlier.get(name, now + GOSSIP_S)
+                if lower_at[name] > now:
                     due = min(due, lower_at[name])
                 elif not await record(store, member, level):
                     due = min(due, now + RETRY_S)
@@ -101,26 +133,42 @@ async def run(
                 await changed.wait()
 
 
-def _wrong_records(store: Store, membership: Membership) -> Iterator[tuple[str, Document, int]]:
-    """This node's Member if its level differs, and those of members that run a lower one."""
+async def _record_own(store: Store, membership: Membership, *, accepted: bool) -> bool:
+    """Correct this node's Member if that is needed. Returns False if the write has failed."""
     view = membership.view
-    for name, peer in view.peers.items():
-        own = name == view.me
-        if not own and (peer.level >= levels.LEVEL or not peer.live or peer.restarting):
-            continue
-        member = store.get(ObjectKey(MEMBER, "", name))
-        if member is None or member["metadata"].get("deletionTimestamp"):
-            continue
-        wrong = recorded(member) != levels.LEVEL if own else recorded(member) > peer.level
-        if wrong and member["spec"].get("nodeID") == peer.node_id:
-            yield name, member, levels.LEVEL if own else peer.level
+    member = _member_of(store, view.peers[view.me])
+    if member is None:
+        return True
+    if accepted:
+        is_right = recorded(member) == levels.LEVEL and levels.has_lock_out(member)
+        return is_right or await record(store, member, levels.LEVEL, levels.LOCK_OUT)
+    # Admission counts this host only if its level is stated, which 2026.12.0 did not do.
+    is_stated = levels.ANNOTATION in (member["metadata"].get("annotations") or {})
+    return is_stated or await record(store, member, recorded(member))
+
+
+def _downgraded(store: Store, membership: Membership) -> Iterator[tuple[str, Document, int]]:
+    """The name, Member and level of each other member that runs a lower level than is recorded."""
+    for peer in membership.view.others():
+        if peer.level < levels.LEVEL and not peer.restarting:
+            member = _member_of(store, peer)
+            if member is not None and recorded(member) > peer.level:
+                yield peer.name, member, peer.level
+
+
+def _member_of(store: Store, peer: Peer) -> Document | None:
+    """The peer's Member, unless that is being removed or belongs to another host of this name."""
+    member = store.get(ObjectKey(MEMBER, "", peer.name))
+    if member is None or member["metadata"].get("deletionTimestamp"):
+        return None
+    return member if member["spec"].get("nodeID") == peer.node_id else None
 
 
 def _report(store: Store, membership: Membership, health: HealthRegistry) -> None:
-    older = [peer.name for peer in membership.view.others() if peer.level < store.level]
-    if older:
+    level = required(store)
+    if older := [peer.name for peer in membership.view.others() if peer.level < level]:
         message = (
-            f"Upgrade edgek on {', '.join(older)}. The cluster uses feature level {store.level}, "
+            f"Upgrade edgek on {', '.join(older)}. The cluster uses feature level {level}, "
             "and no objects are exchanged with an older agent."
         )
         health.report(PART, ok=False, reason="OlderMember", message=message, blocking=False)
@@ -144,9 +192,10 @@ class GuardedStream(trio.abc.Stream):
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         peer = self._membership.view.peers.get(self._name)
-        if (peer.level if peer is not None else 1) < self._store.level:
+        level = required(self._store)
+        if peer is None or peer.level < level:
             raise trio.BrokenResourceError(
-                f"{self._name} is not known to have feature level {self._store.level}"
+                f"{self._name} is not known to have feature level {level}"
             )
         await self._stream.send_all(data)
 

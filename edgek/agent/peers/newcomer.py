@@ -15,7 +15,7 @@ from edgek import __version__
 from edgek.agent.peers import frames, tls, tls_errors
 from edgek.agent.peers.dialer import connect
 from edgek.agent.peers.listener import TLSStream
-from edgek.api.levels import LEVEL
+from edgek.api.levels import LEVEL, LEVEL_MIN, PREVIOUS_RELEASE
 from edgek.cluster.security import authority, certificates, joining, keyring, nodekey
 from edgek.cluster.security.joining import ALPN, Ask, Hello, Welcome
 from edgek.cluster.security.nodekey import NodeKey
@@ -112,6 +112,13 @@ async def _request_join(
         )
     hello = joining.read_hello(await frames.receive(stream, joining.ANSWER_BYTES_MAX))
     issuer_key = _verify_issuer(stream, issuer, token, hello)
+    if hello.level < LEVEL_MIN:
+        raise Forbidden(
+            f"join: that cluster has a member older than {PREVIOUS_RELEASE}, beside which edgek "
+            f"{__version__} does not work",
+            hint="upgrade edgek on every member (see `edgek members -o wide` there), then join "
+            "again",
+        )
     if hello.level < who.imported_level:
         raise Forbidden(
             f"join: objects on this host need feature level {who.imported_level}, but a member of "

@@ -188,7 +188,7 @@ class Core:
             incarnation_floor=max(meta.incarnation_floor, group.floor),
             ceiling=group.revision if closing else self._ceiling(group.revision),
             alone_from=-1 if self.met or group.origin is not None else meta.alone_from,
-            level=_level(meta.level, group),
+            level=_level(meta.level, group, self.origin.node),
         )
         group.log_from = self._log_from
         grown = self._grown + len(group.changes) + len(self.pending) + len(group.rows)
@@ -369,8 +369,11 @@ class _GroupView:
         return self.core.ring if self.group.ring is None else self.group.ring
 
 
-def _level(level: int, group: Group) -> int:
-    """The store's feature level after a group, whether its objects were written or replicated."""
+def _level(level: int, group: Group, node_id: str) -> int:
+    """The store's feature level after a group, whether its objects were written or replicated.
+
+    Only this node's own lock-out counts, because another's may arrive while `edgek install` can
+    still put an older release back here."""
     if level == levels.LEVEL:
         return level
     records = [(key, live.record) for key, live in group.stored.items() if live is not None]
@@ -378,7 +381,11 @@ def _level(level: int, group: Group) -> int:
         spec = record.registers.get("spec") if record is not None else None
         kind = key.partition(b"\0")[0].decode()
         for value, _ in spec.versions() if spec is not None else ():  # A loser can be restored.
-            level = max(level, levels.needed_to_store(kind, value or {}))
+            doc = value or {}
+            level = max(level, levels.needed_to_store(kind, doc))
+            is_own_member = kind == "Member" and doc.get("spec", {}).get("nodeID") == node_id
+            if is_own_member and levels.has_lock_out(doc):
+                level = max(level, levels.LEVEL_MIN)
     return level
 
 

@@ -13,7 +13,8 @@
                   "edit/", uid                   -> FORMAT, JSON: see deleted_edits.py
 
 The version of the "state" row is the store's feature level (`api/levels.py`), which is the highest
-level that any of its objects ever needed. An agent of a lower level does not open the store.
+level that any of its objects ever needed. It is at least LEVEL_MIN once this node's Member has the
+lock-out. An agent of a lower level does not open the store.
 
 Rows that hold a Secret are encrypted before they are written (`disk/encryption.py`).
 

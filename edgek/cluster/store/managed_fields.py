@@ -1,10 +1,10 @@
 """Derives an object's managedFields from the `applied` register that `ownership.py` writes.
 
 The register can stop describing the object. After concurrent writes it has several versions, and
-the object may combine a label of one with the spec of another. A member of 2026.12.0
-changes fields and leaves the register alone. So the owners of a field are taken only from the
-versions that describe the field's present value. If there is none, the owner is UNKNOWN. This
-depends only on the record, so all nodes show the same owners, and none has to write.
+the object may combine a label of one with the spec of another. In a record that 2026.12.0 wrote,
+fields may have changed without it. So the owners of a field are taken only from the versions that
+describe the field's present value. If there is none, the owner is UNKNOWN. This depends only on the
+record, so all nodes show the same owners, and none has to write.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Keeps an object's managedFields in its `applied` register, from its first server-side apply on.
 
-2026.12.0 replicates that register but neither shows it nor reports its conflicts, so
-field managers need no feature level. Each write to such an object sets it, with these keys:
+Each write to such an object sets it, with these keys:
 
     managers    the managedFields
     changes     for each manager, how often its fields have changed

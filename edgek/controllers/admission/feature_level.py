@@ -2,6 +2,7 @@
 
 An older agent could be chosen to own an object that it cannot see, or run a pod without a field
 that it does not know. Members that are away count too, with the level recorded on their Member.
+So does this host, whose record stays that of its previous version while an upgrade can be undone.
 """
 
 from __future__ import annotations
@@ -27,7 +28,9 @@ def check(request: Request) -> Request:
         return request
     level, path = max((level, path) for path, level in added)
     members = {member.metadata.name: member for member in request.view.list(Member)}
-    older = levels.lacking(level, members.values(), config.node_name)
+    own = members.get(config.node_name)
+    is_recorded = own is not None and levels.ANNOTATION in own.metadata.annotations
+    older = levels.lacking(level, members.values(), "" if is_recorded else config.node_name)
     message = f"needs feature level {level} on every member: "
     if older:
         message += f"upgrade edgek on {', '.join(older)}"

@@ -23,13 +23,12 @@ from pathlib import Path
 from edgek import LOCATION, __version__
 from edgek.host.install import sample
 from edgek.host.install.record import Record, remove
-from edgek.host.install.system import PREFIX, VENV, InstallError, run
+from edgek.host.install.system import PREFIX, PREVIOUS_VENV, STAMP, VENV, InstallError, run
 from edgek.util import atomic
 
 PACKAGE = Path(LOCATION, "edgek")
-STAMP = ".edgek-source"  # Marks an environment as ours, and holds the hash of what is in it.
 CONTENTS = "share/contents.txt"  # Only the one file's environment has this list.
-_FRESH, _OLD = PREFIX / "venv.new", PREFIX / "venv.old"
+_FRESH = PREFIX / "venv.new"
 
 # After an upgrade of the system's Python, the environment's packages are no longer found. The
 # verbs that deal with this are pure Python, so they can still be loaded from the old directory.
@@ -82,7 +81,7 @@ def ensure(record: Record) -> bool:
         if running_from_it or (target / STAMP).read_text() == stamp:
             record.own(VENV)
             return False
-    for path in (VENV, _FRESH, _OLD):
+    for path in (VENV, _FRESH, PREVIOUS_VENV):
         record.own(path)
     fresh = record.at(_FRESH)
     if target.exists() and not record.restart_needed:  # or else only the old one has worked
@@ -101,12 +100,12 @@ def ensure(record: Record) -> bool:
 
 
 def has_previous(record: Record) -> bool:
-    return (record.at(_OLD) / STAMP).is_file()
+    return (record.at(PREVIOUS_VENV) / STAMP).is_file()
 
 
 def go_forward(record: Record) -> None:
     """Install the environment that was built, or that `go_back` has put aside."""
-    target, old = record.at(VENV), record.at(_OLD)
+    target, old = record.at(VENV), record.at(PREVIOUS_VENV)
     record.need_restart()
     if target.exists():
         aside = old / "never-ran" if has_previous(record) else old
@@ -121,14 +120,16 @@ def go_back(record: Record) -> None:
     record.need_restart()
     remove(record.at(_FRESH))
     record.at(VENV).rename(record.at(_FRESH))
-    record.at(_OLD).rename(record.at(VENV))
+    record.at(PREVIOUS_VENV).rename(record.at(VENV))
     atomic.sync_directory(record.at(PREFIX))
 
 
 def forget_previous(record: Record) -> None:
-    """Remove all but the installed environment. The stamp goes first, in case this is cut short."""
-    (record.at(_OLD) / STAMP).unlink(missing_ok=True)
-    remove(record.at(_OLD))
+    """Remove all but the installed environment, which accepts its agent (`acceptance.py`).
+
+    The stamp goes first, in case this is cut short."""
+    (record.at(PREVIOUS_VENV) / STAMP).unlink(missing_ok=True)
+    remove(record.at(PREVIOUS_VENV))
     remove(record.at(_FRESH))
 
 

@@ -15,8 +15,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from edgek.host.install import packages
-from edgek.host.install.environment import STAMP
-from edgek.host.install.system import VENV, InstallError, has_systemd, run
+from edgek.host.install.system import STAMP, VENV, InstallError, has_systemd, run
 from edgek.util import atomic
 
 PRESETS = [Path(f"/etc/systemd/{kind}-preset/00-edgek.preset") for kind in ("system", "user")]
@@ -29,7 +28,8 @@ _UNATTENDED = {"DEBIAN_FRONTEND": "noninteractive", "NEEDRESTART_SUSPEND": "1", 
 def offered(extra: Sequence[packages.Package]) -> list[packages.Package]:
     """Return what is missing and can be installed. Only systemd can keep HAProxy from starting."""
     optional = [packages.CRUN, packages.CERTIFICATES, packages.AGE, packages.RESTIC]
-    absent = packages.missing([*extra, *optional, *[packages.HAPROXY] * has_systemd()])
+    proxy = [packages.HAPROXY] if has_systemd() else []
+    absent = packages.missing([*extra, *optional, *proxy])
     return absent if shutil.which("apt-get") or shutil.which("dnf") else []
 
 

@@ -6,23 +6,26 @@ import pytest
 import trio
 import trio.testing
 
-from edgek.agent.peers import levels, newcomer
-from edgek.api.levels import ANNOTATION, LEVEL
+from edgek.agent.peers import admission, levels, newcomer
+from edgek.api.levels import ANNOTATION, LEVEL, LEVEL_MIN, has_lock_out
 from edgek.api.meta import ObjectKey
 from edgek.cluster.membership import Peer, State
 from edgek.cluster.replication.foreign import Absorb, Adopt
 from edgek.cluster.store.api import Apply, Create, Delete, PutStatus
+from edgek.cluster.store.layout import node_id
 from edgek.errors import Forbidden
 from edgek.host.facts.health import HealthRegistry
 from tests.fakes.store import MemoryStore
+from tests.support import release
 from tests.support.cluster.peerkit import Members, line, make_host, running
 
 POD = ObjectKey("Pod", "default", "tuned")
+# A path with a colon has the level of this version.
 SPEC = {
     "containers": [{"name": "a", "image": "a"}],
-    "securityContext": {"sysctls": [{"name": "net.ipv4.tcp_syncookies", "value": "1"}]},
+    "volumes": [{"name": "a", "hostPath": {"path": "/dev/0:1"}}],
 }
-TUNED = Create(POD, {"spec": SPEC})
+NEWER = Create(POD, {"spec": SPEC})
 
 
 def member(name):
@@ -33,30 +36,58 @@ def store_of(name, **more):
     return MemoryStore(cluster_id="c", node_key=name, **more)
 
 
+async def found(store, name, level=None):
+    """Create the Member of that store's own node."""
+    annotations = {} if level is None else {ANNOTATION: str(level)}
+    doc = {"metadata": {"annotations": annotations}, "spec": {"nodeID": node_id(name)}}
+    await store.commit([Create(member(name), doc)])
+
+
 @asynccontextmanager
-async def keeping():
+async def keeping(is_accepted=lambda: True, before=None):
     """n1 keeps the records of itself and of n2, which is recorded with this agent's level."""
-    store, members, health = store_of("n1"), Members(Peer(name="n1", node_id="1")), HealthRegistry()
+    store, health = store_of("n1"), HealthRegistry()
+    members = Members(Peer(name="n1", node_id=node_id("n1")))
     current = {"annotations": {ANNOTATION: str(LEVEL)}}
-    await store.commit([Create(member("n1"), {"spec": {"nodeID": "1"}})])
+    await found(store, "n1", before)
     await store.commit([Create(member("n2"), {"metadata": current, "spec": {"nodeID": "2"}})])
     async with trio.open_nursery() as nursery:
-        await nursery.start(levels.run, store, members, health)
+        await nursery.start(levels.run, store, members, health, is_accepted)
         await trio.testing.wait_all_tasks_blocked()
         yield store, members, health
         nursery.cancel_scope.cancel()
 
 
-async def test_a_member_records_its_level_and_then_writes_nothing(autojump_clock):
-    async with keeping() as (store, _, _):
+async def test_a_member_records_its_level_and_the_lock_out_and_then_writes_nothing(autojump_clock):
+    async with keeping() as (store, _, health):
         assert levels.recorded(store.get(member("n1"))) == LEVEL
-        await store.commit([Apply(member("n1"), {"metadata": {"annotations": {ANNOTATION: "9"}},
-                                                 "spec": {"nodeID": "1"}})])  # fmt: skip
-        await trio.sleep(1)
-        assert levels.recorded(store.get(member("n1"))) == LEVEL
+        assert store_of("n1", disk=store.disk).level == LEVEL_MIN
+        for stated in ("9", str(LEVEL)):
+            meta = {"annotations": {ANNOTATION: stated}}
+            doc = {"metadata": meta, "spec": {"nodeID": node_id("n1")}}
+            await store.commit([Apply(member("n1"), doc)])
+            await trio.sleep(1)
+            own = store.get(member("n1"))
+            assert (levels.recorded(own), has_lock_out(own)) == (LEVEL, True)
         revision = store.revision()
         await trio.sleep(3600)
         assert store.revision() == revision
+        assert not health.parts
+
+
+@pytest.mark.parametrize("before", [None, 3, LEVEL_MIN])
+async def test_until_install_accepts_the_agent_its_record_and_store_stay(autojump_clock, before):
+    answers = [False]
+    async with keeping(lambda: answers[-1], before) as (store, _, health):
+        await trio.sleep(600)
+        own = store.get(member("n1"))
+        assert own["metadata"]["annotations"] == {ANNOTATION: str(before or 1)}
+        assert (has_lock_out(own), store.level) == (False, 1)
+        assert "sudo edgek install" in health.parts[levels.INSTALL_PART].message
+        answers.append(True)
+        await trio.sleep(1)
+        assert (levels.recorded(store.get(member("n1"))), store.level) == (LEVEL, LEVEL_MIN)
+        assert health.parts[levels.INSTALL_PART].ok
 
 
 async def test_a_downgrade_is_recorded_by_whoever_sees_it(autojump_clock):
@@ -65,22 +96,33 @@ async def test_a_downgrade_is_recorded_by_whoever_sees_it(autojump_clock):
             members.show(Peer(**{"name": "n2", "node_id": "2", **stale}))
             await trio.sleep(60)
             assert levels.recorded(store.get(member("n2"))) == LEVEL
-        members.show(Peer(name="n2", node_id="2"))
+        members.show(Peer(name="n2", node_id="2", level=LEVEL_MIN))
         await trio.sleep(60)
-        assert levels.recorded(store.get(member("n2"))) == 1
-        assert levels.PART not in health.parts
+        assert levels.recorded(store.get(member("n2"))) == LEVEL_MIN
+        assert health.parts[levels.PART].ok
 
 
-async def test_a_member_that_is_too_old_gets_nothing_more_and_is_reported():
+@pytest.mark.parametrize("is_accepted", [False, True])
+async def test_a_member_older_than_the_previous_release_gets_nothing_and_is_reported(is_accepted):
+    async with keeping(lambda: is_accepted) as (store, members, health):
+        members.show(Peer(name="n2", node_id="2", level=LEVEL_MIN - 1))
+        stream = levels.GuardedStream(trio.testing.memory_stream_pair()[0], "n2", store, members)
+        with pytest.raises(trio.BrokenResourceError, match="n2 is not known to have"):
+            await stream.send_all(b"a")
+        await trio.testing.wait_all_tasks_blocked()
+        assert "Upgrade edgek on n2" in health.parts[levels.PART].message
+
+
+async def test_the_previous_release_gets_nothing_more_once_a_newer_feature_is_used():
     async with keeping() as (store, members, health):
-        members.show(Peer(name="n2", node_id="2"))
+        members.show(Peer(name="n2", node_id="2", level=LEVEL_MIN))
         ours, theirs = trio.testing.memory_stream_pair()
         stream = levels.GuardedStream(ours, "n2", store, members)
         await stream.send_all(b"a")
-        await store.commit([TUNED])
+        await store.commit([NEWER])
         with pytest.raises(trio.BrokenResourceError, match="n2 is not known to have"):
             await stream.send_all(b"b")
-        members.show(Peer(name="n2", node_id="2", adrift=True))
+        members.show(Peer(name="n2", node_id="2", level=LEVEL_MIN, adrift=True))
         await trio.testing.wait_all_tasks_blocked()
         assert "Upgrade edgek on n2" in health.parts[levels.PART].message
         members.show(Peer(name="n2", node_id="2", level=LEVEL))
@@ -95,7 +137,7 @@ def test_a_store_is_marked_by_the_commit_that_brings_a_newer_object():
     plain = ObjectKey("Pod", "default", "plain")
     first.commit_now([Create(plain, {"spec": {}}), PutStatus(plain, {"phase": "Running"})])
     assert first.level == 1
-    first.commit_now([TUNED])
+    first.commit_now([NEWER])
     origin = first.replica.origin
     rows = first.replica.entries(origin, 0, count_max=100, bytes_max=1 << 20)
     by_log.commit_now([Adopt(origin, tuple(rows))])
@@ -104,17 +146,40 @@ def test_a_store_is_marked_by_the_commit_that_brings_a_newer_object():
     by_snapshot.flush()
     first.commit_now([Delete(POD)])
     for name, store in zip("abc", (first, by_log, by_snapshot), strict=True):
-        assert store.level == store_of(name, disk=store.disk).level == 2
+        assert store.level == store_of(name, disk=store.disk).level == LEVEL
 
 
-async def test_an_older_host_joins_until_a_newer_feature_is_used(tmp_path, monkeypatch):
+async def test_a_host_older_than_the_previous_release_never_joins(tmp_path, monkeypatch):
+    n1, n2 = (make_host(tmp_path / name, name) for name in ("n1", "n2"))
+    async with running(n1):
+        monkeypatch.setattr(newcomer, "LEVEL", LEVEL_MIN - 1)
+        with pytest.raises(Forbidden, match="too old for this cluster"):
+            await n2.cluster.join(line(n1), "")
+        assert n1.store.get(member("n2")) is None
+
+
+async def test_this_version_joins_beside_an_older_member_only_if_that_is_kept_out(
+    tmp_path, monkeypatch
+):
+    n1, old, n3 = (make_host(tmp_path / name, name) for name in ("n1", "old", "n3"))
+    async with running(n1):
+        await n1.knows(old)
+        with monkeypatch.context() as released:  # A release states its lowest member's level.
+            released.setattr(admission.levels, "common", lambda *_: LEVEL_MIN - 1)
+            with pytest.raises(Forbidden, match="has a member older than"):
+                await n3.cluster.join(line(n1), "")
+        assert n1.store.get(member("n3")) is None
+        await n3.cluster.join(line(n1), "")
+
+
+async def test_the_previous_release_joins_until_a_newer_feature_is_used(tmp_path, monkeypatch):
     n1, n2, n3 = (make_host(tmp_path / name, name) for name in ("n1", "n2", "n3"))
     async with running(n1):
         token = line(n1, uses=2)
-        monkeypatch.setattr(newcomer, "LEVEL", 1)
+        monkeypatch.setattr(newcomer, "LEVEL", LEVEL_MIN)
         await n2.cluster.join(token, "")
-        assert levels.recorded(n1.store.get(member("n2"))) == 1
-        await n1.store.commit([TUNED])
+        assert levels.recorded(n1.store.get(member("n2"))) == LEVEL_MIN
+        await n1.store.commit([NEWER])
         with pytest.raises(Forbidden, match="too old for this cluster"):
             await n3.cluster.join(token, "")
         monkeypatch.undo()
@@ -126,7 +191,30 @@ async def test_newer_objects_are_not_imported_beside_an_older_member(tmp_path):
     n1, old, n3 = (make_host(tmp_path / name, name) for name in ("n1", "old", "n3"))
     async with running(n1):
         await n1.knows(old)
-        await n3.store.commit([TUNED])
-        with pytest.raises(Forbidden, match="objects on this host need feature level 2"):
+        await n3.store.commit([NEWER])
+        with pytest.raises(Forbidden, match=f"objects on this host need feature level {LEVEL}"):
             await n3.cluster.join(line(n1), "import")
         assert n1.store.get(member("n3")) is None
+
+
+def adopt_in_a_release(origin, rows):
+    """Return the level of a store that gets these log entries, and the Member as it is decoded."""
+    from edgek.api import codec
+    from edgek.api.meta import ObjectKey
+    from edgek.cluster.replication.foreign import Adopt
+    from tests.fakes.store import MemoryStore
+
+    store = MemoryStore(cluster_id="c", node_key="released")
+    store.commit_now([Adopt(origin, tuple((seq, bytes.fromhex(row)) for seq, row in rows))])
+    decoded = codec.structure_lenient(store.get(ObjectKey("Member", "", "n1")))
+    return store.level, decoded.spec.node_id
+
+
+@pytest.mark.skipif(not release.is_available(), reason="needs the released commits in git")
+async def test_the_lock_out_raises_the_store_of_the_previous_release(tmp_path):
+    async with keeping() as (store, _, _):
+        origin = store.replica.origin
+        rows = store.replica.entries(origin, 0, count_max=100, bytes_max=1 << 20)
+    sent = [(seq, row.hex()) for seq, row in rows]
+    said = release.call(release.LAST, tmp_path, adopt_in_a_release, origin, sent)
+    assert said == [LEVEL_MIN, node_id("n1")]
