@@ -29,7 +29,6 @@ from edgek.client import cluster
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
-from edgek.host.install import packages
 from edgek.util.humanize import counted
 
 WIDTH_MAX = 100
@@ -141,9 +140,7 @@ def _ask_agent(socket: str) -> list[Finding]:
         report = cluster.get(client, "status")
         found = []
         with suppress(Failure):  # Only an administrator may list the members.
-            if packages.lacks_rsync(listed := cluster.get(client, "membership")):
-                fix = packages.install_command([packages.RSYNC])
-                found.append(Finding("packages", WARNING, packages.RSYNC_REASON, (fix,)))
+            listed = cluster.get(client, "membership")
             if any("podPath" in member for member in listed.get("members", ())):
                 timer.cancel()  # The agent answers, and a broken path takes longer to confirm.
                 for path in cluster.probe_paths(client).values():

@@ -13,14 +13,14 @@ from pathlib import Path
 import click
 
 from edgek import __version__
-from edgek.api import released_texts
 from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.errors import EdgekError
-from edgek.host.facts.findings import ERROR
+from edgek.host.facts.findings import CLUSTER_PORTS, ERROR
 from edgek.host.install import (
+    acceptance,
     host,
     manager,
     network_managers,
@@ -33,6 +33,7 @@ from edgek.host.install.first_steps import FIRST_STEPS
 from edgek.host.install.grants import ledger, refusals
 from edgek.host.install.system import (
     MANIFESTS,
+    RUN,
     STATE,
     USER,
     VENV,
@@ -76,6 +77,7 @@ def install(
     This creates the user edgek, copies the running program to /opt/edgek and installs the systemd
     units. It is safe to repeat. On a host that has edgek it upgrades or repairs the installation,
     and restarts no pod. If the new agent does not become ready, the previous version is put back.
+    It changes nothing while a member older than the previous release is running.
     On a terminal, it offers to install the system packages that are missing, and lets apt remove
     nothing. With neither a terminal nor --packages, it only prints the command that installs them.
 
@@ -96,6 +98,7 @@ def install(
     with as_failure():
         _check_platform(despite_selinux=yes)
         _check_state_lasts()
+        _check_members()
         if agreed or sys.stdin.isatty():
             _offer_packages(extra, agreed)
         if with_sample and packages.locate(packages.BUSYBOX):
@@ -112,7 +115,6 @@ def install(
             _offer_grant("docker", _DOCKER_BLOCKS)
         if with_sample:
             _run_sample(images)
-        membership = json.loads(run(_EDGEK, "members", "-o", "json", check=False).stdout or "{}")
     click.echo(f"\nedgek {__version__} is running as node {node}.")
     if manager.package_differs():
         click.echo("dpkg lists another build as the package edgek. To correct that, run:")
@@ -121,8 +123,6 @@ def install(
         click.echo(f"{storage_driver.VFS} Run: {storage_driver.CONVERT}")
     for finding in network_managers.check():
         click.echo(f"{finding.message} Run: {' && '.join(finding.fix)}")
-    if packages.lacks_rsync(membership):
-        click.echo(f"{packages.RSYNC_REASON} Run: {packages.install_command([packages.RSYNC])}")
     if packages.locate(packages.CRUN) is None:
         click.echo(f"{packages.CRUN_REASON} Run: {packages.install_command([packages.CRUN])}")
     if packages.locate(packages.HAPROXY) is None:
@@ -236,6 +236,19 @@ def _check_state_lasts() -> None:
         _step(f"{problem} {remedy}")  # An upgrade or a repair harms nothing.
 
 
+def _check_members() -> None:
+    """Raise Failure if an upgrade would split the cluster. A repair is never refused."""
+    if os.geteuid() != 0 or acceptance.is_installed():  # The next step asks for root.
+        return
+    from edgek.procedures.hosts import older_members, running_members
+
+    settings = refusals.settings()
+    socket = Path(settings.get("run_dir", RUN), "edgek.sock")
+    state_dir = Path(settings.get("state_dir", STATE))
+    if state_dir.is_dir():
+        older_members.refuse(running_members.membership(socket, state_dir))
+
+
 def _offer_packages(extra: tuple[packages.Package, ...], agreed: bool) -> None:
     absent, needed = manager.offered(extra), packages.missing(extra)
     if not absent and not manager.was_interrupted():
@@ -268,7 +281,7 @@ def _join(token: str) -> None:
             return
     # A lone host runs without these ports, but a member's agent would not start.
     for finding in json.loads(run(_EDGEK, "doctor", "-o", "json", check=False).stdout)["findings"]:
-        if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding):
+        if finding.get("setting") in CLUSTER_PORTS:
             raise Failure("edgek is installed, but this host cannot join.", finding["message"])
     _step("Joining the cluster")
     _edgek("join", "-", stdin=token.encode())

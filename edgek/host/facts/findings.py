@@ -9,6 +9,7 @@ CHECKS = (
     "podman", "packages", "kernel", "ports", "lan", "firewall", "folders", "clock", "peers",
     "cluster",
 )  # fmt: skip
+CLUSTER_PORTS = ("gossip_port", "peer_port")  # the settings of the ports that a member needs
 ERROR: Literal["error"] = "error"  # It keeps pods from working.
 WARNING: Literal["warning"] = "warning"  # Pods work, but something else does not.
 

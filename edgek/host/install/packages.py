@@ -7,7 +7,6 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from edgek.api.document import Document
 from edgek.host.install.system import has_systemd
 
 PROGRAM_DIRECTORIES = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -53,14 +52,12 @@ RESTIC = Package("restic", "restic", ("restic",))  # Only off-site backups need 
 CERTIFICATES = Package(  # Only registries need it.
     "ca-certificates", "ca-certificates", ("update-ca-certificates", "update-ca-trust")
 )
-RSYNC = Package("rsync", "rsync", ("rsync",))
-RSYNC_REASON = "Copies of volumes to or from edgek 2026.12.1 need rsync."
 KUSTOMIZE = Package("kustomize", "kustomize", ("kustomize", "kubectl"))
 GIT = Package("git", "git-core", ("git",))  # GitSources need these three.
 SSH = Package("openssh-client", "openssh-clients", ("ssh",))
 GPG = Package("gpg", "gnupg2", ("gpg",))
 BUSYBOX = Package("busybox-static", "busybox", ("busybox",))  # Only the sample needs it.
-_OPTIONAL = (HAPROXY, AGE, RESTIC, CERTIFICATES, RSYNC, GIT, SSH, GPG, BUSYBOX)
+_OPTIONAL = (HAPROXY, AGE, RESTIC, CERTIFICATES, GIT, SSH, GPG, BUSYBOX)
 # Debian's names of all that edgek can use. The last ones serve grants, images on some file
 # systems, and an installation from a wheel.
 USED = (
@@ -74,13 +71,6 @@ def missing(extra: Sequence[Package] = ()) -> list[Package]:
     wanted = (*REQUIRED, *(WITH_SYSTEMD if has_systemd() else ()), *extra)
     absent = {package.apt: package for package in wanted if locate(package) is None}
     return list(absent.values())
-
-
-def lacks_rsync(membership: Document) -> bool:
-    """Whether this host lacks rsync and may exchange volumes with 2026.12.1 (feature level 2)."""
-    hosts = {m["name"]: m for m in membership.get("members", ()) if not m["witness"]}
-    older = any(member.get("featureLevel") == 2 for member in hosts.values())
-    return older and membership["me"] in hosts and locate(RSYNC) is None
 
 
 def locate(package: Package) -> str | None:

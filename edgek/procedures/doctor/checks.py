@@ -249,7 +249,8 @@ def _controllers_off(cgroups: rootless.Cgroups, off: list[str]) -> Finding:
     )
     if cgroups.cmdline:
         arguments = " ".join(f"cgroup_enable={name}" for name in off)
-        arguments += " cgroup_memory=1" * ("memory" in off)
+        if "memory" in off:
+            arguments += " cgroup_memory=1"
         message += f" Add `{arguments}` to the end of the one line in {cgroups.cmdline}."
         fix = rootless.add_kernel_arguments(cgroups, arguments)
         return Finding("cgroups", WARNING, message, fix)
@@ -283,7 +284,8 @@ def _kernel(facts: Facts) -> Iterator[Finding]:
     if facts.kernel_modules is None or not facts.config.network:
         return
     needed = [*_NETWORK_MODULES]
-    needed += ["vxlan"] * bool(facts.peer_ports)
+    if facts.peer_ports:
+        needed.append("vxlan")
     if facts.config.encryption.is_always_on:
         needed.append("wireguard")
     if lacks := [name for name in needed if name not in facts.kernel_modules]:

@@ -73,7 +73,7 @@ def gather(file: Path | None) -> Facts:
         f"{glob.escape(str(config.manifests_dir))}/{at}[kK]ustomization*" for at in ("", "*/")
     )
     builds = any(map(glob.glob, patterns))
-    absent = packages.missing([packages.AGE, *[packages.KUSTOMIZE] * builds])
+    absent = packages.missing([packages.AGE, packages.KUSTOMIZE] if builds else [packages.AGE])
     others = tuple(p for p in absent if p.apt not in rootless.RUN_PODS)
     python, lacks, broken = read_python()
     own = f"/sys/fs/cgroup/user.slice/user-{uid}.slice/user@{uid}.service/cgroup.controllers"

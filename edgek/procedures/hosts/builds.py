@@ -19,6 +19,7 @@ from edgek.client.failure import Failure
 from edgek.host.facts import grant_file
 from edgek.host.install import record
 from edgek.host.install.system import VENV
+from edgek.procedures.hosts.older_members import number
 from edgek.procedures.hosts.ssh import Host, step
 
 # One line, because not every login shell can quote a line break.
@@ -27,10 +28,6 @@ _INSTALL = (
     'TERM PIPE; cat > $d/edgek || exit; echo "$0  $d/edgek" | sha256sum -c --status || '
     '{ echo The copy is damaged.; exit 1; }; sh $d/edgek install "$@"'
 )
-
-
-def number(version: str) -> list[int]:
-    return [int(part) for part in re.findall("[0-9]+", version)]
 
 
 def _header(file: Path) -> tuple[str, str]:
@@ -128,8 +125,8 @@ class Builds:
         data = (file := self.find(host)).read_bytes()
         size = f"{len(data) / 1e6:.0f} MB"
         step(host.console, f"Copying {file} ({size}) to {host.name}, and installing it")
-        if self._despite_selinux and host.output("cat", "/sys/fs/selinux/enforce").strip() == "1":
-            options += ("--yes",)  # Only where it is needed, since an older build lacks the flag.
+        if self._despite_selinux:
+            options += ("--yes",)
         if not host.show(
             "sh", "-c", _INSTALL, hashlib.sha256(data).hexdigest(), *options, data=data
         ):

@@ -6,13 +6,15 @@ import re
 from contextlib import ExitStack
 from typing import Any
 
-from edgek.api import released_texts
+from edgek.api.levels import PREVIOUS_RELEASE
 from edgek.client import caller
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.procedures.hosts import lost_points
-from edgek.procedures.hosts.builds import Builds, number
+from edgek.host.facts.findings import CLUSTER_PORTS
+from edgek.procedures.hosts import lost_points, older_members
+from edgek.procedures.hosts.builds import Builds
+from edgek.procedures.hosts.older_members import number
 from edgek.procedures.hosts.ssh import EDGEK, Cluster, Host, step
 
 _PORTS = (
@@ -24,7 +26,10 @@ _PORTS = (
 def add(destination: str, builds: Builds, name: str, flags: list[str], console: Console) -> str:
     """Return the node's name once it is ready. `flags` are for `edgek join`."""
     cluster = Cluster(Client(), console)
-    members = cluster.ask("members")["members"]
+    membership = cluster.ask("members")
+    members = membership["members"]
+    if older_members.is_this_version_or_newer(builds.version):
+        older_members.refuse(membership | {"me": ""})  # To the new host, all are other members.
     with ExitStack() as stack:
         host = Host(stack, destination, console)
         found = install_if_needed(cluster, host, host.ask("init"), builds)
@@ -48,6 +53,11 @@ def add(destination: str, builds: Builds, name: str, flags: list[str], console: 
 def install_if_needed(cluster: Cluster, host: Host, found: Any, builds: Builds) -> Any:
     """Install or upgrade edgek on a host that is no member. `found` and the result are what its
     `edgek init` says before and afterwards."""
+    if older_members.is_too_old(builds.version):
+        raise Failure(
+            f"{host.name} was not changed, because edgek {builds.version} is too old to join",
+            f"use the file of {PREVIOUS_RELEASE} or a newer one",
+        )
     ours = cluster.ask("init")["cluster"]
     if found and found["cluster"] != ours and found["members"] > 1:
         message = f"{host.name} is a member of another cluster, and was not changed"
@@ -84,7 +94,7 @@ def _install(host: Host, builds: Builds) -> Any:
 def check_ports(host: Host) -> None:
     """Raise Failure if a port is taken. A lone host runs without it, but a member would not."""
     for finding in host.ask("doctor").get("findings", ()):
-        if finding["check"] == "ports" and released_texts.is_about_cluster_port(finding):
+        if finding.get("setting") in CLUSTER_PORTS:
             raise Failure(f"edgek is installed on {host.name}, but cannot join", finding["message"])
 
 

@@ -47,8 +47,18 @@ def is_silent(member: Doc) -> bool:
 class Logins:
     """The logins to members, which end with `stack`. `here` is the member on this host, or ""."""
 
-    def __init__(self, stack: ExitStack, here: str, console: Console, command: str) -> None:
-        """`command` is shown with a login as its last word if a member cannot be reached."""
+    def __init__(
+        self,
+        stack: ExitStack,
+        here: str,
+        console: Console,
+        command: str,
+        *,
+        stopped_too: bool = False,
+    ) -> None:
+        """`command` is shown with a login as its last word if a member cannot be reached. With
+        `stopped_too`, a member's agent need not be running."""
+        self._stopped_too = stopped_too
         self._stack, self._here, self._console, self._command = stack, here, console, command
         self._hosts: dict[str, Host] = {}  # by the member's name
 
@@ -58,7 +68,7 @@ class Logins:
     def add(self, destination: str, members: Iterable[Doc]) -> Doc:
         """Log in as a person has said, and return the member that runs there. Raises Failure."""
         host = ssh.Host(self._stack, destination, self._console)
-        node_id = host.ask("init").get("nodeID")
+        node_id = ssh.node_id(host, stopped_too=self._stopped_too)
         for member in members:
             if member["nodeID"] == node_id:
                 self._hosts[member["name"]] = host
@@ -69,12 +79,19 @@ class Logins:
     def find(self, member: Doc, given: str = "") -> Host | None:
         """Return the login to a member, by default by its name. After a name, try its address."""
         name, console = member["name"], self._console
-        usual = (given,) if given else (name, member["address"])
+        usual = (given,) if given else tuple(filter(None, (name, member["address"])))
         if given.endswith(f"@{name}"):
             usual = (given, given.removesuffix(name) + member["address"])
         destinations: Sequence[str | None] = (None,) if name == self._here else usual
         if name not in self._hosts:
-            host = ssh.reach(self._stack, member, destinations, console, console.say)
+            host = ssh.reach(
+                self._stack,
+                member,
+                destinations,
+                console,
+                console.say,
+                stopped_too=self._stopped_too,
+            )
             if host is None:
                 return None
             self._hosts[name] = host
@@ -97,8 +114,10 @@ class Rolling:
         self._status, self._times, self._console = status, times, console
         self._accepted: set[tuple[str, str, str, str]] = set()  # state, kind, namespace and name
 
-    def begin(self, question: str, *, allow_unsettled: bool) -> None:
-        """Raises Failure unless the cluster is Settled, or its present causes are accepted."""
+    def begin(self, question: str, *, allow_unsettled: bool, changed: Sequence[str] = ()) -> None:
+        """Raises Failure unless the cluster is Settled, or its present causes are accepted.
+
+        `changed` names the members that had to be changed before this check."""
         console = self._console
         step(console, "Checking that the cluster is Settled")
         if not allow_unsettled and not self.wait(self._new_causes, self._times.begin_s):
@@ -108,7 +127,8 @@ class Rolling:
             console.say(line)
         if not (allow_unsettled or (console.can_ask and console.confirm(question))):
             hint = "correct this first, or accept it with --allow-unsettled"
-            raise Failure("the cluster is not Settled, so no host was changed", hint)
+            outcome = f"no host but {', '.join(changed)}" if changed else "no host"
+            raise Failure(f"the cluster is not Settled, so {outcome} was changed", hint)
         self._accepted = {
             (state, *_subject(cause)) for cause in causes for state in (cause["state"], "Settling")
         }

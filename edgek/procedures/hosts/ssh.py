@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -18,10 +19,11 @@ from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.host.install import packages
-from edgek.host.install.system import VENV
+from edgek.host.install.system import STATE, VENV
 from edgek.procedures.hosts import person
 
 EDGEK = str(VENV / "bin" / "edgek")
+IDENTITY = str(STATE / "identity.json")
 SSH_FAILED = 255
 _USAGE_ERROR = 2
 _OPTIONS = "ControlMaster=auto ControlPersist=15m ServerAliveInterval=15 RemoteCommand=none"
@@ -197,12 +199,28 @@ class Host:
                 bar.advance(pipe.write(data[at : at + _CHUNK]))
 
 
+def node_id(host: Host, *, stopped_too: bool) -> str:
+    """Return the id of the node that runs there, or "". With `stopped_too`, it is enough that the
+    node is installed."""
+    if found := host.ask("init"):
+        return str(found["nodeID"])
+    if not stopped_too:
+        return ""
+    from edgek.cluster.store import layout
+
+    saved = host.output("sh", "-c", 'command -v "$0" && cat "$1"', EDGEK, IDENTITY)
+    key = re.search(r'"node_key": *"([0-9a-f]+)"', saved)
+    return layout.node_id(key[1]) if key else ""
+
+
 def reach(
     stack: ExitStack,
     member: dict[str, Any],
     destinations: Iterable[str | None],
     console: Console,
     say: Say,
+    *,
+    stopped_too: bool = False,
 ) -> Host | None:
     """Log in to the first destination on which the member runs. Raises Failure."""
     for destination in destinations:
@@ -212,7 +230,7 @@ def reach(
             if failure.reason != "Unreachable":
                 raise
             continue
-        if host.ask("init").get("nodeID") == member["nodeID"]:
+        if node_id(host, stopped_too=stopped_too) == member["nodeID"]:
             return host
         say(f"==> The member {member['name']} does not run on {host.name}")
     return None

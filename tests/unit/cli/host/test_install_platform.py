@@ -53,18 +53,16 @@ def test_an_enforcing_selinux_stops_only_a_first_installation_without_yes(
     monkeypatch.setattr(install, "_offer_packages", offer := Mock())
     monkeypatch.setattr(install.record, "FILE", tmp_path if is_installed else tmp_path / "none")
     monkeypatch.setattr(install.volatile, "find", lambda _: "")
+    monkeypatch.setattr(install, "_check_members", Mock())
     monkeypatch.setattr(install.host, "install", steps := Mock(side_effect=InstallError("end")))
     done = CliRunner().invoke(install.install, flags)
     assert (steps.called, "It is untested." in done.output) == (goes_on, goes_on)
     assert ("add --yes" in str(done.exception), offer.called) == (not goes_on, False)
 
 
-@pytest.mark.parametrize(
-    ("flags", "enforce", "is_passed"),
-    [(["--yes"], "1\n", True), ([], "1\n", False), (["--yes"], "", False)],
-)
-def test_node_add_passes_yes_on_where_it_is_needed(flags, enforce, is_passed, monkeypatch):
-    host = Mock(**{"output.return_value": enforce})
+@pytest.mark.parametrize(("flags", "is_passed"), [(["--yes"], True), ([], False)])
+def test_node_add_passes_yes_on(flags, is_passed, monkeypatch):
+    host = Mock()
     monkeypatch.setattr(builds.Builds, "find", lambda *_: ROOT / "LICENSE")
     monkeypatch.setattr(node_add, "add", lambda _, found, *__: found.install(host))
     assert CliRunner().invoke(node.add, ["attic", *flags]).exit_code == 0
@@ -89,6 +87,7 @@ def test_state_in_memory_stops_only_a_first_installation(is_installed, tmp_path,
     monkeypatch.setattr(install, "_offer_packages", offer := Mock())
     monkeypatch.setattr(install.record, "FILE", tmp_path if is_installed else tmp_path / "none")
     monkeypatch.setattr(install.volatile, "find", lambda places: f"{places[0]} is on a tmpfs")
+    monkeypatch.setattr(install, "_check_members", Mock())
     monkeypatch.setattr(install.host, "install", steps := Mock(side_effect=InstallError("end")))
     done = CliRunner().invoke(install.install, ["--packages", "--yes"])
     assert offer.called == steps.called == is_installed

@@ -78,6 +78,7 @@ def test_only_the_flag_installs_unasked_and_only_a_needed_package_stops_it(
     monkeypatch.setattr(install, "exclusive", contextlib.nullcontext)
     monkeypatch.setattr(install, "has_systemd", lambda: False)
     monkeypatch.setattr(install.volatile, "find", lambda _: "")
+    monkeypatch.setattr(install, "_check_members", Mock())
     monkeypatch.setattr(install.host, "install", steps := Mock(side_effect=InstallError("end")))
     CliRunner().invoke(install.install, flags)
     assert ((folder / "calls").exists(), steps.called) == (tried, goes_on)

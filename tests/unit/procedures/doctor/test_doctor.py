@@ -335,40 +335,9 @@ def test_a_missing_right_is_a_sentence_and_a_bug_stays_a_traceback(tmp_path, mon
         assert start_agent(tmp_path, monkeypatch, bug).exception is bug
 
 
-@pytest.mark.parametrize(
-    ("me", "other", "installed", "asked"),
-    [
-        ({}, {"featureLevel": 2}, None, True),
-        ({}, {"featureLevel": 2}, "/usr/bin/rsync", False),
-        ({}, {"featureLevel": 3}, None, False),
-        ({}, {"featureLevel": 1}, None, False),  # It has no volumes.
-        ({}, {"featureLevel": 2, "witness": True}, None, False),
-        ({"witness": True}, {"featureLevel": 2}, None, False),
-    ],
-)
-def test_it_asks_for_rsync_only_beside_a_member_that_copies_with_it(
-    me, other, installed, asked, monkeypatch
-):
-    row = {"witness": False, "featureLevel": 3}
-    members = [row | {"name": "n1"} | me, row | {"name": "n2"} | other]
-    answers = {
-        "/apis/edgek.dev/v1/status": {"settled": {"state": "Settled"}},
-        "/apis/edgek.dev/v1/membership": {"me": "n1", "members": members},
-    }
-    monkeypatch.setattr(facts, "gather", lambda _: WELL)
-    monkeypatch.setattr(Client, "get", lambda _, path: answers[path])
-    monkeypatch.setattr(packages, "locate", lambda _: installed)
-    done = CliRunner().invoke(doctor)
-    assert done.exit_code == asked
-    assert ("WARNING packages: " in done.output) == ("install rsync\n" in done.output) == asked
-    assert ("No problems found." in done.output) != asked
-
-
-def test_a_host_without_a_cluster_is_not_asked_for_rsync(tmp_path, monkeypatch):
+def test_a_missing_package_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr(packages, "locate", lambda _: None)
-    message = run_doctor(tmp_path)["packages"]
-    assert "iproute2" in message
-    assert "rsync" not in message
+    assert "iproute2" in run_doctor(tmp_path)["packages"]
 
 
 def test_a_removed_runtime_of_running_containers_is_an_error(tmp_path):

@@ -10,16 +10,18 @@ import pytest
 
 from edgek import __version__
 from edgek.api.grant import Grant
+from edgek.api.levels import PREVIOUS_RELEASE
 from edgek.cli.console import Terminal
 from edgek.cli.root import run
 from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.cluster.store.layout import node_id
 from edgek.host.facts import grant_file
 from edgek.host.install import record
 from edgek.procedures.hosts import builds, node_add, node_upgrade, ssh
 
-OLD, TOKEN = "2026.12.2", "edgek1_secret"
+OLD, TOO_OLD, TOKEN = PREVIOUS_RELEASE, "2026.12.2", "edgek1_secret"
 # A host is a folder. Every script runs in it.
 PROGRAMS = {
     "ssh": """printf '%s\\n' "$*" >> "$SITE/argv"
@@ -38,7 +40,7 @@ PROGRAMS = {
     "edgek": """[ -e version ] || exit 127
         case $1 in
           --version) echo "edgek $(cat version)" ;;
-          init) sed "s/VERSION/$(cat version)/" init ;;
+          init) [ -e stopped ] || sed "s/VERSION/$(cat version)/" init ;;
           doctor) cat doctor ;;
           join) cat > token; printf '%s\\n' "$@" > join; [ ! -e refuses ] ;;
         esac""",
@@ -52,12 +54,20 @@ class SshHosts:
     def host(self, name, version="", member=None, **files):
         (folder := self.folder / "hosts" / name).mkdir(parents=True)
         init = {"cluster": "lone" if member is None else "ours", "members": 1, "node": name}
-        init |= {"nodeID": f"id-{name}", "version": "VERSION"} | files.pop("init", {})
+        init |= {"nodeID": node_id(name.encode().hex()), "version": "VERSION"} | files.pop(
+            "init", {}
+        )
         files |= {"init": json.dumps(init, indent=2)} | ({"version": version} if version else {})
         for file, text in files.items():
             (folder / file).write_text(text)
+        (folder / "identity").write_text(json.dumps({"node_key": name.encode().hex()}))
         if member is not None:
-            row = {"name": name, "nodeID": f"id-{name}", "address": name, "state": "alive"}
+            row = {
+                "name": name,
+                "nodeID": node_id(name.encode().hex()),
+                "address": name,
+                "state": "alive",
+            }
             self.members.append((folder, row | {"witness": False} | member))
         return folder
 
@@ -67,6 +77,7 @@ class SshHosts:
         )
         file.write_text(
             f"#!/bin/sh\nversion={version}\narch={arch}\n[ ! -e breaks ] || exit 1\n"
+            "rm -f stopped\n"
             'printf $version > version; echo "${PWD##*/} $arch $*" >> "$SITE/installs"\n'
         )
         file.chmod(0o755)
@@ -78,6 +89,11 @@ class SshHosts:
     def answer(self, *argv):
         self.asked.append(" ".join(argv[:2]))
         rows = [row | {"version": (at / "version").read_text()} for at, row in self.members]
+        for (at, _), row in zip(self.members, rows, strict=True):
+            if (at / "stopped").exists():
+                row["state"] = (at / "stopped").read_text()
+            if row["state"] == "unheard":
+                row.update(version="", address="", featureLevel=3)
         said = {"cluster": "ours", "me": "first", "members": rows, "token": TOKEN, "id": "7"}
         said |= {"unsettled": [], "causes": self.causes()}
         return subprocess.CompletedProcess(argv, 0, json.dumps(said).encode())
@@ -96,9 +112,10 @@ def site(tmp_path, monkeypatch):
     monkeypatch.delenv("SUDO_UID", raising=False)
     for module in (ssh, node_add):
         monkeypatch.setattr(module, "EDGEK", "edgek")
+    monkeypatch.setattr(ssh, "IDENTITY", "identity")
     monkeypatch.setattr(builds, "VENV", tmp_path)
     monkeypatch.setattr(record, "FILE", tmp_path / "record.json")
-    monkeypatch.setattr(cluster, "get", lambda *_: {})
+    monkeypatch.setattr(cluster, "get", lambda *_: {"members": []})
     monkeypatch.setattr(ssh.Cluster, "run", lambda _, *argv: site.answer(*argv))
     monkeypatch.setattr(node_upgrade, "POLL_S", 0.001)
     monkeypatch.setattr(node_upgrade, "BEGIN_S", 0.001)
@@ -229,9 +246,9 @@ def test_root_needs_no_sudo_and_odd_words_stay_text(site, node):
         (
             {
                 "version": __version__,
-                "doctor": '{\n"findings": [{"check": "ports", "message": "set gossip_port"}]}',
+                "doctor": '{\n"findings": [{"setting": "peer_port", "message": "It is taken."}]}',
             },
-            "set gossip_port",
+            "It is taken.",
         ),
     ],
 )
@@ -326,6 +343,59 @@ def test_upgrade_names_a_witness_and_a_dead_host_and_goes_on(site, node):
     assert site.lines("installs") == ["first amd64 install"]
     node("upgrade", "nas", code=1)
     assert site.lines("installs")[1:] == ["nas amd64 install"]
+
+
+@pytest.mark.parametrize("words", [("upgrade",), ("add", "shed")])
+def test_nothing_changes_beside_a_running_member_that_is_too_old(site, node, words):
+    site.host("attic", TOO_OLD, {})
+    site.host("shed")
+    assert f"these are running: attic ({TOO_OLD})" in node(*words, code=1)
+    assert site.lines("argv") == []
+
+
+def test_the_file_of_the_previous_release_upgrades_members_that_are_too_old(site, node):
+    site.host("attic", TOO_OLD, {})
+    node("upgrade", "--file", site.build(OLD, folder="downloads"))
+    node("upgrade")
+    assert site.lines("installs") == [f"{it} amd64 install" for it in ("attic", "attic", "first")]
+
+
+@pytest.mark.parametrize("own", [TOO_OLD, __version__])
+@pytest.mark.parametrize("state", ["restarting", "dead", "unheard"])
+def test_stopped_hosts_are_upgraded_although_the_cluster_is_unsettled(site, node, own, state):
+    (site.folder / "hosts/first/version").write_text(own)
+    site.host("attic", TOO_OLD, {}, stopped=state)
+    site.host("shed", OLD, {}, stopped=state)
+    site.causes = lambda: [cause("away")]
+    assert "Every member has" in node("upgrade")
+    changed = [line.split()[0] for line in site.lines("installs")]
+    assert changed == (["first", "attic", "shed"] if own == TOO_OLD else ["attic", "shed"])
+
+
+def test_a_lone_host_of_any_release_is_upgraded_without_a_question_to_its_agent(site, node):
+    (site.folder / "hosts/first/version").write_text("2026.12.0")
+    node("upgrade")
+    assert site.lines("installs") == ["first amd64 install"]
+    assert set(site.asked) == {"members -o"}
+
+
+def test_a_member_that_is_kept_out_comes_first_and_the_rest_waits_until_settled(site, node):
+    site.host("new", __version__, {})
+    site.host("shed", OLD, {})
+    site.host("attic", TOO_OLD, {"state": "adrift"})
+    site.causes = lambda: [cause("other")]
+    assert "attic is adrift" in node("upgrade", "--timeout=1ms", code=1)
+    site.members[-1][1]["state"] = "alive"
+    (site.folder / "hosts/attic/version").write_text(TOO_OLD)
+    assert "no host but attic was changed" in node("upgrade", code=1)
+    assert site.lines("installs") == ["attic amd64 install"] * 2
+
+
+def test_add_refuses_a_file_that_is_too_old(site, node):
+    site.host("attic")
+    file = site.build(TOO_OLD, folder="downloads")
+    assert "too old to join" in node("add", "attic", "--file", file, code=1)
+    assert site.lines("installs") == []
 
 
 def test_a_lost_connection_is_not_told_as_a_failed_installation(site, node, monkeypatch):
