@@ -197,7 +197,7 @@ def test_any_user_opens_a_granted_device_by_class_by_host_path_and_by_its_link(h
     host.run(in_views)
     assert "started before" not in host.run("edgek why pod/views")
 
-    udev = "MAJOR=1 MINOR=5 /opt/edgek/venv/bin/python -m edgek.install.grants.device"
+    udev = "MAJOR=1 MINOR=5 /opt/edgek/venv/bin/python -m edgek.host.install.grants.device"
     host.run(f"mv /dev/ttyUSB0 /dev/pulled && ACTION=remove {udev}")
     until(lambda: "waits for" in host.attempt("edgek why pod/stick").stdout, "the stop", PATIENCE_S)
     assert "Unsettled" in host.attempt("edgek status").stdout

@@ -1,11 +1,12 @@
 """The steps of `edgek install` and `edgek uninstall`, in order.
 
 An upgrade watches only the agent, and not the fencer. The previous version is put back with its
-units, on the store as the new agent left it. A run that continues an interrupted one puts back only
-the program.
+units and those of the grants, on the store as the new agent left it. A run that continues an
+interrupted one puts back only the program. The new agent raises the store's level only once the
+previous version is gone (`acceptance.py`).
 
-If the previous version fails too, the fault may be the host's, or the new agent has stored a newer
-feature. The new version then stays installed, and the store is intact.
+If the previous version fails too, the fault may be the host's. The new version then stays
+installed, and the store is intact.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from edgek.host.install import (
     environment,
@@ -57,6 +59,13 @@ Report = Callable[[str], None]
 Units = dict[Path, bytes]
 
 
+class Before(NamedTuple):
+    """The files that the previous version needs, if it is put back."""
+
+    units: Units
+    grants: Units
+
+
 def write_files(root: Path, report: Report) -> None:
     """Write the program and the units below `root`. Make no user and start nothing."""
     os.umask(0o022)
@@ -87,7 +96,7 @@ def install(
         contents = units.files()  # Now: the next step may replace the directory that we run from.
         supervised.ensure_user(STATE)
         STATE.chmod(0o711)
-        before = units.installed()
+        before = Before(units.installed(), ledger.programs())
         record.make_directory(MANIFESTS)
         _doubt_unchecked(record, report, ready)
         _install_program(record, report)
@@ -120,14 +129,19 @@ def _start(record: Record, contents: Units, report: Report) -> None:
 
 
 def _upgrade(
-    record: Record, contents: Units, before: Units, report: Report, ready: Callable[[], object]
+    record: Record, contents: Units, before: Before, report: Report, ready: Callable[[], object]
 ) -> None:
     """Keep the new version only if its agent works, or if the previous one does not work either."""
     if error := _attempt(record, contents, report, ready):
         report("The new agent did not become ready. Putting the previous version back")
         environment.go_back(record)
-        if again := _attempt(record, before, report, ready):
+        try:
+            ledger.put_back(before.grants)
+        except (InstallError, OSError) as problem:  # Its agent must start all the same.
+            report(f"The grants were not put back. Run that version's `install` later: {problem}")
+        if again := _attempt(record, before.units, report, ready):
             environment.go_forward(record)  # Only it may be able to open the store by now.
+            ledger.repair(report)
             with contextlib.suppress(InstallError):
                 _start(record, contents, report)
             error += f"\nThe previous version failed too, so the new one stays installed. {again}"
@@ -175,7 +189,6 @@ def uninstall(report: Report, *, purge: bool, export: plain_volumes.Export | Non
             plain_volumes.check(export)
         if environment.is_ours(record):
             record.own(VENV)
-            units.claim(record)
         report("Stopping the agent and its pods")
         if has_systemd():
             units.stop()

@@ -10,11 +10,11 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import re
 import shutil
 from pathlib import Path
 
 from edgek.host.install.system import InstallError
+from edgek.host.mounts import table
 from edgek.util import atomic
 
 FILE = Path("/var/lib/edgek-install/record.json")
@@ -131,10 +131,4 @@ def refuse_mounts_below(path: Path) -> None:
 
 
 def _mount_points() -> list[Path]:
-    lines = Path("/proc/self/mounts").read_bytes().splitlines()
-    return [Path(unescaped(os.fsdecode(line.split()[1]))) for line in lines]
-
-
-def unescaped(field: str) -> str:
-    """Undo the kernel's escapes in a field of a table of mounts."""
-    return re.sub(r"\\(\d{3})", lambda found: chr(int(found[1], 8)), field)
+    return [entry.point for entry in table.entries()]

@@ -61,13 +61,6 @@ def log_end(since: float, unit: str = "edgek.service") -> str:
     return "\n".join(run("journalctl", *lines, check=False).stdout.splitlines()[-25:])
 
 
-def claim(record: Record) -> None:
-    """Record the files of an installation by 2026.12.0, which kept no record."""
-    for path in (*files(), _ORDERING):
-        if not path.is_relative_to(STATE) and record.at(path).exists():
-            record.own(path)
-
-
 def write(record: Record, contents: dict[Path, bytes]) -> None:
     """Write the files that differ. Those in the user's home go with its data, not by the record."""
     for path, content in contents.items():

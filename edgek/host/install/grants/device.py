@@ -27,7 +27,7 @@ from edgek.host.install.system import USER, VENV, InstallError, has_systemd, run
 RULES = Path("/etc/udev/rules.d")
 UNITS = Path("/etc/systemd/system")
 GRANTS = record.FILE.with_name("grants.json")
-_PROGRAM = f"{VENV}/bin/python -I -m edgek.install.grants.device"
+_PROGRAM = f"{VENV}/bin/python -I -m edgek.host.install.grants.device"
 _UNIT = "edgek-devices.service"
 # The unit's default dependencies let it run once the disks are mounted, as the refusals need.
 _SERVICE = f"""[Unit]

@@ -78,7 +78,7 @@ def _programs(version: int) -> list[str]:
     family = "ip6" if version == 6 else "ip"
     names, legacy = Path(f"/proc/thread-self/net/{family}_tables_names"), f"{family}tables-legacy"
     has_legacy = names.exists() and "filter" in names.read_text().split() and shutil.which(legacy)
-    return [f"{family}tables", *[legacy] * bool(has_legacy)]
+    return [f"{family}tables", legacy] if has_legacy else [f"{family}tables"]
 
 
 def _apply(grant: Grant, files: Files) -> None:

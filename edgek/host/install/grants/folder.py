@@ -42,7 +42,7 @@ from edgek.host.mounts.folders import (
     Folders,
     command,
 )
-from edgek.host.mounts.table import Entry, Table, entries
+from edgek.host.mounts.table import Entry, Table, entries, unescaped
 from edgek.util.safe_text import shown
 
 UID_MAX, USUAL_UID = 65535, 1000
@@ -143,7 +143,7 @@ def disk_of(path: Path) -> str:
     points = [m.point for m in table.entries if not _is_guard(m, path, table)]
     text = os.fsdecode(FSTAB.read_bytes()) if FSTAB.exists() else ""
     rows = (line.split() for line in text.splitlines() if not line.lstrip().startswith("#"))
-    points += [Path(record.unescaped(row[1])) for row in rows if len(row) > 1]
+    points += [Path(unescaped(row[1])) for row in rows if len(row) > 1]
     return str(max(filter(path.is_relative_to, points)))
 
 
@@ -433,13 +433,9 @@ def _refuse_missing_disk(folder: Folder) -> None:
 
 
 def _apply(grant: Grant, files: Files) -> None:
+    """The units come first. An upgrade must renew them even if a failed disk breaks the rest."""
     folder, agent, unit = Folder.of(grant), _agent(), f"{file_name(grant)}.service"
-    files.directory(VIEWS, 0o750)
-    os.chown(VIEWS, 0, agent.pw_gid)
-    for uid in folder.uids:
-        files.directory(folder.view(uid), 0)
-    program = f"{VENV}/bin/python -I -m edgek.install.grants.folder"
-    _install_refresher(files, program)
+    program = f"{VENV}/bin/python -I -m edgek.host.install.grants.folder"
     is_new = not (file := _UNITS / unit).exists()
     disk = "" if folder.disk in ("/", "/home") else unit_name(Path(folder.disk), "mount")
     text = _UNIT.format(
@@ -451,6 +447,11 @@ def _apply(grant: Grant, files: Files) -> None:
         path=unit_word(grant.name),
     )
     files.write(file, text)
+    _install_refresher(files, program)
+    files.directory(VIEWS, 0o750)
+    os.chown(VIEWS, 0, agent.pw_gid)
+    for uid in folder.uids:
+        files.directory(folder.view(uid), 0)
     run("systemctl", "enable", unit)
     _refuse_missing_disk(folder)
     if is_new:

@@ -71,8 +71,9 @@ def unshare(top: int, folder: Folder, agent: int) -> None:
         for name in (ACCESS, DEFAULT):
             if (acl := _read(path, name)).pop((USER, agent), None) is not None:
                 _write(path, name, acl)
-        bits = stat.S_ISUID * (found.st_uid == folder.owner)
-        bits |= stat.S_ISGID * (found.st_gid in folder.groups)
+        bits = stat.S_ISUID if found.st_uid == folder.owner else 0
+        if found.st_gid in folder.groups:
+            bits |= stat.S_ISGID
         if stat.S_ISREG(found.st_mode) and found.st_mode & bits:
             os.chmod(path, stat.S_IMODE(found.st_mode) & ~bits)
         return True

@@ -20,6 +20,7 @@ from edgek.host.install.grants import access, device, docker, folder, lan, monit
 from edgek.host.install.grants.base import Files, GrantType, reload
 from edgek.host.install.grants.text import plain
 from edgek.host.install.system import InstallError, exclusive
+from edgek.util import atomic
 
 FILE = record.FILE.with_name("grants.json")
 TYPES = (
@@ -122,6 +123,24 @@ def repair(report: Callable[[str], None]) -> None:
                 _change(grant, {})
         except (InstallError, OSError) as error:
             report(f"The grant {grant} could not be repaired: {error}")
+
+
+def programs() -> dict[Path, bytes]:
+    """Return the content of the grants' services and udev rules, which name edgek's modules."""
+    found = {}
+    with contextlib.suppress(InstallError):  # `repair` reports a damaged record.
+        for path in map(Path, _all_files()):
+            if path.suffix in (".service", ".rules") and path.is_file():
+                found[path] = path.read_bytes()
+    return found
+
+
+def put_back(contents: Mapping[Path, bytes]) -> None:
+    """Undo what `repair` did to these files, for a version whose modules have other names."""
+    for path, content in contents.items():
+        if path.is_file():  # An unfinished grant has been removed.
+            atomic.write(path, content, mode=0o644)
+    reload([str(path) for path in contents])
 
 
 def take_back_all(report: Callable[[str], None]) -> None:

@@ -13,6 +13,7 @@ from typing import Any
 from edgek.host.install import record
 from edgek.host.install.grants.text import plain
 from edgek.host.install.system import MANIFESTS, PREFIX, RUN, STATE, InstallError
+from edgek.host.mounts import table
 from edgek.util.safe_text import decoded
 
 _SYSTEM = (
@@ -86,11 +87,10 @@ def system_disks() -> set[str]:
 
 def _mounted() -> Iterator[str]:
     """Yield the devices of the file systems that are mounted at, above or in a refused folder."""
-    for line in _lines(_PROC / "self/mountinfo"):
-        fields = line.split(" ")
-        if why_not_granted(Path(record.unescaped(fields[4]))):
+    for mount in table.entries():
+        if why_not_granted(mount.point):
             # btrfs has a number that is no device's.
-            yield from filter(None, (fields[2], _number(record.unescaped(fields[-2]))))
+            yield from filter(None, (mount.device, _number(mount.source)))
 
 
 def _lines(file: Path) -> list[str]:

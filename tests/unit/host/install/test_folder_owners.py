@@ -1,6 +1,7 @@
 """`edgek host folder --keep-owners`, with real files but without mounts and units."""
 
 import contextlib
+import errno
 import os
 import pwd
 import struct
@@ -8,6 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import click
 import pytest
@@ -17,7 +19,9 @@ from click.testing import CliRunner
 from edgek.cli.grants import folder as cli
 from edgek.cli.grants import group
 from edgek.config import Config
+from edgek.host.facts import grant_file
 from edgek.host.install.grants import folder, folder_files, idmap, ledger
+from edgek.host.install.grants.base import file_name
 from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import Folder
 from edgek.host.mounts.table import Entry
@@ -225,3 +229,29 @@ def test_doctor_lists_setuid_files_and_a_revocation_disarms_them(top, give, monk
     assert [(top / name).stat().st_mode & 0o7777 for name in modes] == [0o755, 0o711, 0o4755]
     assert (os.listxattr(app / "capable"), app.stat().st_mode & 0o7777) == ([], 0o2775)
     assert len(reported) == 3
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_an_upgrade_renews_the_units_of_a_folder_whose_disk_is_away(
+    top, tmp_path, monkeypatch, has_failed
+):
+    grant = Folder(Path("/mnt/usb/photos"), LOGIN, (LOGIN,), (0,), "/mnt/usb").grant()
+    units = [tmp_path / f"{file_name(grant)}.service", tmp_path / "edgek-folders.service"]
+    for unit in units:
+        unit.write_text("ExecStart=python -I -m edgek.install.grants.folder")
+    grant_file.write(ledger.FILE, [grant_file.Entry(grant, tuple(map(str, units)))])
+    is_dir = Path.is_dir
+
+    def is_dir_unless_failed(path):
+        if has_failed and path.name == "view":
+            raise OSError(errno.EIO, "Input/output error")
+        return is_dir(path)
+
+    monkeypatch.setattr(Path, "is_dir", is_dir_unless_failed)
+    monkeypatch.setattr(Folder, "view", lambda *_: tmp_path / "views/view")
+    monkeypatch.setattr(ledger, "TYPES", [evolve(folder.TYPE, apply=folder._apply)])
+    for name, value in {"_UNITS": tmp_path, "VIEWS": tmp_path / "views", "run": Mock()}.items():
+        monkeypatch.setattr(folder, name, value)
+    ledger.repair((said := []).append)
+    assert ("Input/output error" if has_failed else "which is not mounted") in said[0]
+    assert all(f"-m {folder.__name__} " in unit.read_text() for unit in units)

@@ -1,5 +1,6 @@
 """What `edgek install --root` writes, and that removal touches only what was recorded."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -9,9 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from edgek.host.install import environment, host, packages, record, units
+from edgek import __version__
+from edgek.api.grant import Grant
+from edgek.host.install import acceptance, environment, host, packages, record, units
+from edgek.host.install.grants import ledger
+from edgek.host.install.grants.base import GrantType
 from edgek.host.install.record import Record
-from edgek.host.install.system import VENV, InstallError
+from edgek.host.install.system import PREVIOUS_VENV, VENV, InstallError
 from tests.support import privileges
 from tests.support.paths import FIXTURES, ROOT
 
@@ -89,7 +94,8 @@ class Machine:
     def __init__(self, root, monkeypatch):
         self.record, self.broken, self.starts = Record(root), {}, []
         monkeypatch.setattr(environment, "_interpreter", lambda: (Path("python"), "3"))
-        monkeypatch.setattr(environment, "_build", lambda python, fresh, site: fresh.mkdir())
+        monkeypatch.setattr(environment, "_build", self.fill)
+        monkeypatch.setattr(ledger, "FILE", root / "grants.json")
         monkeypatch.setattr(environment, "_stamp", lambda python: self.version)
         monkeypatch.setattr(environment, "run", lambda *argv: None)
         monkeypatch.setattr(host, "_start", self.start)
@@ -99,6 +105,9 @@ class Machine:
         monkeypatch.setattr(units, "agent_pid", lambda: object() if self.does("crashes") else 7)
         self.build("1")
         self.record.need_restart(False)
+
+    def fill(self, python, fresh, site):
+        (fresh / site / f"edgek-{self.version}.dist-info").mkdir(parents=True)
 
     def installed(self):
         return (self.record.at(VENV) / environment.STAMP).read_text()
@@ -122,13 +131,15 @@ class Machine:
     def upgrade(self, version):
         ready = partial(self.fail, "is not ready")
         host._doubt_unchecked(self.record, print, ready)
+        before = host.Before("old", ledger.programs())
         self.build(version)
+        ledger.repair(print)
         try:
-            host._upgrade(self.record, "new", "old", print, ready)
+            host._upgrade(self.record, "new", before, print, ready)
         except InstallError as error:
             return str(error)
         finally:
-            assert listing(self.record.at(VENV).parent) == ["venv", f"venv/{environment.STAMP}"]
+            assert os.listdir(self.record.at(VENV).parent) == ["venv"]
         return ""
 
 
@@ -162,6 +173,53 @@ def test_after_an_interruption_the_previous_version_is_the_last_that_worked(
     machine.broken = {"2": fault, "3": "crashes"}
     assert "undone" in machine.upgrade("3")
     assert machine.installed() == previous
+
+
+@pytest.mark.parametrize(
+    ("broken", "kept"),
+    [([], "2"), (["2"], "1"), (["1", "2"], "2")],
+    ids=["works", "undone", "both"],
+)
+def test_the_units_of_grants_are_those_of_the_version_that_stays(
+    tmp_path, monkeypatch, broken, kept
+):
+    machine, unit = Machine(tmp_path, monkeypatch), tmp_path / "grant.service"
+    kind = GrantType(name="unit", apply=lambda _, files: files.write(unit, machine.installed()))
+    monkeypatch.setattr(ledger, "TYPES", [kind])
+    monkeypatch.setattr(ledger, "exclusive", contextlib.nullcontext)
+    ledger.give(Grant(type="unit"))
+    machine.broken = dict.fromkeys(broken, "crashes")
+    machine.upgrade("2")
+    assert (machine.installed(), unit.read_text()) == (kept, kept)
+
+
+@pytest.mark.parametrize("works", [True, False])
+def test_the_new_agent_is_accepted_only_when_no_rollback_can_follow(tmp_path, monkeypatch, works):
+    """The agent asks after each rename, and whenever the installer starts or checks an agent."""
+    machine, answers = Machine(tmp_path, monkeypatch), []
+    monkeypatch.setattr(acceptance, "VENV", machine.record.at(VENV))
+    monkeypatch.setattr(acceptance, "PREVIOUS_VENV", machine.record.at(PREVIOUS_VENV))
+    monkeypatch.setattr(sys, "prefix", str(machine.record.at(VENV)))
+
+    def then_ask(step):
+        def both(*arguments):
+            step(*arguments)
+            answers.append(acceptance.is_accepted())
+
+        return both
+
+    monkeypatch.setattr(Path, "rename", then_ask(Path.rename))
+    monkeypatch.setattr(machine, "fail", then_ask(machine.fail))
+    machine.broken = {} if works else {__version__: "crashes"}
+    machine.upgrade(__version__)
+    assert set(answers) == {False}
+    assert acceptance.is_accepted() == works
+
+
+def test_a_program_that_runs_from_elsewhere_waits_for_no_installation(tmp_path, monkeypatch):
+    (tmp_path / environment.STAMP).touch()
+    monkeypatch.setattr(acceptance, "PREVIOUS_VENV", tmp_path)
+    assert acceptance.is_accepted()
 
 
 def test_the_log_of_a_failure_has_only_the_end_of_this_attempt(monkeypatch):

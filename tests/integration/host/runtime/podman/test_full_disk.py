@@ -35,7 +35,7 @@ def test_it_keeps_the_overlay_file_system_of_the_kernel(host):
         subprocess.run(["dd", "if=/dev/zero", f"of={host.home}/{size}", f"bs={size}"], check=False)
         subprocess.run(["sync", "--file-system", host.home], check=True)
     assert shutil.disk_usage(host.home).free < 4096
-    host.run(sys.executable, "-I", "-m", "edgek.runtime.podman.full_disk")
+    host.run(sys.executable, "-I", "-m", "edgek.host.runtime.podman.full_disk")
     host.podman("info")
     (host.home / "1M").unlink()
     mounts = host.podman("run", "--rm", "--network=none", IMAGE, "cat", "/proc/mounts")
