@@ -12,10 +12,10 @@ from edgek.cli.terminal import Verbatim
 from edgek.client.failure import Failure
 from edgek.client.reading import content
 from edgek.util import jsonpath
+from edgek.util.humanize import padded_line
 from edgek.util.safe_text import decoded
 
 NONE = "<none>"
-GAP = "   "
 _COLUMN = re.compile(r"""(?:[^,\["']|\[[^\]]*\]|"[^"]*"|'[^']*')+""")  # commas in brackets stay
 _CONTROL = dict.fromkeys((*range(32), 127), "?")  # a value must not move the reader's cursor
 
@@ -77,11 +77,7 @@ class Columns:
             self._heads = None
         for row in rows:
             self._widths = [max(w, len(cell)) for w, cell in zip(self._widths, row, strict=True)]
-        return "".join(self._line(row) for row in rows)
-
-    def _line(self, row: list[str]) -> str:
-        cells = (cell.ljust(width) for cell, width in zip(row, self._widths, strict=True))
-        return GAP.join(cells).rstrip() + "\n"
+        return "".join(padded_line(row, self._widths) for row in rows)
 
 
 def _cell(found: list[Any]) -> str:

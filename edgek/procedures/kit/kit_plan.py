@@ -22,7 +22,7 @@ from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.survivors import Survivor
 from edgek.procedures.homes import home
 from edgek.procedures.kit.kit_point import Choice
-from edgek.procedures.restore.own_files import read_text
+from edgek.procedures.restore.own_files import read_text, text_of
 from edgek.storage.backup import new_host
 from edgek.storage.backup.new_host import Data
 from edgek.storage.layout.on_disk import SPARE_BYTES
@@ -154,7 +154,7 @@ def _was_edited(found: Backup, project: str) -> bool:
         return False
     for name, content in record.files.items():
         text = read_text(Path(record.folder, name))
-        if text is not None and text != content.decode("utf-8-sig", errors="replace"):
+        if text is not None and text != text_of(content):
             return True
     return False
 

@@ -19,6 +19,7 @@ from edgek.api.answers.projects import Point, WorkloadImage
 from edgek.client import destination
 from edgek.client.failure import tolerating
 from edgek.client.http import Client
+from edgek.util.safe_text import decoded
 
 if TYPE_CHECKING:
     from edgek.projects.project import Project
@@ -33,7 +34,7 @@ def read_text(path: Path) -> str | None:
     with suppress(OSError):
         if path.is_file() and path.resolve() == path:
             with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-                return _decoded(file.read(FILE_BYTES_MAX))
+                return text_of(file.read(FILE_BYTES_MAX))
     return None
 
 
@@ -61,7 +62,7 @@ def differences(client: Client, project: str, point: Point) -> list[str]:
         elif name not in texts:
             lines.append(f"{name}: the project no longer uses this file")
         else:
-            lines += compare(name, _decoded(saved.files[name]), texts[name])
+            lines += compare(name, text_of(saved.files[name]), texts[name])
     return lines
 
 
@@ -97,7 +98,7 @@ def _present_texts(project: Project) -> dict[str, str]:
     texts = {}
     for name, content in record.files.items():
         text = read_text(Path(record.folder, name)) if reads_disk else None
-        texts[name] = _decoded(content) if text is None else text
+        texts[name] = text_of(content) if text is None else text
     return texts
 
 
@@ -193,5 +194,6 @@ def _is_remark(line: str) -> bool:
     return line.lstrip()[:1] in ("", "#")
 
 
-def _decoded(content: bytes) -> str:
-    return content.decode("utf-8-sig", errors="replace")
+def text_of(content: bytes) -> str:
+    """Return a project's file as text that differs wherever its line ends do."""
+    return decoded(content, "replace", verbatim=True)
