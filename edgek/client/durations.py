@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
 
 from edgek.client.failure import Failure
 
@@ -16,7 +15,10 @@ def seconds(text: str) -> float:
         return min(float(text), LONGEST_S)
     import durationpy  # Most commands read no time.
 
-    with suppress(durationpy.DurationError):
+    try:
         if not text.startswith("-"):
             return min(float(durationpy.from_str(text).total_seconds()), LONGEST_S)
+    except durationpy.DurationError as error:
+        if isinstance(error.__cause__, OverflowError):
+            return LONGEST_S
     raise Failure(f"expected a time such as 90s, 5m or 1h30m, got {text!r}")

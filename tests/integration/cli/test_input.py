@@ -171,8 +171,7 @@ AGES = "9" * 400
     ("command", "code"),
     [
         (f"logs pod --since {AGES}d", 0),
-        ("logs pod --since 99999999d", 0),
-        ("logs pod --since 99999999999999999d", 1),
+        ("logs pod --since 99999999999999999d", 0),
         ("logs pod --since-time 9999-12-31T23:59:59-12:00", 0),
         ("logs pod --since-time 0001-01-01T00:00:00", 1),
         (f"token create --ttl {AGES}d", 1),

@@ -109,6 +109,7 @@ def test_one_object_means_one():
         ("30d", 30 * 86400),
         ("0s", 0),
         ("99999999d", LONGEST_S),
+        ("9" * 20 + "d", LONGEST_S),
     ],
 )
 def test_times(text, value):
