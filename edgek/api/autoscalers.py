@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from edgek.api import released_texts
 from edgek.api.kinds.autoscaler import Autoscaler, pauses
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
 from edgek.api.meta import Condition, ObjectKey, get_condition
@@ -17,7 +16,7 @@ AUTOSCALERS: tuple[type[Any], ...] = (Autoscaler, HorizontalPodAutoscaler)
 ABLE_TO_SCALE = "AbleToScale"  # False if the target is missing or cannot be written
 SCALING_ACTIVE = "ScalingActive"  # False if a sensor fails, Unknown while a reading is incomplete
 SCALING_LIMITED = "ScalingLimited"  # True if a bound or a policy overrules the sensors
-OVERLOADED = released_texts.OVERLOADED  # It ends the message of ScalingLimited.
+OVERLOADED = "the load stays well over its target"  # It ends the message of ScalingLimited.
 
 
 def is_paused(autoscaler: AnyAutoscaler) -> bool:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 
-from edgek.api import released_texts
 from edgek.api.pod import Pod
 from edgek.autoscaling import latency
 from edgek.autoscaling.policy import Policy, Rules, Source
@@ -57,9 +56,7 @@ def demand(
     """`current` is the target's replicas, which includes the pods that are still starting."""
     memory, value = last.memory if last else None, sample.value
     if source.of_pods and not ready:
-        return Demand(
-            None if current else 0, released_texts.NO_PODS, memory=memory, lacks_pods=True
-        )
+        return Demand(None if current else 0, "no pod is ready", memory=memory, lacks_pods=True)
     pods = len(ready) if sample.pods is None else sample.pods
     requested = _mean_request(source.name, ready) if source.utilization else 0.0
     target = requested * source.utilization / 100 if source.utilization else source.target

@@ -8,8 +8,13 @@ from typing import Any
 
 from attrs import evolve
 
-from edgek.api import released_texts
-from edgek.api.autoscalers import ABLE_TO_SCALE, SCALING_ACTIVE, SCALING_LIMITED, failure_facts
+from edgek.api.autoscalers import (
+    ABLE_TO_SCALE,
+    OVERLOADED,
+    SCALING_ACTIVE,
+    SCALING_LIMITED,
+    failure_facts,
+)
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, get_condition, set_condition
 from edgek.autoscaling.decision import Decision
@@ -53,7 +58,7 @@ def limited(decision: Decision) -> Condition:
 
 
 def overloaded(policy: Policy) -> Condition:
-    message = f"maxReplicas is {policy.max_replicas}, and {released_texts.OVERLOADED}"
+    message = f"maxReplicas is {policy.max_replicas}, and {OVERLOADED}"
     return _condition(SCALING_LIMITED, "True", "TooManyReplicas", message, cause="Overloaded")
 
 

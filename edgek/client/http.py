@@ -16,7 +16,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.client import caller, destination
 from edgek.client.failure import Failure, tolerating
 
@@ -454,7 +454,7 @@ def failure_of(answer: Answer) -> Failure:
 
 def failure_in(status: dict) -> Failure:  # type: ignore[type-arg]
     """Return the Failure that a Status describes."""
-    text, hint = released_texts.message_and_hint(status)
+    text, hint = parsed_texts.message_and_hint(status)
     failure = Failure(text, hint, reason=str(status.get("reason", "")))
     failure.facts = (status.get("details") or {}).get("facts", {})
     if failure.facts.get("cause") == "UnknownRoute":

@@ -20,7 +20,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import ANNOUNCING, ON_NETWORKS
@@ -123,7 +123,7 @@ def read_claims(node: Node) -> dict[str, int]:
             address: int(epoch) for address, epoch in condition.facts.items() if epoch.isdecimal()
         }
     text = (condition.message or "") if condition is not None else ""
-    return released_texts.announced_epochs(text)
+    return parsed_texts.announced_epochs(text)
 
 
 def _newest(address: str, able: frozenset[str], claims: Claims) -> list[str]:

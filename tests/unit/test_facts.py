@@ -6,7 +6,7 @@ import pytest
 import yaml
 from attrs import evolve
 
-from edgek.api import codec, released_texts
+from edgek.api import codec, parsed_texts
 from edgek.api.kinds.backupschedule import BackupScheduleStatus
 from edgek.api.kinds.node import NodeVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -57,12 +57,12 @@ def test_clients_get_no_facts():
 def test_an_unknown_route_is_told_to_newer_and_older_clients():
     status = statuses.of_error(UnknownRoute())
     assert (status["reason"], status["message"]) == ("NotFound", "find path: no such path")
-    assert released_texts.facts_of_status(status | {"message": ""}) == {"cause": "UnknownRoute"}
+    assert parsed_texts.facts_of_status(status | {"message": ""}) == {"cause": "UnknownRoute"}
 
 
 @pytest.mark.parametrize(
     ("cause", "reason", "is_rollback"),
-    [("reworded", losses.ROLLBACK, True), (released_texts.ROLLED_BACK, "", True), ("x", "", False)],
+    [("reworded", losses.ROLLBACK, True), (parsed_texts.ROLLED_BACK, "", True), ("x", "", False)],
 )
 def test_a_loss_by_a_rollback_is_known(cause, reason, is_rollback):
     marks = losses.marks(losses.Loss(cause, 5, 9, reason=reason))
@@ -75,7 +75,7 @@ def test_a_reason_overrules_the_text():
     assert group_record.decode(stored).is_undone_by_hand
     assert not group_record.decode(stored | {"reason": group_record.FAILED}).is_undone_by_hand
     assert not group_record.decode(stored | {"fault": "it exited"}).is_undone_by_hand
-    volume = NodeVolume(name="a", problem=f"/a {released_texts.FOLDER_MISSING}")
+    volume = NodeVolume(name="a", problem=f"/a {parsed_texts.FOLDER_MISSING}")
     assert volume.reason() == "FolderMissing"
     assert evolve(volume, problem_reason="Other").reason() == "Other"
 
@@ -101,7 +101,7 @@ def test_a_failed_pull_is_classified_without_the_name_of_its_image():
 
 
 def test_the_cause_of_a_failed_check_overrules_its_text():
-    text = json.dumps({"serial": 1, "tags": {"a:1": {"problem": released_texts.NO_LOGIN}}})
+    text = json.dumps({"serial": 1, "tags": {"a:1": {"problem": parsed_texts.NO_LOGIN}}})
     doc = yaml.safe_load(deployment_yaml())
     doc["metadata"]["annotations"] = {f"{offers.PREFIX}n1": text}
     doc["spec"]["template"]["spec"]["containers"][0]["image"] = "a:1"

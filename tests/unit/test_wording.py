@@ -1,4 +1,4 @@
-"""No decision depends on the wording of one of edgek's messages, except in `released_texts`."""
+"""No decision depends on the wording of one of edgek's messages, except in `parsed_texts`."""
 
 import ast
 import re
@@ -157,7 +157,7 @@ def test_no_module_matches_more_wording_than_is_listed() -> None:
     scanner = Scanner(sources)
     allowed = FOREIGN | CODES
     matches = {module: list(scanner.matches(module)) for module in sources}
-    del matches["api.released_texts"]
+    del matches["api.parsed_texts"]
     new = {
         module: texts for module, texts in matches.items() if len(texts) > allowed.get(module, 0)
     }

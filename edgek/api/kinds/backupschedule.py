@@ -6,7 +6,7 @@ import re
 from contextlib import suppress
 from datetime import datetime
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api import schedule as cron
 from edgek.api.advice import command
 from edgek.api.duration import Duration
@@ -39,7 +39,7 @@ REMEDY = "remedy"  # in the status's facts: what to do about a full repository
 SAVED = "saved"
 # In the status's facts: the time of that point, and then a line with the tags of each of its paths.
 SAVED_PATHS = "savedPaths"
-NO_FILES = released_texts.NO_FILES  # ends the warning about a listed path
+NO_FILES = parsed_texts.NO_FILES  # ends the warning about a listed path
 _HOST = r"(\w[\w.-]*|\[[0-9a-fA-F:]+\])"
 # It admits no password, no option and no backend that runs a command.
 REPOSITORY = (
@@ -161,7 +161,7 @@ class BackupScheduleStatus:
         """Return the listed paths that had no files. An older node names them only in warnings."""
         if "emptyPaths" in self.facts:
             return self.facts["emptyPaths"].splitlines()
-        return released_texts.empty_paths(self.warnings)
+        return parsed_texts.empty_paths(self.warnings)
 
 
 @frozen(kw_only=True)

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, ClassVar
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.grant import Grant
 from edgek.api.kind import Kind
 from edgek.api.kinds import hostports
@@ -169,7 +169,7 @@ class NodeVolume:
 
     def reason(self) -> str:
         """Return the reason of the problem, also if an older node has reported it, or ""."""
-        return self.problem_reason or released_texts.volume_problem_reason(self.problem or "")
+        return self.problem_reason or parsed_texts.volume_problem_reason(self.problem or "")
 
 
 @frozen(kw_only=True)

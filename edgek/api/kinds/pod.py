@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.container import Container, ResourceRequirements
 from edgek.api.kind import Kind
 from edgek.api.machinery import fields
@@ -56,7 +56,7 @@ def unkept_paths(messages: dict[str, str]) -> list[str]:
     """Return the VOLUMEs that a pod does not keep, given its conditions' messages by type."""
     if UNKEPT_PATHS in messages:
         return messages[UNKEPT_PATHS].splitlines()
-    return released_texts.unkept_paths(messages.get(VOLUMES_KEPT, ""))
+    return parsed_texts.unkept_paths(messages.get(VOLUMES_KEPT, ""))
 
 
 @frozen(kw_only=True)
@@ -67,7 +67,7 @@ class ContainerStateWaiting:
 
     def fact(self, name: str) -> str:
         """Return a fact, such as the "cause", or ""."""
-        facts = self.facts or released_texts.facts_of_waiting(self.message or "")
+        facts = self.facts or parsed_texts.facts_of_waiting(self.message or "")
         return facts.get(name, "")
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.decoding.decode import admit
 from edgek.api.document import Doc
 from edgek.api.files.documents import read_one
@@ -59,7 +59,7 @@ def patch_of(before: Doc, text: str) -> Patch:
 
 def refusal(status: Doc, text: str) -> Refused:
     """The errors of the server's Status, at the lines of the text that it refused."""
-    facts = released_texts.facts_of_status(status)
+    facts = parsed_texts.facts_of_status(status)
     whole = facts if "field" in facts else {"message": status["message"]}
     causes = (status.get("details") or {}).get("causes") or (whole,)
     return _placed(((c.get("field", ""), c["message"]) for c in causes), read(text)[1])

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import orjson
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.container import Container
 from edgek.api.meta import Condition
 from edgek.api.podspec.spec import PodSpec
@@ -78,9 +78,9 @@ def closed_by_container(condition: Condition | None) -> dict[str, ClosedDevices]
                 name: ClosedDevices(str(doc["message"]), dict(doc["grantable"]))
                 for name, doc in docs.items()
             }
-    texts = released_texts.devices_by_container(condition.message or "")
+    texts = parsed_texts.devices_by_container(condition.message or "")
     return {
-        name: ClosedDevices(text, released_texts.grantable_devices(text))
+        name: ClosedDevices(text, parsed_texts.grantable_devices(text))
         for name, text in texts.items()
     }
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from edgek.api import records, released_texts
+from edgek.api import parsed_texts, records
 from edgek.api.duration import Duration
 from edgek.api.kinds import workloadpolicy
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS, PolicyRollback
@@ -28,7 +28,7 @@ PHASES = (
 WAITING, FETCHING, STOPPING, SWITCHING, PROBATION, REVERTING, ROLLED_BACK, PASSED = PHASES
 # On a member: the number of a passed attempt to roll back. The leader may add why it refuses.
 UNDO = f"{records.PREFIX}undo"
-UNDONE = released_texts.UNDONE  # the fault of that rollback
+UNDONE = parsed_texts.UNDONE  # the fault of that rollback
 REQUESTED, FAILED = "Requested", "Failed"
 UPDATE, SNAPSHOT, RESTORE = "Update", "Snapshot", "Restore"  # the purposes of an attempt
 # These stand in for a policy's name: in an attempt of the whole project, and on the workloads that
@@ -106,6 +106,6 @@ def decode(doc: Mapping[str, Any]) -> Group:
     newer versions are ignored."""
     known = ((k, v) for k, v in doc.items() if k in fields_dict(Group))
     values: dict[str, Any] = {k: tuple(v) if isinstance(v, list) else v for k, v in known}
-    if not values.get("reason") and released_texts.is_undone_by_hand(values.get("fault", "")):
+    if not values.get("reason") and parsed_texts.is_undone_by_hand(values.get("fault", "")):
         values["reason"] = REQUESTED
     return Group(**values)

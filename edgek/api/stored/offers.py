@@ -12,7 +12,7 @@ from typing import Any
 
 import orjson
 
-from edgek.api import records, released_texts
+from edgek.api import parsed_texts, records
 from edgek.api.stored import digests
 from edgek.api.workload import Workload
 from edgek.errors import EdgekError
@@ -20,7 +20,7 @@ from edgek.util.classes import asdict, evolve, fields_dict, frozen
 
 PREFIX = f"{records.PREFIX}offers-"  # followed by a hash of the writing node's name
 SPARED = "edgek.dev/update-only-by-name"  # on a workload; the value is what asks for that
-NO_LOGIN = released_texts.NO_LOGIN  # in a problem: whom the registry refuses
+NO_LOGIN = parsed_texts.NO_LOGIN  # in a problem: whom the registry refuses
 LOGIN_NEEDED = "LoginNeeded"  # the cause of that problem
 TAKEN, UPDATED, UNDONE = "Taken", "Updated", "Undone"
 
@@ -92,6 +92,6 @@ def _read(text: str) -> tuple[int, Mapping[str, Offer]]:
 def _decode(entry: Mapping[str, Any]) -> Offer:
     """Read one entry. The first releases stored a problem without its cause."""
     offer = Offer(**{name: value for name, value in entry.items() if name in fields_dict(Offer)})
-    if not offer.cause and released_texts.needs_login(offer.problem):
+    if not offer.cause and parsed_texts.needs_login(offer.problem):
         return evolve(offer, cause=LOGIN_NEEDED)
     return offer

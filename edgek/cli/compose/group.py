@@ -127,7 +127,7 @@ def _refusals(ctx: click.Context) -> Iterator[None]:
     try:
         yield
     except Failure as failure:
-        from edgek.api.released_texts import blames_role
+        from edgek.api.parsed_texts import blames_role
 
         verb = ctx.invoked_subcommand
         if failure.reason == "Forbidden" and verb not in _CREATING and blames_role(failure.message):

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.cli import complete, options, pod_arguments
 from edgek.client import kinds
 from edgek.client.channels import open_socket
@@ -223,7 +223,7 @@ async def pump(stream: Any, far: Any) -> None:
             if channel == DATA and data:
                 await stream.send_all(data)
             elif channel != DATA and data:
-                problem, hint = released_texts.split_hint(data.decode("utf-8", "replace"))
+                problem, hint = parsed_texts.split_hint(data.decode("utf-8", "replace"))
                 raise Failure(problem, hint)
         nursery.cancel_scope.cancel()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from edgek.api.document import Doc
-from edgek.api.released_texts import blames_role
+from edgek.api.parsed_texts import blames_role
 from edgek.api.stored.decisions import ACCEPT, EXTEND
 from edgek.cli.objects.rollout_progress import update_of
 from edgek.client.failure import Failure

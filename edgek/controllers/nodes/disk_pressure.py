@@ -26,7 +26,7 @@ from collections.abc import Iterator
 import attrs
 from attrs import define
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.core import Node, Taint
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod_state import EVICTED
@@ -126,7 +126,7 @@ def pressure_since(node: Node) -> float | None:
 def is_failing(node: Node) -> bool:
     """Return whether the store's disk is read-only or faulty, so that room is not what lacks."""
     refusals = (c.message or "" for c in node.status.conditions if c.type == "StoreReady")
-    return any(map(released_texts.is_disk_failure, refusals))
+    return any(map(parsed_texts.is_disk_failure, refusals))
 
 
 def leaving(node: Node, snapshot: Snapshot) -> list[Pod]:

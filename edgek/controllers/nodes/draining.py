@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator,
 from typing import NamedTuple, Protocol, cast
 from urllib.parse import urlencode
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.answers import replacements
 from edgek.api.answers.replacements import Replacement
 from edgek.api.document import Doc
@@ -226,7 +226,7 @@ class Drain:
 
         If it cannot allow an eviction during this drain, return the pods that it waits for in vain.
         """
-        budget = released_texts.facts_of_status(refused).get("budget")
+        budget = parsed_texts.facts_of_status(refused).get("budget")
         if not budget:
             raise Stopped(refused["message"])
         path = f"/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets/{budget}"

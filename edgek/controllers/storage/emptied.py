@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.kinds.persistentvolumeclaim import INBOX, LEFT_AT, PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cluster.store.api import Write
@@ -45,7 +45,7 @@ def report(
     if is_inbox(claim) or (claim.folder() and before < marked_at(claim, LEFT_AT) <= after):
         return ()
     span = f"{times.epoch_to_wire(before)} and {times.epoch_to_wire(after)}"
-    cause = f"{released_texts.EMPTIED} {span}"
+    cause = f"{parsed_texts.EMPTIED} {span}"
     # The removed files may be of any age, even older than a restored or imported claim.
     loss = losses.Loss(
         cause,

@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.document import Document
 from edgek.api.kinds.persistentvolume import NODE, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
@@ -212,8 +212,8 @@ def _upgraded(doc: Document) -> Document:
 
     The annotation itself is never rewritten, so the loss keeps its name."""
     cause = str(doc["cause"])
-    if not doc.get("reason") and released_texts.is_rollback(cause):
+    if not doc.get("reason") and parsed_texts.is_rollback(cause):
         return {**doc, "reason": ROLLBACK}
-    if not doc.get("noticed") and (noticed := released_texts.emptied_at(cause)):
+    if not doc.get("noticed") and (noticed := parsed_texts.emptied_at(cause)):
         return {**doc, "noticed": noticed}
     return doc

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.document import Doc, Document
 from edgek.host.runtime import image_names
 from edgek.procedures.backups import archive
@@ -29,7 +29,7 @@ def concerns(found: archive.Backup, problem: str, namespace: str, images: Collec
     """Return whether what a backup lacks is a volume of the namespace or one of the images."""
     facts = found.missing_facts.get(problem)
     if facts is None:
-        return released_texts.is_gap_of(problem, namespace, images)
+        return parsed_texts.is_gap_of(problem, namespace, images)
     return facts.get("namespace") == namespace or facts.get("image") in images
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import Enum
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Service
@@ -187,7 +187,7 @@ def _restore_step(
     if foreign is None or not (is_undone or _is_undone_by_hand(top, update, foreign)):
         return None
     why = why or why_not_restorable(foreign.claim, foreign.volume, None)
-    why = released_texts.NOT_RESTORED + why
+    why = f"its data is another revision's, and {why}"
     remedy = (
         f"choose its data with `edgek volume recover {top.key.namespace}/{foreign.claim}`, "
         f"or start the older version on the newer data: {command('rollout undo', top.key)}"
@@ -335,7 +335,7 @@ def record_restore(
             not top or not step.workload or top.key != step.workload.key for top in tops
         )
         if item.taken.served or is_shared:  # A loss keeps the replaced data until it is dismissed.
-            gap = Gap(released_texts.ROLLED_BACK, item.taken.at, now, reason=ROLLBACK)
+            gap = Gap(parsed_texts.ROLLED_BACK, item.taken.at, now, reason=ROLLBACK)
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 

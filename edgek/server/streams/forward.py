@@ -18,7 +18,7 @@ import h11
 import orjson
 import trio
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.pod import Pod
 from edgek.controllers.access.principal import PRINCIPAL_HEADER
 from edgek.errors import (
@@ -315,10 +315,10 @@ def _refusal(node: str, status: int, body: bytes) -> EdgekError:
     kind = _KINDS.get(status, PeerUnavailable)
     try:
         document = orjson.loads(body)
-        message, hint = released_texts.message_and_hint(document)
+        message, hint = parsed_texts.message_and_hint(document)
     except (ValueError, KeyError, TypeError):
         return PeerUnavailable(f"ask node {node}: it answered {status}")
-    return kind(message, hint=hint).with_facts(**released_texts.facts_of_status(document))
+    return kind(message, hint=hint).with_facts(**parsed_texts.facts_of_status(document))
 
 
 def _gone(node: str) -> PeerUnavailable:

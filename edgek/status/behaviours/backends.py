@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from attrs import evolve
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service, ServicePort
 from edgek.api.kinds import pod_state as podstate
@@ -70,7 +70,7 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
                 remedy = Step("run:", Command(("sudo", "apt-get", "install", "haproxy")), host=name)
             reason = f"host {name} does not serve it: {problem.message}"
             if problem.reason == PORT_IN_USE:
-                reason, remedy = released_texts.split_hint(reason)
+                reason, remedy = parsed_texts.split_hint(reason)
             if problem.reason == ROUTE_REFUSED:  # The message can name other namespaces' objects.
                 if key is None or str(key) not in problem.facts:
                     continue

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.advice import command
 from edgek.api.answers.backups import outcome
 from edgek.api.kinds.backupschedule import (
@@ -65,17 +65,17 @@ def _told(schedule: BackupSchedule, rest: str, *, start: str = "The backups") ->
 
 def _failed(schedule: BackupSchedule, snapshot: Snapshot) -> Settled:
     status, is_complete = schedule.status, schedule.status.has_only_cleanup_failed()
-    failure, advice, output = released_texts.backup_problem(status.problems[0])
+    failure, advice, output = parsed_texts.backup_problem(status.problems[0])
     run_now = command("annotate", schedule.key, RUN_NOW, "--overwrite")
     again = _protect_or(run_now, schedule, snapshot)
-    if source := released_texts.unsaved_claim(failure):
+    if source := parsed_texts.unsaved_claim(failure):
         title = wording.claim_title(source["namespace"], source["name"], snapshot)
         failure = f"{title} of {source['namespace']} on host {source['node']}: {source['error']}"
     ways = [advice or "remove the cause"]
-    if released_texts.is_full_repository(failure):
+    if parsed_texts.is_full_repository(failure):
         ways = ["give it more room", "choose a larger one with `edgek protect --to`"]
     steps = [Step(ways[0], then=Step("back up at once with", again)), *map(Step, ways[1:])]
-    if all(map(released_texts.is_locked_out, status.problems)):
+    if all(map(parsed_texts.is_locked_out, status.problems)):
         steps = [Step(f"{advice}. edgek then goes on by itself")]
     if room := status.facts.get(REMEDY):
         steps.append(Step(room))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod import (
     VOLUMES_KEPT,
@@ -86,8 +86,8 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
     wanted = (spec.image for spec in workload.template().spec.every_container)
     image = next((name for name in wanted if name and name not in running), "")
     steps = remedies.of_failed_pull(pod, image, error, wording.edit(CORRECT_NAME, workload))
-    reason += f": {released_texts.split_hint(error)[0][:MESSAGE_CHARS_MAX]}"
-    now, said = "The old version keeps running.", released_texts.pull_error(error)
+    reason += f": {parsed_texts.split_hint(error)[0][:MESSAGE_CHARS_MAX]}"
+    now, said = "The old version keeps running.", parsed_texts.pull_error(error)
     told = owners.told(workload, snapshot, " cannot get its new image", now, said)
     return Settled(UNSETTLED, reason, remedy=steps, told=told, quotes=(pod.key,))
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api import released_texts, results
+from edgek.api import parsed_texts, results
 from edgek.api.advice import command
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
@@ -175,7 +175,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     if pod.status.phase == podstate.FAILED:
         return evolve(_failed(pod, snapshot), since_s=ended_s)
     if taken := get_condition(pod.status.conditions, PORTS_FREE):
-        reason, hint = released_texts.split_hint(taken.message or "")
+        reason, hint = parsed_texts.split_hint(taken.message or "")
         since_s = seconds_since(taken.last_transition_time, now)
         told = owners.told(pod, snapshot, f": {reason}", owners.IS_DOWN)
         other = remedies.change("publish another port", pod, snapshot)
@@ -183,7 +183,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=reason)
     closed = get_condition(pod.status.conditions, FOLDERS_WRITABLE)
     if closed is not None and not podstate.is_deleting(pod):
-        reason, hint = released_texts.split_hint(closed.message or "")
+        reason, hint = parsed_texts.split_hint(closed.message or "")
         since_s = seconds_since(closed.last_transition_time, now)
         restart = Step(f"{hint}:", remedies.restart(pod, snapshot))
         return Settled(UNSETTLED, reason, since_s, remedy=restart, causes=_removed(pod, snapshot))
@@ -387,7 +387,7 @@ def _waiting_reason(container: ContainerStatus) -> str:
     waiting = container.state.waiting or ContainerStateWaiting()
     message = waiting.message or ""
     if waiting.reason in NO_IMAGE:  # The hint is in the remedy.
-        message = released_texts.split_hint(message)[0]
+        message = parsed_texts.split_hint(message)[0]
     detail = f": {abridged(message, MESSAGE_CHARS_MAX)}" if message else ""
     return f"container {container.name} is in {waiting.reason or 'waiting'}{detail}"
 

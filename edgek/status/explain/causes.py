@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 
 from attrs import evolve
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -189,7 +189,7 @@ class _Graph:
             return f"{key} {verdict.findings[0].type}"
         if any(quoted.kind == Pod.KIND for quoted in verdict.quotes):
             return str(key)  # The id stays when that pod becomes the root.
-        return f"{key} {released_texts.reason_in_id(verdict.reason)}"
+        return f"{key} {parsed_texts.reason_in_id(verdict.reason)}"
 
     def cause(self, topic: str, roots: list[ObjectKey], reached: set[ObjectKey]) -> Cause:
         key = min(self._written[root] for root in roots)
@@ -230,8 +230,8 @@ class _Graph:
                 source = it.cause or warned
                 key = self._written.get(source, source)
                 # The remedy tells two of a kind apart, such as the certificates of one Ingress.
-                about = released_texts.remedy_in_id(it.remedy) if source == key else ""
-                topic = f"{WARNING} {key} {released_texts.reason_in_id(it.text)} {about}"
+                about = parsed_texts.remedy_in_id(it.remedy) if source == key else ""
+                topic = f"{WARNING} {key} {parsed_texts.reason_in_id(it.text)} {about}"
                 cause = Cause(
                     key,
                     source,

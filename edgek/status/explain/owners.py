@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import Object
 from edgek.api.pod import ContainerStatus, Pod
@@ -75,7 +75,7 @@ def of_start(pod: Pod, container: ContainerStatus, snapshot: Snapshot, image: st
     what = f" cannot get the image {image}" if image else " cannot start"
     if message and not image:
         what += f": {abridged(message, MESSAGE_CHARS_MAX)}"
-    log = released_texts.pull_error(message) if image else ""
+    log = parsed_texts.pull_error(message) if image else ""
     return told(pod, snapshot, what, IS_DOWN, log, container.name)
 
 

@@ -7,7 +7,7 @@ from functools import partial
 
 from attrs import evolve
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.advice import UP, command, login, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
@@ -309,7 +309,7 @@ def _of_image(pod: Pod, image: str, state: ContainerStateWaiting, snapshot: Snap
 
 def of_failed_pull(pod: Pod, image: str, message: str, correct: Step) -> Steps:
     """Return the steps for an error that has no facts. Its node's hint is one plain step."""
-    error, hint = released_texts.split_hint(message)
+    error, hint = parsed_texts.split_hint(message)
     if not hint and image.startswith(LOCAL_IMAGE):
         hint = "bring the image with `edgek image push` or `edgek image import`"
     host = (pod.spec.node_name or "") if pull_advice.is_of_host(image, error) else ""
@@ -352,7 +352,7 @@ def of_exit(
 
 def _of_eviction(pod: Pod, snapshot: Snapshot) -> Step:
     host = pod.spec.node_name or ""
-    if limit := released_texts.exceeded_storage(pod.status.message or ""):
+    if limit := parsed_texts.exceeded_storage(pod.status.message or ""):
         what = f"have it write less, keep its files in a volume, or raise its {limit}"
         return change(what, pod, snapshot)
     if pod.metadata.controller_ref() is None:

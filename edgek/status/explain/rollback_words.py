@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.advice import UP
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.steps import Step, Steps, edgek
@@ -76,7 +76,7 @@ def failure(workload: Workload, fault: str, snapshot: Snapshot, *, quotes: bool 
 
     Without `quotes`, the sentence has only its names and numbers, and none of its text."""
     project = workload.key.namespace
-    facts, log = released_texts.facts_of_fault(fault)
+    facts, log = parsed_texts.facts_of_fault(fault)
     service = facts.get("service") or wording.service_of(workload, snapshot)
     cause = facts["cause"]
     if cause == "Undone":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.advice import command, largest_folders, namespace_words
 from edgek.api.kinds.node import (
     DISKS_HAVE_ROOM,
@@ -63,7 +63,7 @@ def warning(condition: Condition, lacking: str, node: str, snapshot: Snapshot) -
 
 def told(title: str, condition: Condition, snapshot: Snapshot) -> Told:
     """Tell a shortage, with its largest users under the names that their owners know."""
-    figures, users = released_texts.largest_users(condition.message or "")
+    figures, users = parsed_texts.largest_users(condition.message or "")
     names, projects = [], set()
     for user, kind, namespace, name, amount in users:
         obj = snapshot.get(Pod if kind == "pod" else PersistentVolumeClaim, namespace, name)

@@ -6,7 +6,7 @@ cannot start from one that has started and then failed.
 
 from __future__ import annotations
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.kinds import pod_state as podstate
@@ -417,7 +417,7 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
         return Start(Stage.STARTING, message or "its container is being created")
     reason = verdict.reason
     if any(wait.reason in start_errors.NO_IMAGE for wait in waits):
-        reason = f"its image could not be pulled: {released_texts.split_hint(message)[0]}"
+        reason = f"its image could not be pulled: {parsed_texts.split_hint(message)[0]}"
     # It is not final, since the image may yet come, or the port be freed.
     return Start(Stage.FAILED, reason, verdict.remedy)
 

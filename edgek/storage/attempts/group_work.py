@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import trio
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Node
 from edgek.api.kinds.controllerrevision import ControllerRevision
@@ -302,5 +302,5 @@ def _restored(
         spent = tuple(evolve(each, attempt=0) for each in marks.snapshots)
         marks = evolve(marks, epoch=new.epoch(), snapshots=spent, problem="")
         marked.append(groups.with_marks(new, step.group, marks))
-    gap = Gap(released_texts.ROLLED_BACK, since, now, reason=ROLLBACK)
+    gap = Gap(parsed_texts.ROLLED_BACK, since, now, reason=ROLLBACK)
     return switch.switch(marked, snapshot, keep=False, gap=gap)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -57,7 +57,7 @@ def _rewinds(
             found += ((project, float(gap.split()[1])) for gap in attempt.group.gaps)
     for claim in snapshot.list(PersistentVolumeClaim):  # Its project may have no history.
         for loss in losses.of(claim):
-            if loss.is_rollback() or released_texts.is_restore(loss.cause):
+            if loss.is_rollback() or parsed_texts.is_restore(loss.cause):
                 found.append((claim.key.namespace, loss.until))
     asked = schedule.spec.namespaces
     for project, time in found:

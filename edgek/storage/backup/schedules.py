@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import trio
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.core import Node, Secret
 from edgek.api.kinds.backupschedule import (
     FAILED,
@@ -96,7 +96,7 @@ class _Leader:
                     await Attempt(reporter, self._hosts, self._large).run()
                 if reporter.schedule.status.phase == FAILED:
                     retry_s = next_backoff_s(retry_s, RETRY_S_MIN, RETRY_S_MAX)
-                    if all(map(released_texts.is_locked_out, reporter.schedule.status.problems)):
+                    if all(map(parsed_texts.is_locked_out, reporter.schedule.status.problems)):
                         retry_s = min(retry_s, LOCKED_RETRY_S_MAX)
                 else:
                     retry_s = 0.0

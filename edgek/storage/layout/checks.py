@@ -9,7 +9,7 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from edgek.api import released_texts, share
+from edgek.api import parsed_texts, share
 from edgek.api.grant import host_command
 from edgek.host.mounts.folders import SNAPSHOTS, is_personal
 from edgek.host.mounts.prepare import HOST_PATH_TYPES
@@ -158,7 +158,7 @@ def static_path(
         make = f"`sudo mkdir -p {quote(path)}`"
         empty = f", or to start empty, run {make}" if type_.startswith("Directory") else ""
         renamed = "If its project's folder was renamed, `edgek project move` takes the new path"
-        return f"{path} {released_texts.FOLDER_MISSING}. Put it back{empty}. {renamed}"
+        return f"{path} {parsed_texts.FOLDER_MISSING}. Put it back{empty}. {renamed}"
     if type_ in ("", "DirectoryOrCreate", "FileOrCreate") and facts.writable:
         return ""
     if type_ in ("", "DirectoryOrCreate", "Directory") and not facts.mount.is_remote:

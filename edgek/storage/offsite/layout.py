@@ -38,7 +38,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.document import Document
 
 if TYPE_CHECKING:
@@ -168,7 +168,7 @@ def other_notes(about: Document, volumes: Collection[str]) -> list[str]:
     return [
         note
         for note in about["volumeWarnings"]
-        if not any(released_texts.is_about_volume(note, name) for name in volumes)
+        if not any(parsed_texts.is_about_volume(note, name) for name in volumes)
     ]
 
 

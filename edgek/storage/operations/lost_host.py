@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 
 import trio
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import EPOCH, ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -153,7 +153,7 @@ def _switch(
     _require_still_lost(other, lost, snapshot)
     ran = list(fetched_points.relocated_versions(other.project, contents, snapshot))
     since = _lost_since(other)
-    cause = f"{released_texts.RESTORED_FROM} {other.name} on host {me}"
+    cause = f"{parsed_texts.RESTORED_FROM} {other.name} on host {me}"
     now = fetch.context.now()
     writes = failover.switch(other.project, successors, ran, since, cause, snapshot, now, me)
     return [*writes, *_switched_off(other, snapshot)]

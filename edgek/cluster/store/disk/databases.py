@@ -17,7 +17,7 @@ from typing import Any, cast
 
 import lmdb
 
-from edgek.api.released_texts import is_disk_failure
+from edgek.api.parsed_texts import is_disk_failure
 from edgek.cluster.store import layout
 from edgek.cluster.store.disk.folder import lock_folder
 from edgek.cluster.store.layout import Txn

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
@@ -248,7 +248,7 @@ def _image_wait(part: Part, error: str, snapshot: Snapshot) -> Wait:
     if not service:
         steps = Step("correct the image"), Step("wait for its registry")
         return Wait(f"{fetching}: {error}", steps)
-    said, hint = released_texts.split_hint(error)
+    said, hint = parsed_texts.split_hint(error)
     wait = Step(hint) if hint else Step("wait for its registry", condition="if the name is right")
     failed = f"the image of service {service} could not be pulled"
     told = Told(failed, "The earlier version stays, and edgek keeps trying.", (said,), service)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.machinery import times
@@ -96,7 +96,7 @@ def _report_losses(
 ) -> Iterator[Write]:
     """Yield the writes that report the periods of lost writes on each rewound claim."""
     group = restore.group
-    cause = f"it was restored to {group.target}" if group.request else released_texts.ROLLED_BACK
+    cause = f"it was restored to {group.target}" if group.request else parsed_texts.ROLLED_BACK
     for name, volume in restore.volumes(snapshot).items():
         claim = snapshot.get(PersistentVolumeClaim, restore.namespace, name)
         if claim is None or name not in group.rewound:

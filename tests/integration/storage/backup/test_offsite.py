@@ -16,7 +16,7 @@ import trio
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.duration import Duration
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import ONLY
@@ -464,8 +464,8 @@ def test_the_lock_of_another_host_stays_until_the_time_that_is_named(repository)
     young = leave_lock(repository, now - 1500)
     with pytest.raises(restic.Failure) as caught:
         run(repository, "check")
-    assert released_texts.is_locked_out(caught.value.message)
-    _, advice, _ = released_texts.backup_problem(caught.value.message)
+    assert parsed_texts.is_locked_out(caught.value.message)
+    _, advice, _ = parsed_texts.backup_problem(caught.value.message)
     assert advice.endswith(f"the lock expires at {times.epoch_to_wire(now + 300)}")
     young.unlink()  # It is still there.
     expired = leave_lock(repository, now - 1801)

@@ -3,7 +3,7 @@
 import pytest
 from attrs import evolve
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint, RestorePointSpec
@@ -180,7 +180,7 @@ def test_a_projects_folder_that_was_removed_with_its_mount_is_in_no_backup(is_mo
     gone = {
         "name": bound(bench).key.name,
         "path": "/srv/a",
-        "problem": f"/srv/a {released_texts.FOLDER_MISSING}",
+        "problem": f"/srv/a {parsed_texts.FOLDER_MISSING}",
     }
     report(bench, "n1", volumes=[gone])
     assert any(place.is_data() for place in places.of(bench.snapshot)) == is_mounted

@@ -6,7 +6,7 @@ import pytest
 
 from edgek.api.kinds.persistentvolumeclaim import LOSS_PREFIX, PersistentVolumeClaim
 from edgek.api.meta import ObjectMeta
-from edgek.api.released_texts import EMPTIED, ROLLED_BACK
+from edgek.api.parsed_texts import EMPTIED, ROLLED_BACK
 from edgek.controllers.storage import losses
 
 NAME = f"{LOSS_PREFIX}0badcafe"

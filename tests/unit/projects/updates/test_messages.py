@@ -7,7 +7,7 @@ import pytest
 import trio
 import yaml
 
-from edgek.api import released_texts
+from edgek.api import parsed_texts
 from edgek.api.answers.messages import lines
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.podspec.options import COMPOSE_SERVICE
@@ -106,9 +106,9 @@ def test_a_version_that_does_not_listen_has_one_way_back(monkeypatch):
     ],
 )
 def test_a_stored_fault_is_read_whatever_its_log_says(fault, cause):
-    stored = f"service db failed: on node n1, {fault}; the log ends: {released_texts.UNDONE} | b"
-    facts, log = released_texts.facts_of_fault(stored)
-    assert (facts["cause"], facts["service"], log) == (cause, "db", (released_texts.UNDONE, "b"))
+    stored = f"service db failed: on node n1, {fault}; the log ends: {parsed_texts.UNDONE} | b"
+    facts, log = parsed_texts.facts_of_fault(stored)
+    assert (facts["cause"], facts["service"], log) == (cause, "db", (parsed_texts.UNDONE, "b"))
 
 
 def test_an_open_upgrade_and_its_rollback_say_how_far_they_are(monkeypatch):

@@ -5,7 +5,6 @@ from functools import partial
 
 from attrs import evolve
 
-from edgek.api import released_texts
 from edgek.api.autoscalers import AUTOSCALERS
 from edgek.api.kinds.autoscaler import PAUSED
 from edgek.autoscaling import status
@@ -143,9 +142,9 @@ def of_both(kind, target, sensors):
             broken=steps(
                 begins(workload("web", replicas=0)), stops_pods,
                 begins(workload("web", nodeSelector={"no": "node"})),
-                reports(Demand(None, released_texts.NO_PODS, lacks_pods=True)), waits(601),
+                reports(Demand(None, "no pod is ready", lacks_pods=True)), waits(601),
             ),
-            words=released_texts.NO_PODS, causes=("Deployment",),
+            words="no pod is ready", causes=("Deployment",),
         ),
         case(
             field="its pause", when="It is paused, even if a sensor fails.", state="Settled",

@@ -14,20 +14,15 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any
 
-# The writers build their messages from these parts.
+# The parts of messages that are read here. Most of their writers use them too.
 ROLLED_BACK = "an update was rolled back with its data"
 RESTORED_FROM = "it was restored from"  # begins the cause of a restore in place of a failover
 UNDONE = "a person undid the update with its data"
 EMPTIED = "most of its data was removed between"  # followed by "TIME and TIME"
 FOLDER_MISSING = "is missing, although pods have used it"
-NOT_RESTORED = "its data is another revision's, and "
 NO_FILES = "has no files"
 NO_LOGIN = "a client without a pull Secret"
-IN_HOOK = "its postStart hook has been running since "
 HOST_STARTED = "this host was started anew: its containers do not run yet"
-OVERLOADED = "the load stays well over its target"
-NO_PODS = "no pod is ready"
-SERVED = "edgek serves"
 
 
 def _capture(pattern: str, text: str) -> str:
@@ -71,14 +66,6 @@ def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
 def blames_role(message: str) -> bool:
     """Return whether a Forbidden is about the user's role, and would not meet an administrator."""
     return bool(re.search(r'forbidden: (User ".*" cannot|.*only a cluster administrator)', message))
-
-
-def is_about_cluster_port(finding: Mapping[str, Any]) -> bool:
-    """Return whether a finding of the doctor's check `ports` is about a port that members need."""
-    settings = ("gossip_port", "peer_port")
-    if "setting" in finding:
-        return finding["setting"] in settings
-    return any(setting in finding["message"] for setting in settings)
 
 
 def pull_error(message: str) -> str:

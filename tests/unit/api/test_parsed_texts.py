@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.api import released_texts as texts
+from edgek.api import parsed_texts as texts
 from edgek.api.pod import ContainerStateWaiting
 from edgek.api.stored import holds
 
