@@ -1,6 +1,5 @@
 """The table of verbs, and the overview that `edgek --help` prints from it. It imports nothing."""
 
-OLDER = "Older verbs, which still work"
 # Each verb has the place of its command below edgek.cli, and a summary.
 SECTIONS = {
     "Run and protect your projects": {
@@ -87,6 +86,7 @@ SECTIONS = {
         "auth": ("cluster.auth:auth", "Show who you are, and what you may do"),
         "join": ("cluster.join:join", "Add this host to a cluster by a token, without SSH"),
         "members": ("cluster.members:members", "List the hosts of the cluster and their state"),
+        "init": ("cluster.init:init", "Show the cluster's ID and the fingerprint of its CA"),
         "discover": ("cluster.discover:discover", "Find edgek hosts on the local network"),
         "cordon": ("cluster.cordon:cordon", "Stop scheduling new pods on nodes"),
         "uncordon": ("cluster.cordon:uncordon", "Allow new pods on nodes again"),
@@ -95,14 +95,11 @@ SECTIONS = {
         "rebalance": ("cluster.rebalance:rebalance", "Spread pods over the nodes again"),
         "voters": ("cluster.voters:voters", "Show or set the hosts that grant fencing leases"),
         "keys": ("cluster.keys:keys", "List or rotate the keys that encrypt gossip"),
+        "backup": ("backup.backup:backup", "Write or verify a backup file, or list backups"),
     },
     "Other": {
         "completion": ("host.completion:completion", "Print a shell completion script"),
         "version": ("inspect.version:version", "Show the versions of this command and the agent"),
-    },
-    OLDER: {
-        "backup": ("backup.backup:backup", "Write a backup file, or list backups (see `protect`)"),
-        "init": ("cluster.init:init", "Show the cluster of this host (see `members`)"),
     },
 }
 VERBS = {verb: row for section in SECTIONS.values() for verb, row in section.items()}

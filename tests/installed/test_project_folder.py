@@ -149,7 +149,7 @@ def test_a_failover_reports_the_lost_rows_and_a_move_brings_the_data_home(site):
     pi.cut_power()
     until(lambda: attic.members()["pi"] != "alive", "the loss of pi", PATIENCE_S)
     for claim in CLAIMS:
-        attic.run(f"edgek volume promote {claim} --force")
+        attic.run(f"edgek volume recover {claim} --from replica --force")
     missing, rows = lost(attic), acknowledged(attic)
     print(f"\nfailover: {len(missing)} of {len(rows)} rows lost, {longest_pause(attic, began)} s")
     marks = attic.get("pvc folder-data -n shop")["metadata"]["annotations"]

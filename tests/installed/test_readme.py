@@ -176,7 +176,7 @@ def test_a_shutdown_by_systemd_leaves_a_final_replica(first, third):
         "it is off",
         PATIENCE_S,
     )
-    assert "Nothing is lost" in first.run("edgek volume promote notes")
+    assert "Nothing is lost" in first.run("edgek volume recover notes --from replica")
     until(lambda: rows().startswith("start\nend\n"), "the last write is in the claim", PATIENCE_S)
 
 

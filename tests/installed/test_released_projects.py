@@ -337,7 +337,7 @@ def test_the_adoption_is_undone_with_what_both_versions_wrote(site):
 
 
 def test_the_snapshot_is_restored_in_the_folder(site):
-    site.pi.run(f"edgek volume restore {CLAIM} kept")
+    site.pi.run(f"edgek volume recover {CLAIM} --from kept --yes")
     await_rows(site.pi, "shop", "first\n")
     assert site.pi.run("cat /srv/shop/{data/rows,.env}") == "first\nA=b\n"
     assert site.pi.run(OWNERS) == site.owners
@@ -370,7 +370,7 @@ def test_the_replica_is_promoted(site):
         "the loss of pi",
         PATIENCE_S,
     )
-    site.attic.run(f"edgek volume promote {CLAIM} --force")
+    site.attic.run(f"edgek volume recover {CLAIM} --from replica --force")
     await_rows(site.attic, "shop", "first\n")
 
 

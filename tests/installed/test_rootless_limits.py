@@ -209,7 +209,7 @@ def test_only_the_file_with_a_high_uid_becomes_roots(host):
 def test_an_earlier_store_names_the_high_uid_and_the_manual_mends_it(host):
     def import_after_reboot():
         host.reboot()
-        until(lambda: not host.attempt("edgek image list").returncode, "the agent", PATIENCE_S)
+        until(lambda: not host.attempt("edgek image ls").returncode, "the agent", PATIENCE_S)
         return load(host, "localhost/high:2", with_owners(70000))
 
     host.run(f"sed -i /ignore_chown/d /var/lib/edgek/{CONF}")

@@ -10,9 +10,9 @@ import pytest
 
 from edgek.api import manifest
 from edgek.api.registry import KINDS
-from edgek.cli.manual import ALIASES, TOPICS, section
+from edgek.cli.manual import ALIASES, TOPICS
 from edgek.cli.root import run
-from edgek.cli.verbs import OLDER, VERBS
+from edgek.cli.verbs import VERBS
 from edgek.config import Config
 from edgek.projects import updates
 from tests.support.paths import ROOT
@@ -94,17 +94,6 @@ def test_the_readme_has_only_figures_that_were_measured():
 def test_the_page_on_the_command_lists_the_verbs_in_the_order_of_its_help():
     listed = "".join(blocks(ROOT / "edgek" / "docs" / "cli.md", "text"))
     assert re.findall(r"^\S+", listed, re.M) == list(VERBS)
-
-
-@pytest.mark.parametrize("group", [[], ["volume"]])
-def test_each_older_verb_of_the_help_stands_beside_the_way_to_use(group, capsys):
-    assert run([*group, "--help"]) == 0
-    listed = capsys.readouterr().out.partition(OLDER)[2].partition("\n\n")[0]
-    older = re.findall(r"^  (\S+)", listed, re.M)
-    table = section((ROOT / "edgek" / "docs" / "cli.md").read_text(), "Older verbs")
-    last_cells = "".join(re.findall(r"[^|]+\|$", table, re.M))
-    assert older
-    assert [verb for verb in older if " ".join(["edgek", *group, verb]) not in last_cells] == []
 
 
 def test_messages_and_pages_name_only_topics_and_pages_that_exist():

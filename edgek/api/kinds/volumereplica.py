@@ -21,7 +21,7 @@ COPY_ANEW = "edgek.dev/copy-anew-"  # begins an annotation that names a differin
 class AutoPromote:
     """Promotes the copy when the volume's node is lost. The pods need `onPartition: witness`."""
 
-    max_age: Duration  # An older copy is promoted only by `edgek volume promote`.
+    max_age: Duration  # An older copy is promoted only by `edgek volume recover`.
 
 
 @frozen(kw_only=True)

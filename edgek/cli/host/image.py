@@ -149,9 +149,6 @@ def _shown_name(item: dict[str, Any]) -> str:
     return name or "<none>"
 
 
-image.add_command(click.Command("list", callback=ls.callback, params=ls.params, hidden=True))
-
-
 @image.command()
 @click.argument("names", metavar="NAME|ID...", nargs=-1, required=True)
 def rm(names: tuple[str, ...]) -> None:

@@ -263,7 +263,8 @@ def _undo(
     if revisions.is_wanted(doc, earlier, known[-1][1]) and not is_rejected:
         same = f"{target} already has the template of revision {to_revision}"
         if with_data:
-            raise Failure(same, "to take only its data back, use `edgek volume restore`")
+            command = f"edgek volume recover {namespace}/CLAIM"
+            raise Failure(same, f"to take only its data back, choose a copy with `{command}`")
         output.write(same + "\n")
         return
     patch = revisions.undo_patch(doc, earlier, data=with_data)

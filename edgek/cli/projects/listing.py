@@ -218,4 +218,4 @@ def _snapshot_lines(project: str, snapshots: Sequence[Doc]) -> Iterator[str]:
     yield ""
     yield from output.table([_SNAPSHOTS, *rows]).splitlines()
     yield "Each of these has one claim's data, and no version. To put that data back, run:"
-    yield f"  edgek volume restore {project}/CLAIM SNAPSHOT"
+    yield f"  edgek volume recover {project}/CLAIM --from SNAPSHOT"

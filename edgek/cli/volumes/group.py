@@ -7,8 +7,7 @@ import sys
 import click
 
 from edgek.cli import options
-from edgek.cli.verbs import OLDER
-from edgek.cli.volumes import archives, files, move, promote, recover, snapshots, status, trash
+from edgek.cli.volumes import archives, files, move, recover, resume, snapshots, status, trash
 
 SECTIONS = {
     "Look at volumes and their files": [
@@ -28,11 +27,7 @@ SECTIONS = {
     ],
     "Move and copy volumes": [move.move, snapshots.clone, archives.export, archives.import_],
     "Deleted volumes": [trash.trash, trash.undelete, trash.adopt, trash.purge],
-    f"{OLDER} (see `recover` and `edgek node failover`)": [
-        snapshots.restore,
-        promote.promote,
-        promote.resume,
-    ],
+    "While a replica's host is away": [resume.resume],
 }
 
 

@@ -22,7 +22,7 @@ from edgek.client.volumes import Place, url
 from edgek.procedures.points import STANDINGS
 
 Item = dict[str, Any]
-EMPTY, BACKUP = "empty", "backup"
+EMPTY, BACKUP, REPLICA = "empty", "backup", "replica"
 BEGINNING = "1970-01-01T00:00:01Z"  # the start of a loss that reaches back without limit
 FAILED = (
     "is the data of the failed version, whose update was rolled back. Recovering it changes only "
@@ -34,7 +34,8 @@ FAILED = (
     epilog=options.examples("""
 edgek volume recover data                          list the copies; a terminal then asks for one
 edgek volume recover data --from replica-4f02c1    go on from that copy
-edgek volume recover data --from replica --force   from its only replica; the old host is off
+edgek volume recover data --from before-upgrade    from the snapshot of that name
+edgek volume recover data --from replica --force   from its newest replica; the old host is off
 edgek volume recover data --from backup-7d1c90e2   from an off-site backup
 edgek volume recover data --from empty             start again without data
 """)
@@ -45,7 +46,8 @@ edgek volume recover data --from empty             start again without data
     "source",
     metavar="COPY",
     default="",
-    help="The copy to go on from, or its kind or name if only one has that, or `empty`.",
+    help="The copy to go on from, or its kind or name if only one has that, or `replica` for the "
+    "newest replica, or `empty`.",
 )
 @click.option("--node", metavar="NODE", default="", help="The copy's node, or the new volume's.")
 @click.option("--force", is_flag=True, help="Go on although the old host may still be running.")
@@ -82,14 +84,22 @@ def recover(
     if chosen.get("failedUpdate"):
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
         require_consent(terminal, yes=yes)
-    elif is_named and not (force or listing["risk"]) and _replaces_live(chosen, listing):
+    elif is_named and not listing["risk"] and _replaces_live(chosen, listing):
         terminal.note(f"This stops the pods, and replaces the intact volume with {chosen['id']}.")
+        if chosen.get("kind") == REPLICA:
+            move = f"edgek volume move {place.namespace}/{place.name} {chosen['node']}"
+            terminal.note(f"To change its host without losing data, run `{move}` instead.")
         require_consent(terminal, yes=yes)
-    if listing["risk"] and chosen.get("losesSince", True) and not force:
+    # The node of a final or a fenced replica can tell by itself whether the old pods have ended.
+    is_uncertain = chosen.get("losesSince", True) and not chosen.get("fenced")
+    if listing["risk"] and is_uncertain and not force:
         named = () if is_named else ("--from", source)
         command = caller.current.again(*named, "--force")
         go_on = Choice("1", "go on, because that host is switched off", command)
-        decide(terminal, Question([f"{listing['risk']}."], [go_on]), yes=yes, dry_run=False)
+        lines = [f"{listing['risk']}."]
+        if chosen.get("time"):
+            lines.append(f"The copy {chosen['id']} has the data of {chosen['time']}.")
+        decide(terminal, Question(lines, [go_on]), yes=yes, dry_run=False)
         force = True
     query = {
         "from": chosen["id"],
@@ -210,6 +220,8 @@ def _choose(listing: Item, source: str, node: str) -> Item:
     ]
     if source == BACKUP:  # Another cluster's is taken only by its own name.
         found = [item for item in found if not item.get("foreign")]
+    if source == REPLICA and all(item["kind"] == REPLICA for item in found):
+        found = _newest_replica(found)
     volumes = [item for item in found if not item["covered"]]
     if source != BACKUP and len(volumes) == 1 and len({item["epoch"] for item in found}) == 1:
         found = volumes  # The others are replicas and snapshots that went to the trash with it.
@@ -225,6 +237,14 @@ def _choose(listing: Item, source: str, node: str) -> Item:
     if why := _why_unusable(found[0]):
         raise Failure(f"the copy {found[0]['id']} is unusable: {why}")
     return dict(found[0])
+
+
+def _newest_replica(replicas: list[Item]) -> list[Item]:
+    """Return the newest usable replica alone. Return all if there is none, or if it is in doubt:
+    the list then has another one first."""
+    usable = [item for item in replicas if not _why_unusable(item)]
+    newest = max(usable, key=lambda item: (item["epoch"], item["time"]), default=None)
+    return [newest] if newest and newest is usable[0] else replicas
 
 
 def _report(done: Item, place: Place, form: str) -> None:
@@ -243,9 +263,15 @@ def _report(done: Item, place: Place, form: str) -> None:
     else:
         source = "an empty volume" if copy["kind"] == EMPTY else escaped(copy["id"] + _whose(copy))
         data = f", with the data of {copy['time']}" if copy["time"] else ""
+        if "atomic" in copy:
+            data += f" ({snapshots.atomicity(copy)})"
         stalled = done.get("stalled")
         verb = "is being recovered" if stalled else "recovered"
         output.write(f"{claim} {verb} on node {copy['node']} from {source}{data}\n")
+        if done.get("final"):
+            output.write("Nothing is lost: the replica was taken when the old host shut down.\n")
+        for span in done.get("alsoLacks", ()):
+            output.write(f"That snapshot followed a restore, so it also lacks any writes {span}.\n")
         folder = escaped(done.get("folder", ""))
         if folder and not stalled:
             output.write(f"The data is in {folder}. What it replaced is kept in the trash.\n")

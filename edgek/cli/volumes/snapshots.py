@@ -1,4 +1,4 @@
-"""`edgek volume snapshot`, `snapshots`, `delete-snapshot`, `restore` and `clone`."""
+"""`edgek volume snapshot`, `snapshots`, `delete-snapshot` and `clone`."""
 
 from __future__ import annotations
 
@@ -107,28 +107,6 @@ def delete_snapshot(claim: str, names: tuple[str, ...], namespace: str) -> None:
         output.write(
             f"snapshot {query['snapshot']} of persistentvolumeclaim/{place.name} deleted\n"
         )
-
-
-@click.command(epilog=options.examples("edgek volume restore data before-upgrade"))
-@claim_argument
-@click.argument("name", metavar="SNAPSHOT")
-@options.accept_damage_option
-@options.namespace_option
-def restore(claim: str, name: str, namespace: str) -> None:
-    """Put a claim back to a snapshot.
-
-    Its pods are stopped and started again, and its present data goes to the trash. The snapshot
-    stays. If the agent dies meanwhile, the claim has all of its old data or all of the snapshot's.
-    """
-    place = parse_claim(claim, namespace)
-    done = run("POST", "rollback", place, **locate(place, name))
-    output.write(
-        f"persistentvolumeclaim/{place.name} restored from snapshot {name} of {done['takenAt']} "
-        f"({atomicity(done)})\n"
-    )
-    for span in done.get("alsoLacks", ()):
-        output.write(f"That snapshot followed a restore, so it also lacks any writes {span}.\n")
-    output.write(trash_note(place, done))
 
 
 @click.command(

@@ -7,7 +7,7 @@ never starts on another's data, whenever the power is cut and in whichever order
 Clients could reach a failed pod if it was ever ready, or has a host port, the host's network, a LAN
 address or a Service with publishNotReadyAddresses. Its data then stays in the trash until it is
 dismissed. A replica keeps that data until its next pass. A restore makes earlier snapshots unfit
-for an undo, but `edgek volume restore` still takes them.
+for an undo, but `edgek volume recover` still takes them.
 """
 
 from __future__ import annotations

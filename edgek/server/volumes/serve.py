@@ -7,7 +7,7 @@ POST move?node=&bandwidth=          moves the claim; GET follows it, POST move/c
 GET  trash                          the trash and the orphaned directories of all nodes
 DELETE trash?node=&directory=&entry=    removes one of those
 POST restore?node=&entry=           makes one of those the volume of the claim
-POST promote?force=&node=, resume   go on from a replica, or without hearing its node
+POST resume                         starts the pods without hearing the nodes of the replicas
 POST accept-damage?node=&damage=    a person goes on with the damaged copy that a refusal has named
 GET  snapshots                      those of a claim or a namespace, from all nodes
 POST check[?timeout=]               checks the snapshots and the replicas of all nodes now
@@ -20,7 +20,6 @@ and then with "done" or "error". `node` is that of the copy. `freeze` limits the
 
 POST recover?from=&force=           goes on from a copy; for `empty`, `node` is optional
 POST|DELETE snapshot?snapshot=      takes or deletes one
-POST rollback?snapshot=             makes one the claim's data
 POST clone?to=[&snapshot=]          makes a new claim
 GET  export[?snapshot=&offset=]     a tar archive; of these, only it takes a `volume`
 """
@@ -35,7 +34,6 @@ import trio
 
 from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey
-from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies
 from edgek.errors import BadRequest, Conflict, NotFound, PeerUnavailable, Unavailable, UnknownRoute
@@ -66,8 +64,8 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
             return Reply.json(await trash.listing(context, _others(context, request)))
         case ("DELETE", ("trash",)) | ("POST", ("restore",)):
             return await _entry(context, request)
-        case "POST", ("promote" | "resume" as action,):
-            return await _replica(context, request, action)
+        case "POST", ("resume",):
+            return await _resume(context, request)
         case "POST", ("check",):
             return Reply.json(await _check(context, request))
         case "POST", ("accept-damage",):
@@ -80,7 +78,7 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
                 lookup.claim(context.cache.snapshot, claim_of(query))
             namespace = query.get("namespace") or ("default" if claim else "")
             return Reply.json(await snapshots.listing(context, others, namespace, claim))
-        case ("POST", ("snapshot" | "rollback" | "clone",)) | ("GET", ("export",)):
+        case ("POST", ("snapshot" | "clone",)) | ("GET", ("export",)):
             return await _snapshot(context, request, route.rest[0])
         case "DELETE", ("snapshot",):
             return await _snapshot(context, request, "snapshot")
@@ -148,24 +146,15 @@ async def _entry(context: Context, request: Request) -> Reply:
     return Reply.json(await trash.restore(context, key, name, directory))
 
 
-async def _replica(context: Context, request: Request, action: str) -> Reply:
-    from edgek.controllers.storage import promotion
+async def _resume(context: Context, request: Request) -> Reply:
     from edgek.storage.operations import replicas
 
     snapshot, query = context.cache.snapshot, request.query
     claim = lookup.claim(snapshot, claim_of(query))
-    if action == "promote":
-        # A forwarded request is for this node's copy, whatever the statuses say here.
-        wanted = context.config.node_name if request.peer.node else query.get("node")
-        replica, node = promotion.choose(claim, claims.volume_of(claim, snapshot), wanted, snapshot)
-        force = query.get("force") == "true"
-        what, act = "copy", partial(replicas.promote, context, claim, replica, force=force)
-    else:
-        node = lookup.node_of(lookup.volume(snapshot, subject_of(query)), snapshot, "")
-        what, act = "volume", partial(replicas.resume, context, claim.key)
-    if is_elsewhere(context, request, node, f"the {what} of the claim {claim.key.name}"):
+    node = lookup.node_of(lookup.volume(snapshot, subject_of(query)), snapshot, "")
+    if is_elsewhere(context, request, node, f"the volume of the claim {claim.key.name}"):
         return Reply(body=await forward.fetch(context, request, node, REPLICA_BYTES_MAX))
-    return Reply.json(await act())
+    return Reply.json(await replicas.resume(context, claim.key))
 
 
 async def _accept_damage(context: Context, request: Request) -> Reply:
@@ -235,12 +224,7 @@ async def _snapshot(context: Context, request: Request, action: str) -> Answer:
     what = f"volume {volume.metadata.name}"
     is_taken = (request.method, action) != ("POST", "snapshot") and name
     if is_taken and query.get("node", node) != node:
-        what, home, node = f"snapshot {name}", node, query.get("node")
-        if action == "rollback":
-            raise Conflict(
-                f"{what} is on node {node}, but the claim is now on node {home}",
-                hint=f"clone or export the snapshot, or move the claim back to {node}",
-            )
+        what, node = f"snapshot {name}", query.get("node")
     if is_elsewhere(context, request, node, what):
         return forward.stream(context, request, node)
     volumes = await node_volumes(context)
@@ -254,8 +238,6 @@ async def _snapshot(context: Context, request: Request, action: str) -> Answer:
         chosen = snapshots.Snapshot(context, volumes, volume, name, freeze_s, records)
         if action == "snapshot":
             return await (chosen.take() if request.method == "POST" else chosen.delete())
-        if action == "rollback":
-            return await chosen.roll_back()
         if action == "export":
             offset, limit = query.integer("offset") or 0, query.integer("bandwidth") or 0
             pacer = answers.pacer_of(context, request).limited(limit)

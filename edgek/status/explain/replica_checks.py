@@ -76,7 +76,8 @@ def verdict_without_source(
     check, volume = replica_checks.current(replica), replicas.volume_of(replica, snapshot)
     if check is None or not check.damage:
         return None
-    go_on = edgek("volume", "promote", f"{replica.key.namespace}/{replica.spec.claim_name}")
+    claim = f"{replica.key.namespace}/{replica.spec.claim_name}"
+    go_on = edgek("volume", "recover", claim, "--from", "replica", "--node", check.node)
     if volume and replicas.is_lost(volume.node(), snapshot):
         go_on = edgek("node", "failover", volume.node())
     asked = " in a terminal, and answer its question"

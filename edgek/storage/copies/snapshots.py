@@ -329,7 +329,7 @@ class Snapshots:
                 copy = await stack.enter_async_context(self.opened(uid, names[uid]))
                 data = await self._copies.path(copy.name)
                 claim = volume.claim_key() or volume.key
-                command = f"edgek volume restore {claim.namespace}/{claim.name} {names[uid]}"
+                command = f"edgek volume recover {claim.namespace}/{claim.name} --from {names[uid]}"
                 what = f"the snapshot {names[uid]}"
                 spared[uid] = await self.damage.check(data, what, replaces=True, command=command)
             await self.replace_all(volumes, fill, finish, spared)

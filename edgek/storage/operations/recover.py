@@ -9,7 +9,7 @@ namespace may have had another tenant.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
@@ -18,12 +18,19 @@ import trio
 from edgek.api.answers.projects import Standing
 from edgek.api.codec import unstructure
 from edgek.api.core import Namespace, Node
-from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, PersistentVolume
+from edgek.api.kinds.persistentvolume import (
+    CREATED,
+    FROM_COPY,
+    INTO_FOLDER,
+    UPDATES_PREFIX,
+    PersistentVolume,
+)
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
+from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
-from edgek.cluster.cache import claims, hosts
+from edgek.cluster.cache import claims, hosts, update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Create, Document, Write
 from edgek.controllers.admission import gate
@@ -43,6 +50,7 @@ from edgek.controllers.storage import losses, move, move_checks, promotion, reco
 from edgek.controllers.storage.volume import is_abandoned
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.projects.updates.points import timeline
+from edgek.projects.updates.records import restored_by_hand
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.offsite import reader, restoring, sender
@@ -58,7 +66,7 @@ from edgek.storage.operations.context import (
 )
 from edgek.storage.operations.replicas import require_current
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.util.classes import evolve, frozen
+from edgek.util.classes import evolve, field, frozen
 
 COMMITS_MAX = 5  # when a volume changes between reading and writing it
 SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.
@@ -73,6 +81,7 @@ class LocalCopy:
     stored: str = ""  # the name of a replica's or a snapshot's copy
     entry: Entry | None = None
     backup: backups.Backup | None = None
+    about: Mapping[str, object] = field(factory=dict)  # for the answer: how a snapshot was taken
 
 
 # --- the list ----------------------------------------------------------------------------------
@@ -159,7 +168,19 @@ def _listed(
         for loss in own
     ]
     item["covered"] = known_copies.is_covered(copy, copies)
+    item["fenced"] = _is_fenced(claim, copy, snapshot, now)
     return item
+
+
+def _is_fenced(
+    claim: PersistentVolumeClaim, copy: KnownCopy, snapshot: Snapshot, now: float
+) -> bool:
+    """Return whether the copy is a replica of a lost node whose pods end with their leases. The
+    copy's node knows whether those have run out, and then needs no force."""
+    volume = claims.volume_of(claim, snapshot)
+    if volume is None or recovery.promotable(claim, copy, snapshot) is None:
+        return False
+    return promotion.fenced_in_s(claim, volume.node(), snapshot, now, 0.0) is not None
 
 
 def _wire_time(time: float | None) -> str | float | None:
@@ -227,7 +248,8 @@ async def _snapshots_and_replicas_here(
                 epoch=stored.epoch,
                 problem=_why_partial(stored.left_out),
             )
-            copies.append(LocalCopy(copy, directory, stored.name))
+            about = {"atomic": stored.atomic, "skipped": stored.skipped} if kind == SNAPSHOT else {}
+            copies.append(LocalCopy(copy, directory, stored.name, about=about))
     return copies
 
 
@@ -388,13 +410,26 @@ async def switch_to_copy(context: Context, key: ObjectKey, name: str, *, force: 
     replica = recovery.promotable(claim, copy, snapshot)
     task = context.replicas()
     if replica is not None and task is not None:  # It knows of leases and of final copies.
-        risk = (await task.promote(replica, force=force))["risk"]
-    else:
-        _refuse_risk(risk, force)
-        risk = await _replace(context, claim, chosen, volumes, force=force) or risk
-        others = (v for v in before if v.key.name != copy.name)
-        risk = "; ".join(filter(None, (risk, promotion.removal_warning(others, snapshot))))
-    return await _outcome(context, key, copy, before, risk)
+        promoted = await task.promote(replica, force=force)
+        outcome = await _outcome(context, key, copy, before, promoted["risk"])
+        return {**outcome, "final": promoted["final"]}
+    _refuse_risk(risk, force)
+    also_lacks = _earlier_gaps(key.namespace, copy, snapshot)
+    risk = await _replace(context, claim, chosen, volumes, force=force) or risk
+    others = (v for v in before if v.key.name != copy.name)
+    risk = "; ".join(filter(None, (risk, promotion.removal_warning(others, snapshot))))
+    outcome = await _outcome(context, key, copy, before, risk)
+    return {**outcome, "from": {**outcome["from"], **chosen.about}, "alsoLacks": also_lacks}
+
+
+def _earlier_gaps(project: str, copy: KnownCopy, snapshot: Snapshot) -> list[str]:
+    """Name the writes from before a snapshot that it lacks, and that the present data has because
+    a restore was undone."""
+    if copy.kind != SNAPSHOT or copy.time is None:
+        return []
+    present = timeline.gaps_at(project, snapshot)
+    gaps = (gap for gap in timeline.gaps_at(project, snapshot, copy.time) if gap not in present)
+    return [losses.span(losses.Gap("", gap.since, gap.until)) for gap in gaps]
 
 
 async def _replace(
@@ -410,13 +445,20 @@ async def _replace(
     key = claim.key
     copy = chosen.copy
     before = claims.volumes_of(claim, snapshot)
+    is_into_folder = False
     if copy.kind not in (BOUND, RELEASED):
         planned = recovery.successor(claim, copy, chosen.directory, None, snapshot)
         is_whole = copy.kind not in (SNAPSHOT, BACKUP)
-        volumes.folder_restore.check_mounts(folders.aimed(planned, claim, snapshot, whole=is_whole))
+        planned = folders.aimed(planned, claim, snapshot, whole=is_whole)
+        volumes.folder_restore.check_mounts(planned)
+        is_into_folder = INTO_FOLDER in planned.metadata.annotations
     live = next((v for v in before if v.node() == copy.node), None)
     damaged = await _damaged_paths(chosen, volumes, replaces=live is not None)
+    if live and is_into_folder and copy.kind == SNAPSHOT and await _is_usable(live, volumes):
+        await volumes.folder_restore.prepare(live, str(await volumes.copies.path(chosen.stored)))
     new = await _prepare_successor(context, claim, chosen, volumes)
+    if live and new and copy.kind == SNAPSHOT:
+        new = _with_update_marks(new, live)
     try:
         risk = await _stop_pods(context, key, volumes)
         _refuse_risk(risk, force)
@@ -449,6 +491,18 @@ async def _damaged_paths(chosen: LocalCopy, volumes: NodeVolumes, *, replaces: b
         return []
     what = f"the copy {recovery.short_name(chosen.copy)}"
     return await volumes.damage.check(data, what, replaces=replaces)
+
+
+def _with_update_marks(new: PersistentVolume, former: PersistentVolume) -> PersistentVolume:
+    """Return the successor with the former volume's record of the snapshots that updates have
+    taken on this node, so that those are still removed in their turn."""
+    marks = {
+        key: update_marks.marks_of(former, key.removeprefix(UPDATES_PREFIX)).encoded()
+        for key in former.metadata.annotations
+        if key.startswith(UPDATES_PREFIX)
+    }
+    marked: PersistentVolume = with_annotations(new, marks)
+    return marked
 
 
 async def _is_usable(volume: PersistentVolume, volumes: NodeVolumes) -> bool:
@@ -618,7 +672,11 @@ def _switch(
     gap = recovery.gap(claim, copy, snapshot, context.now())
     if new is not None:
         entry = copy.name if copy.kind in (TRASH, ORPHAN) else ""
-        return switch.switch([new], snapshot, keep=True, gap=gap, entry=entry)
+        writes = switch.switch([new], snapshot, keep=True, gap=gap, entry=entry)
+        if copy.kind == SNAPSHOT:
+            point = ObjectKey(RestorePoint.KIND, claim.key.namespace, copy.name)
+            writes += restored_by_hand.record_restore(point, snapshot)
+        return writes
     volume = lookup.named(snapshot, PersistentVolume, copy.name)
     own = evolve(volume, spec=evolve(volume.spec, claim_ref=claim.reference()))
     return switch.reinstate(own, snapshot, gap)

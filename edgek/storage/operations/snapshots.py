@@ -1,8 +1,8 @@
-"""Lists, takes and deletes snapshots, and rolls back to, clones or exports one."""
+"""Lists, takes and deletes snapshots, and clones or exports one."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TypeVar
@@ -14,14 +14,12 @@ from edgek.api.machinery import times
 from edgek.api.machinery.rules import label_problem
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
-from edgek.cluster.store.api import Document, Write
+from edgek.cluster.store.api import Document
 from edgek.controllers.claims.folders import entry_name, placed_note
 from edgek.controllers.claims.known_copies import TRASH, KnownCopy
-from edgek.controllers.storage import losses, switch
 from edgek.controllers.storage.recovery import short_name
 from edgek.errors import BadRequest, Conflict, Unavailable
-from edgek.projects.updates.points import point_requests, timeline
-from edgek.projects.updates.records import restored_by_hand
+from edgek.projects.updates.points import point_requests
 from edgek.storage import archive, programs
 from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.copies.snapshots import TEMPORARY
@@ -157,38 +155,6 @@ class Snapshot:
         remove = partial(self.volumes.snapshots.remove, self.volume.claim_uid(), self.name)
         await self.reporter.working("Deleting", remove)
         return {"name": self.name}
-
-    async def roll_back(self) -> Document:
-        """Replace the volume's data with the snapshot's, and say where the former data is."""
-        snapshots = self.volumes.snapshots
-        async with snapshots.opened(self.volume.claim_uid(), self.name) as copy:
-            if copy.left_out:
-                key = self.volume.claim_key()
-                project = key.namespace if key else "PROJECT"
-                raise BadRequest(
-                    f"the snapshot {self.name} lacks {', '.join(copy.left_out)}",
-                    hint=f"`edgek project restore {project} {self.name}` leaves that as it is",
-                )
-            lacks = self._earlier_gaps(copy)
-            names = {self.volume.claim_uid(): self.name}
-            replace = partial(snapshots.restore_all, [self.volume], names, self._switch_to)
-            await self.reporter.working("Restoring", replace)
-        return {**_described(self.name, copy), **replaced(self.context, self.volume), **lacks}
-
-    def _earlier_gaps(self, copy: Copy) -> Document:
-        """Name the writes from before a snapshot that it lacks, and that the present data has
-        because a restore was undone."""
-        project, objects = self._point_key(self.name).namespace, self.context.cache.snapshot
-        present = timeline.gaps_at(project, objects)
-        gaps = (g for g in timeline.gaps_at(project, objects, copy.taken_at) if g not in present)
-        spans = [losses.span(losses.Gap("", gap.since, gap.until)) for gap in gaps]
-        return {"alsoLacks": spans} if spans else {}
-
-    def _switch_to(self, restored: Sequence[PersistentVolume]) -> Sequence[Write]:
-        """Return the commit that switches the claim, and records that in its project's history."""
-        objects = self.context.cache.snapshot
-        noted = restored_by_hand.record_restore(self._point_key(self.name), objects)
-        return *switch.switch(restored, objects, keep=False), *noted
 
     async def clone(
         self, source: PersistentVolumeClaim, to: ObjectKey, class_name: str | None = None

@@ -62,6 +62,7 @@ WRITER = (
     "| psql -U postgres > /dev/null 2>&1 &"
 )
 WHOLE = "select sum(n) = 0 and count(*) = 2 * max(n) from pairs"
+RECOVER = ("volume", "recover", CLAIM, "--from", "replica")
 pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(1500),
@@ -119,7 +120,7 @@ def run_on_the_second_and_replicate(three: Trio) -> None:
     written = time.time()
     until(lambda: copy_time(third, "postgres") > written, "a later copy is complete", SLOW_S)
     until(lambda: copy_time(third, "notes"), "the notes are copied", SLOW_S)
-    refused = first.run("edgek", "volume", "promote", CLAIM, "--force", check=False)
+    refused = first.run("edgek", *RECOVER, "--force", check=False)
     assert refused.returncode
     assert f"edgek volume move default/{CLAIM}" in refused.stderr
 
@@ -130,11 +131,11 @@ def promote_after_a_power_cut(three: Trio) -> None:
     for node in (first, third):
         until(lambda n=node: members(n)[second.name] == "dead", "the host is declared dead")
     assert f"postgres on node {third.name}, " in first.edgek("volume", "status", CLAIM)
-    refused = first.run("edgek", "volume", "promote", CLAIM, check=False)
+    refused = first.run("edgek", *RECOVER, check=False)
     assert refused.returncode
-    assert " old (taken at " in refused.stderr, refused.stderr
+    assert "has the data of " in refused.stderr, refused.stderr
     assert "--force" in refused.stderr
-    assert " old (taken at " in first.edgek("volume", "promote", CLAIM, "--force")
+    assert "with the data of " in first.edgek(*RECOVER, "--force")
     for app in ("postgres", "notes"):
         until(lambda a=app: ready_on(first, a) == [third.name], f"{app} has moved", SLOW_S)
     assert sql(first, "postgres", "select count(*) from numbers") == "1000\n"

@@ -1,6 +1,5 @@
 """A project's git repository moves to another real host, gets commits there, and comes home."""
 
-import re
 import tempfile
 import time
 from pathlib import Path
@@ -68,13 +67,16 @@ def test_a_repository_comes_home_whole_and_is_restored_whole() -> None:
         one.edgek("volume", "recover", SETTINGS, "--from", edited, "--yes")
         pod_reads("away", "edited")
 
-        said = one.edgek("volume", "restore", DATA, "before")
+        one.edgek("volume", "recover", DATA, "--from", "before", "--yes")
         assert history() == ["home"]
-        one.run(*re.findall(r"edgek volume recover .*", said)[0].split(), "--yes")
+        copies = one.json("volume", "recover", DATA)["items"]
+        (replaced,) = (copy["id"] for copy in copies if copy["lostWrites"])
+        one.edgek("volume", "recover", DATA, "--from", replaced, "--yes")
         pod_reads("away", "edited")
         assert history() == ["away", "home"]
 
         one.edgek("volume", "snapshot", SETTINGS, "before")
         shell(one, project, "echo last > app.env")
-        assert "these differ: 'app.env'" in two.edgek("volume", "restore", SETTINGS, "before")
+        said = two.edgek("volume", "recover", SETTINGS, "--from", "before", "--yes")
+        assert "these differ: 'app.env'" in said
         pod_reads("away", "last")

@@ -178,5 +178,5 @@ def the_time_of_a_pass_without_a_change_counts(first: Node, second: Node) -> Non
     (replica,) = second.json("get", "vr", "-n", "diary")["items"]
     cluster("kill", first.name, name=f"{NAME}r")
     until_equal(lambda: "node failover" in status(second), True, 60)
-    said = second.edgek("volume", "promote", "consume", "-n", "diary", "--force")
-    assert re.search(r"taken at ([^)]+)", said)[1] >= replica["status"]["copy"]["time"]
+    said = second.edgek("volume", "recover", "diary/consume", "--from=replica", "--force")
+    assert re.search(r"with the data of (\S+)", said)[1] >= replica["status"]["copy"]["time"]

@@ -269,7 +269,8 @@ def test_all_that_level_2_stored_opens_whole_and_it_can_go_back(three: Trio, rel
         assert {uid: after.get(uid) for uid in before} == before
         admits(second, second.state_dir / "ada")
         assert volume("cat", "to-old:rows") == "to-old\nto-old\nlater\n"
-        until(lambda: "promoted" in volume("promote", "to-new", "--force"), "node1 is unreachable")
+        recover = "recover", "to-new", "--from=replica", "--force"
+        until(lambda: "recovered" in volume(*recover), "node1 is unreachable")
         # The new pod also needs the imported image.
         until(lambda: inside(second, "to-new", "cat /data/rows") == "to-new\n" * 3, "it runs")
         assert volume("clone", "to-old", "clone", "--snapshot=kept")

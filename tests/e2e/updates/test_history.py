@@ -131,7 +131,7 @@ def test_an_undo_by_hand_never_runs_the_new_image_on_the_restored_data(host, nam
     if name == "passed":
         project.edgek("rollout", "accept", "deploy/app")
     project.edgek("stop", "--all")
-    project.edgek("volume", "restore", "data", *project.points())
+    project.edgek("volume", "recover", "data", "--from", *project.points(), "--yes")
     project.edgek("rollout", "undo", "deploy/app", "--yes")
     project.edgek("start", "--all")
     project.has_run("one-a one-a")

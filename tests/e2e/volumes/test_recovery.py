@@ -226,7 +226,7 @@ def restore_on_a_nearly_full_disk(database: Database, home: Node, path: Path) ->
     left = int(SHORT_SHARE * SMALL_DISK_BYTES) + (12 << 20)
     with (filler := disk / ".filler").open("wb") as file:
         os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(disk).free - left)
-    refused = home.run("edgek", "volume", "restore", CLAIM, "before", check=False)
+    refused = home.run("edgek", "volume", "recover", CLAIM, "--from=before", "-y", check=False)
     assert refused.returncode
     assert "the trash would be emptied early" in refused.stderr, refused
     assert not database.missing(home)

@@ -22,7 +22,7 @@ WRITER = (
     "trap exit TERM; cd /data; for n in $(seq 200); do echo > m$n; done; "
     "while :; do echo >> a; usleep 1000; echo >> z; done"
 )
-CLAIMS = ("ledger", "ledger-clone", "ledger-import", "ledger-old", "ledger-old-2")
+CLAIMS = ("ledger", "ledger-clone", "ledger-import")
 
 
 def lead(node: Node, claim: str) -> int:
@@ -59,19 +59,17 @@ def test_a_live_volume_is_snapshotted_cloned_exported_and_restored(node: Node) -
         assert node.edgek("volume", "cat", "ledger-import:later") == "later\n"
 
         old = directory(node, "ledger").name
-        first = node.edgek("volume", "restore", "ledger", "one")
+        assert "(atomic)" in node.edgek("volume", "recover", "ledger", "--from", "one", "--yes")
         script = "ls /data/z /data/later; stat -c %u /data/z"
         until_equal(lambda: inside(node, "ledger", script), "/data/z\n999\n")
-        until_equal((marker / "trash" / old / "later").exists, True)
         (listed,) = node.json("volume", "snapshots", "ledger")["items"]
         assert (listed["name"], listed["atomic"]) == ("one", True)
 
         former = directory(node, "ledger").name
-        second = node.edgek("volume", "restore", "ledger", "one")
-        until_equal((marker / "trash" / former).exists, True)
-        for said in (first, second):
-            node.edgek(*said.splitlines()[-1].split()[1:])
-        assert node.edgek("volume", "cat", "ledger-old:later") == "later\n"
+        assert f"pv/{former}" in node.edgek("volume", "recover", "ledger", "--from", "one", "--yes")
+        assert node.edgek("volume", "cat", f"pv/{old}:later") == "later\n"
+        node.edgek("dismiss", "pvc/ledger")
+        node.edgek("delete", "pv", old, former)
     finally:
         archive.unlink(missing_ok=True)
         node.edgek("delete", "pod,pvc", *CLAIMS, "--ignore-not-found")
@@ -101,7 +99,7 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
         inside(node, "wiki", "cd /data; echo new > page; echo A=2 > .env; touch db/later")
         inode, taken = folder.stat().st_ino, (folder / "page").stat().st_mtime
 
-        said = node.edgek("volume", "restore", "wiki", "one")
+        node.edgek("volume", "recover", "wiki", "--from", "one", "--yes")
         assert [(folder / name).read_text() for name in ("page", ".env")] == ["old\n", "A=1\n"]
         until_equal(lambda: inside(node, "wiki", "stat -c %u /data/db; ls /data/db"), "999\n")
         assert folder.stat().st_ino == inode
@@ -109,7 +107,7 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
 
         (entry,) = [e for e in node.json("volume", "trash")["items"] if e["claim"] == "wiki"]
         assert "edgek dismiss pvc/wiki" in entry["kept"]
-        node.edgek(*said.splitlines()[-1].split()[1:])
+        node.edgek("volume", "recover", "wiki", "--from", entry["name"], "--yes")
         until_equal(lambda: inside(node, "wiki", "cat /data/page"), "new\n")
         marks = node.json("get", "pvc", "wiki")["metadata"]["annotations"]
         (loss,) = (json.loads(text) for key, text in marks.items() if "/loss-" in key)

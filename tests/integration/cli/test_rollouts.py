@@ -205,7 +205,7 @@ async def test_an_undo_with_data_that_has_no_snapshots_changes_nothing(world, tm
     assert "it has no snapshots" in await edgek("rollout", "undo", "sts/app", "--with-data", code=1)
     assert "img:2" in await edgek("get", "sts/app", "-o", "yaml")
     same = await edgek("rollout", "undo", "sts/app", "--with-data", "--to-revision=2", code=1)
-    assert "edgek volume restore" in same
+    assert "`edgek volume recover default/CLAIM`" in same
 
 
 async def test_a_members_undo_tells_its_leaders_refusal_and_a_plain_one_warns(world, tmp_path):

@@ -9,7 +9,7 @@ from tests.integration.cli.helpers import put_claim
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 
-TIME = "2026-11-25T03:00:00Z"
+TIME, EARLIER = "2026-11-25T03:00:00Z", "2026-11-25T02:00:00Z"
 ITEMS = [
     {
         "id": f"{kind}-{n}", "kind": kind, "name": f"name{n}", "node": node, "time": TIME,
@@ -76,6 +76,23 @@ def test_a_terminal_is_asked(posted, monkeypatch, answers, paths):
     monkeypatch.setattr("click.termui.visible_prompt_func", lambda _: next(left))
     run(["volume", "recover", "data"])
     assert (posted, list(left)) == (paths, [])
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "taken"),
+    [
+        ({}, {"time": EARLIER}, ["replica-0"]),
+        ({"epoch": 2, "time": EARLIER}, {}, ["replica-0"]),
+        ({"time": EARLIER}, {"reachable": False}, ["replica-0"]),
+        ({"time": EARLIER}, {"standing": "Doubtful"}, []),
+        ({}, {"kind": "snapshot", "name": "replica"}, []),
+    ],
+)
+def test_of_several_replicas_the_newest_is_taken(posted, monkeypatch, first, second, taken):
+    items = [{**ITEMS[0], **first}, {**ITEMS[0], "id": "replica-1", "node": "b", **second}]
+    monkeypatch.setattr(recover, "_listing", lambda *_: {"items": items, "silent": [], "risk": ""})
+    assert run(["volume", "recover", "data", "--from", "replica"]) == (0 if taken else 1)
+    assert [path.partition("&")[0] for path in posted] == taken
 
 
 def test_another_clusters_backup_is_marked_and_taken_only_by_name(posted, monkeypatch, capsys):

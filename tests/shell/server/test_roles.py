@@ -919,10 +919,9 @@ async def test_only_a_namespaces_editors_remove_files_of_its_claims():
         assert await it.code("ed", "GET", f"{target}shop") == 400  # It is no WebSocket.
 
 
-@pytest.mark.parametrize("action", ["promote", "resume"])
-async def test_only_a_namespaces_editors_decide_about_its_replicas(action):
+async def test_only_a_namespaces_editors_resume_its_claims():
     async with cluster() as it:
-        target = f"{NATIVE}/volumes/{action}?claim=x&namespace="
+        target = f"{NATIVE}/volumes/resume?claim=x&namespace="
         assert await it.code("vera", "POST", f"{target}shop") == 403
         assert await it.code("ed", "POST", f"{target}bank") == 403
         assert await it.code("ed", "POST", f"{target}shop&volume=y") == 403

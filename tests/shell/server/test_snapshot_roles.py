@@ -13,7 +13,7 @@ from edgek.storage.operations import new_claims
 from tests.support.server.rolekit import NATIVE, SIZE, cluster, doc, pod
 
 ROUTES = (
-    ("GET", "snapshots"), ("POST", "snapshot"), ("DELETE", "snapshot"), ("POST", "rollback"),
+    ("GET", "snapshots"), ("POST", "snapshot"), ("DELETE", "snapshot"),
     ("POST", "clone"), ("GET", "export"), ("GET", "import"), ("GET", "recover"),
     ("POST", "recover"), ("POST", "accept-damage"),
 )  # fmt: skip

@@ -25,10 +25,8 @@ SIMULATED = {
     "volume delete-snapshot": "test_volume_snapshots.py",
     "volume import": "test_volume_snapshots.py",
     "volume move": "test_volume_move.py",
-    "volume promote": "test_node_failover.py",
     "volume purge": "test_volume_trash.py",
     "volume recover": "test_volume_snapshots.py",
-    "volume restore": "test_volume_snapshots.py",
     "volume rm": "test_volume_files.py",
     "volume undelete": "test_volume_trash.py",
 }

@@ -7,7 +7,9 @@ import pytest
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import losses
 from edgek.status.behaviours import registry
+from tests.simulation.cluster import manifests
 from tests.simulation.commands.accidents import damage
+from tests.simulation.commands.project import Project
 from tests.simulation.commands.site import FILES
 from tests.simulation.storage import drive
 
@@ -25,18 +27,11 @@ def refuses_without_a_person(site, command, flag=""):
     site.refuses(f"{command} {flag}", NAMED)
 
 
-@pytest.mark.parametrize(
-    "command",
-    [
-        "edgek volume restore db monday -n shop",
-        "edgek volume recover db --from monday -n shop",
-    ],
-)
-def test_a_damaged_snapshot_replaces_no_live_file(site, command):
+def test_a_damaged_snapshot_replaces_no_live_file(site):
     site.shop.write()
     live = site.shop.data("db")
     damage(site, "monday")
-    flag = "--yes" if "recover" in command else ""
+    command, flag = "edgek volume recover db --from monday -n shop", "--yes"
     refuses_without_a_person(site, command, flag)
 
     result = site.attempt(command, on="n3", answer=lambda: "y")
@@ -45,6 +40,38 @@ def test_a_damaged_snapshot_replaces_no_live_file(site, command):
     assert NAMED in result.notes
     assert live <= site.shop.data("db")
     site.refuses(f"{command} {flag}", NAMED)
+
+
+def test_the_printed_command_ends_a_rollback_that_waits_for_a_damaged_snapshot(site):
+    world, own = site.world, Project(site.world, "default")
+
+    def deploy(image):
+        rule = manifests.policy("notes", rollback={"probation": "1m", "data": "Restore"})
+        docs = manifests.claim("notes", "notes"), manifests.deployment("notes", "notes", image)
+        world.operators.apply(world.agents[0], rule, *docs)
+        site.wait(lambda: runs(image))
+        world.net.run(70.0)
+
+    def runs(image):
+        return [each.split()[0] for each in own.running()] == [image]
+
+    def advised():
+        return re.search(r"`(edgek volume recover [^`]+)`", site.attempt("edgek status").output)
+
+    deploy("sound:1")
+    own.write()
+    deploy("sound:2")
+    volume = own.volume("notes").key
+    (copy,) = (path for path in own.places() if "/snapshot-" in path)
+    for path, writes in drive.contents(f"{world.directory}/{copy}"):
+        drive.fill(path, sorted(writes)[:-1], drive.modified_at(path))
+    site.attempt("edgek rollout undo deploy/notes --with-data --yes")
+    site.wait(advised)
+
+    site.run(advised()[1], answer=lambda: "y")
+
+    site.wait(lambda: runs("sound:1"))
+    assert own.volume("notes").key != volume
 
 
 def test_a_flag_accepts_only_the_damage_that_it_names_and_only_once(site):
@@ -104,7 +131,7 @@ def test_a_folder_is_put_back_without_its_damaged_file(site):
 
 
 @pytest.mark.parametrize(
-    "command", ["edgek node failover n1", "edgek volume promote db -n shop --force"]
+    "command", ["edgek node failover n1", "edgek volume recover db --from replica -n shop --force"]
 )
 def test_a_damaged_replica_is_promoted_only_for_a_person(site, command):
     site.switch_off("n1")

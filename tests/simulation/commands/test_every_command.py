@@ -30,7 +30,7 @@ LEAVE_DATA_ALONE = {
         api-resources, auth can-i, auth whoami, backup, completion, compose config, compose images,
         compose logs, compose ls, compose port, compose ps, compose stats, compose top,
         compose version, compose wait, convert, data, describe, diff, discover, doctor, events,
-        explain, export, get, help, host list, image list, image ls, init, issuer root, keys list,
+        explain, export, get, help, host list, image ls, init, issuer root, keys list,
         logs, loops, members, notify, plan, project history, project list, ps, render,
         rollout history, rollout status, schema, status, token list, top, user list, validate,
         version, volume cat, volume du, volume export, volume ls, volume snapshots, volume status,

@@ -1,4 +1,4 @@
-"""`edgek node failover`, `project move --back` and `volume promote`, after the loss of n1."""
+"""`edgek node failover`, `project move --back` and `volume recover`, after the loss of n1."""
 
 import pytest
 
@@ -84,14 +84,20 @@ def test_a_replica_is_promoted_only_with_force_and_the_old_volume_is_kept(site):
     shop, old = site.shop, site.shop.directory("db")
     saved, lost = lose_host(site)
     db = drive.read(old)
-    site.refuses("edgek volume promote db -n shop", "--force")
+    site.refuses("edgek volume recover db --from replica -n shop", "--force")
 
-    site.run("edgek volume promote db -n shop --force")
+    site.run("edgek volume recover db --from replica -n shop --force")
     site.switch_on("n1")
 
     assert shop.data("db") == db & saved
     assert db & lost
     assert db <= drive.read(old)
+
+
+def test_force_does_not_replace_the_intact_volume_of_a_host_that_answers(site):
+    command = "edgek volume recover db --from replica -n shop --force"
+    site.refuses(command, "add --yes")
+    assert "`edgek volume move shop/db n" in site.attempt(command).notes
 
 
 def test_a_lost_project_comes_back_from_its_backup_only_with_force(site):

@@ -11,7 +11,6 @@ import pytest
 from edgek.api.kinds.backupschedule import BackupRehearsal
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.controllers.claims import replica_checks
-from edgek.procedures.protect import checking
 from edgek.projects.project import Project
 from edgek.server.dashboard import project_data
 from edgek.storage.backup.rehearsals import Rehearsals
@@ -229,8 +228,6 @@ def test_a_snapshot_outside_any_point_is_checked_and_so_is_one_that_has_vanished
 
 
 def test_the_backup_is_rehearsed_and_its_finding_or_its_absence_is_told(site, monkeypatch):
-    assert "nightly was not checked: node" in site.run(CHECK)
-    monkeypatch.setattr(checking, "REHEARSAL_LEVEL", 1)  # The simulated gossip has no levels.
     assert re.search(r"^shop .* restored and compared: \d+ files$", site.run(CHECK), re.M)
 
     async def restore(_self, project, *_):

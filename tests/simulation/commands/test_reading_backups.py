@@ -3,15 +3,9 @@
 import pytest
 
 from edgek.client import caller
-from edgek.procedures.protect import checking
 
 CHECK = "edgek protect --check"
 SKIPPED = r"security.NTACL (./bad\xff)"
-
-
-@pytest.fixture(autouse=True)
-def _any_level(monkeypatch):
-    monkeypatch.setattr(checking, "REHEARSAL_LEVEL", 1)  # The simulated gossip has no levels.
 
 
 def restore(site):

@@ -87,7 +87,7 @@ class Keepers:
         self.world, self.rng = world, world.rng
         self.noticed_at = 0.0  # when edgek must have noticed the last accident
         self._known: dict[str, Callable[[Agent, str], object]] = {
-            "edgek volume recover": self.recover, "edgek volume promote": self.insist,
+            "edgek volume recover": self.recover,
             "edgek volume resume": terminal.run, "edgek dismiss": self._dismiss,
             "sudo install -d": self._prepare_disks, "edgek volume rm CLAIM:PATH": self._make_room,
             "edgek volume purge ENTRY": lambda agent, _: self._purge(agent),

@@ -58,7 +58,7 @@ def after_a_failover(world: StorageWorld, accident: Callable | None = None, at: 
     world.net.run(PASS_S)
     world.stop(trial.host, power=True)
     world.net.run(SEEN_S)
-    _do(trial.other, f"edgek volume promote {APP} --force")
+    _do(trial.other, f"edgek volume recover {APP} --from replica --force")
     world.net.run(SEEN_S)
     target = next(m for m in world.staying if m.containers)
     newest = trial.write()
@@ -80,7 +80,7 @@ def planned_before_the_measurement(world: StorageWorld) -> None:
     world.net.run(PASS_S)
     world.stop(trial.host, power=True)
     world.net.run(SEEN_S)
-    terminal.run(trial.other.agent, f"edgek volume promote {APP} --force")
+    terminal.run(trial.other.agent, f"edgek volume recover {APP} --from replica --force")
     world.net.run(SEEN_S, lambda: any(m.containers for m in world.staying))
     target = next(m for m in world.staying if m.containers)
 

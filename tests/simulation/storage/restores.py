@@ -75,7 +75,7 @@ class Trial:
         self.world.operators.keepers.go_back(self.other.agent, APP, "backup")
 
     def from_snapshot(self) -> None:
-        terminal.run(self.other.agent, f"edgek volume restore {APP} monday")
+        terminal.run(self.other.agent, f"edgek volume recover {APP} --from monday --yes")
 
     def expect_named(self) -> None:
         """The claim's report must lead to the writes that it lacks."""

@@ -180,7 +180,7 @@ def with_a_failover(world: ResultsWorld, *_: object) -> int:
     world.net.run(SEEN_S)
     world.release(0, None)
     world.net.run(SEEN_S)
-    world.do(heir, f"edgek volume promote {CLAIM} --force")
+    world.do(heir, f"edgek volume recover {CLAIM} --from replica --force")
     world.heal_links()
     world.await_(lambda: world.holder() is heir, "the claim is not failed over")
     world.net.run(SEEN_S)

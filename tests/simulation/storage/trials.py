@@ -13,7 +13,8 @@ from tests.simulation.cluster.world import ClusterWorld
 from tests.simulation.storage import drive, terminal
 
 PASS_S = 70.0  # A replica has made another pass by then, and the disks were checked.
-FORCE = "edgek volume promote notes --force"
+PROMOTE = "edgek volume recover notes --from replica"
+FORCE = f"{PROMOTE} --force"
 
 
 def dead_disk(seed: int) -> None:
@@ -113,11 +114,14 @@ def promoted_on_a_minority(seed: int) -> None:
 
 
 def restore_on_a_short_disk(seed: int) -> None:
-    """The data that a restore replaces stays in the trash, although its disk is short of space."""
+    """A replaced volume stays in the trash for a while, although its disk is short of space."""
     world, source, _, _ = _replicated(seed)
     _do(source, "edgek volume snapshot notes monday")
     _write(world, source)
-    _do(source, "edgek volume restore notes monday")
+    replaced = _volume(source.agent).key.name
+    _do(source, "edgek volume recover notes --from monday --yes")
+    world.operators.keepers.follow(source.agent, everything=True)  # It dismisses the loss.
+    _do(source, f"edgek delete pv {replaced} --wait=false")
     world.operators.keepers.fill(source, 1 << 29)
     world.net.run(2 * PASS_S)
     world.calm()
@@ -147,8 +151,23 @@ def promotion_after_a_shutdown(seed: int) -> None:
     world.shut_down(source, 3 * SEEN_S)
     world.net.run(SEEN_S)
     written = set(range(len(world.data.writes)))
-    _do(holder, "edgek volume promote notes")
+    said = terminal.run(holder.agent, PROMOTE)
+    expect("Nothing is lost" in said.output, f"`{PROMOTE}` ends with {said}")
     expect(_content(world, holder.agent) >= written, "the copy is not final")
+    world.calm()
+
+
+def promotion_after_the_leases(seed: int) -> None:
+    """The pod's lease has ended it, so a person needs no force."""
+    world, source, holder, _ = _replicated(seed, automatic=True)
+    (replica,) = holder.agent.snapshot.list(VolumeReplica)
+    by_hand = """-p '{"spec": {"autoPromote": null}}'"""
+    _do(holder, f"edgek patch vr/{replica.key.name} {by_hand}")
+    isolate(world, source.agent)
+    world.net.run(PASS_S)
+    _do(holder, PROMOTE)
+    expect(_volume(holder.agent).node() == holder.name, "the replica is not promoted")
+    expect(not source.containers, "the old host still runs the pod")
     world.calm()
 
 
@@ -184,6 +203,7 @@ TRIALS = (
     emptied_volume,
     promotion_after_a_power_cut,
     promotion_after_a_shutdown,
+    promotion_after_the_leases,
     late_disk,
     node_removed,
 )

@@ -30,22 +30,13 @@ def follows_tag(owner: Owner) -> bool:
     return _wants_new_version(owner) and owner.tag == owner.tag_of[owner.live_version()]
 
 
-def _may_update(owner: Owner) -> bool:
-    """After an upgrade from 2026.12.3, the owner begins restore points before the next update."""
-    return owner.on_level_4() or owner.takes_points
-
-
-def _may_edit_version(owner: Owner) -> bool:
-    return _wants_new_version(owner) and (_may_update(owner) or owner.source == "apply")
-
-
 @step(2, follows_tag, can_be_struck=False)
 def move_tag(owner: Owner) -> None:
     owner.publish(GOOD)
     owner.must("update")  # It only lists.
 
 
-@step(26, lambda owner: follows_tag(owner) and _may_update(owner), (GOOD, DAMAGING, *KINDS))
+@step(26, follows_tag, (GOOD, DAMAGING, *KINDS))
 def update(owner: Owner, kind: str) -> None:
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=False)
     owner.update.has_point = owner.takes_points
@@ -57,7 +48,7 @@ def update(owner: Owner, kind: str) -> None:
         owner.promise.versions.add(owner.update.new)
 
 
-@step(12, _may_edit_version, KINDS)
+@step(12, _wants_new_version, KINDS)
 def edit_version(owner: Owner, kind: str) -> None:
     owner.tag = f"v{len(owner.tag_of) + 1}"
     owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=True)
@@ -123,7 +114,7 @@ def undo_by_hand(owner: Owner) -> None:
         return
     lifecycle.stop(owner)
     for claim in owner.claims():
-        owner.must(f"volume restore {claim} {snapshots[0]['name']}")
+        owner.must(f"volume recover {claim} --from {snapshots[0]['name']} --yes")
     owner.must(f"rollout undo {APP}{owner.yes()}")
     owner.tag = owner.tag_of[last.old]
     owner.note("undone by hand")

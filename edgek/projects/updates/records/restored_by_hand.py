@@ -1,4 +1,4 @@
-"""Recognises a manual rollback by `edgek volume restore` and `edgek rollout undo`. It is pure.
+"""Recognises a manual rollback by `edgek volume recover` and `edgek rollout undo`. It is pure.
 
 The history records the point to which a claim was restored. A stopped service that then asks for
 that point's images gets them without an update, during which the newer ones would run.

@@ -6,10 +6,9 @@ from contextlib import asynccontextmanager
 import pytest
 
 from edgek.controllers.storage import move
-from edgek.errors import BadRequest, Conflict, Unavailable
+from edgek.errors import Conflict, Unavailable
 from edgek.storage.copies import node, point_snapshots
 from edgek.storage.copies.snapshots import copy_name
-from edgek.storage.operations.snapshots import Snapshot
 from edgek.storage.volumes import mover
 from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
 from tests.integration.storage.copies.point_project import Project
@@ -68,8 +67,6 @@ async def test_what_either_point_left_out_stays(project):
     (live / "new/music").mkdir(parents=True)
     (live / "new/other").touch()
     assert (await project.take("two", ["new/music"])).left_out == ("new/music",)
-    with pytest.raises(BadRequest, match="lacks dir/empty"):
-        await Snapshot(None, project.volumes, project.rig.volume(), "one").roll_back()
     await project.begin_restore("one", "two")
     await project.restored()
     assert (live / "dir/empty/film").read_text() == "new"

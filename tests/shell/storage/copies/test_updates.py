@@ -304,7 +304,7 @@ async def test_a_rollback_waits_while_its_snapshot_is_damaged(autojump_clock, op
         site.fail()
         await site.wait(10)
         assert "is damaged: 'rows' is missing" in site.verdict().reason
-        assert "`edgek volume restore default/" in site.verdict().reason
+        assert "`edgek volume recover default/" in site.verdict().reason
         assert [volume.epoch() for volume in site.volumes()] == [1, 1]
         site.damaged = []
         await site.runs("v1")

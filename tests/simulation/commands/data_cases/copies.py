@@ -140,20 +140,6 @@ def emptied_replica_of_a_dead_host(site):
 # --- damaged copies ------------------------------------------------------------------------------
 
 
-@case("volume restore", DAMAGED)
-def damaged_snapshot_to_restore(site):
-    """The live version of the damaged file stays, in a new volume."""
-    site.shop.write()
-    live, volume = site.shop.data("db"), site.shop.volume("db").key
-    accidents.damage(site, "monday")
-
-    def is_restored():
-        has(site, live)
-        assert site.shop.volume("db").key != volume
-
-    return Situation("edgek volume restore db monday -n shop", {DAMAGED: is_restored})
-
-
 @case("volume clone", DAMAGED)
 def damaged_snapshot_to_clone(site):
     accidents.damage(site, "monday")
@@ -182,10 +168,11 @@ def damaged_replica_of_a_dead_host(site):
     return Situation("edgek node failover n1", {DAMAGED: damaged_replica(site)})
 
 
-@case("volume promote", DAMAGED)
+@case("volume recover", DAMAGED)
 def damaged_replica_to_promote(site):
     site.switch_off("n1")
-    return Situation("edgek volume promote db -n shop --force", {DAMAGED: damaged_replica(site)})
+    command = "edgek volume recover db --from replica -n shop --force"
+    return Situation(command, {DAMAGED: damaged_replica(site)})
 
 
 @case("node add", DAMAGED, "take the backup")
