@@ -238,26 +238,32 @@ class Client:
             return f"the proxy is unreachable: {reason(original)}; check http_proxy"
         if isinstance(error, NetworkError):
             why = reason(original)
-        elif str(error).startswith(("Server disconnected", "peer ")):
-            why = _CUT_SHORT
-        else:
+        elif isinstance(original, h11.ProtocolError):
             return _NOT_HTTP
+        else:
+            why = _CUT_SHORT
         if self._proxy and not self._tls:  # A reset can hide its refusal.
             return f"the proxy gave no answer: {why}; {_CHECK_LOGIN}"
         return why
 
 
 async def _read(answer: httpcore_parts.Response, body_bytes_max: int) -> Response:
+    from edgek.util.httpcore_parts import ProtocolError
+
     headers = _fields(answer.headers)
     too_large = f"the answer is larger than {body_bytes_max >> 10} KiB"
     if int(headers.get("content-length", 0)) > body_bytes_max:
         raise HTTPError(too_large)
     body = bytearray()
-    with trio.CancelScope() as reading:  # A `break` would leave httpcore's generators open.
-        async for piece in answer.aiter_stream():
-            body += piece
-            if len(body) > body_bytes_max:
-                reading.cancel()
+    try:
+        with trio.CancelScope() as reading:  # A `break` would leave httpcore's generators open.
+            async for piece in answer.aiter_stream():
+                body += piece
+                if len(body) > body_bytes_max:
+                    reading.cancel()
+    except ProtocolError:
+        is_chunked = "transfer-encoding" in headers
+        raise HTTPError(f"{_CUT_SHORT}, or {_NOT_HTTP}" if is_chunked else _CUT_SHORT) from None
     if len(body) > body_bytes_max:
         raise HTTPError(too_large)
     await answer.aclose()

@@ -35,7 +35,7 @@ def decoded(data: bytes, errors: str = "strict", *, verbatim: bool = False) -> s
 def undecodable(error: UnicodeDecodeError) -> str:
     """Say why `decoded` refused a file, without quoting it."""
     line = error.object.count(b"\n", 0, error.start) + 1
-    if error.reason == ZERO_BYTES:
+    if error.encoding == "utf-8" and error.object[error.start] == 0:
         return f"line {line} has {ZERO_BYTES}"
     return f"line {line} is not {error.encoding.upper()} text"
 

@@ -359,7 +359,8 @@ async def test_small_changes(edgek):
     assert done == '{"a":"9"}'
     nowhere = '[{"op": "remove", "path": "/data/b"}]'
     told = await edgek("patch", "cm", "cm", "--type=json", "-p", nowhere, code=1)
-    assert told == "edgek: ConfigMap \"cm\" is invalid: operation 0 on /data/b: there is no 'b'\n"
+    cause = "operation 0 on /data/b: the object has no such place"
+    assert told == f'edgek: ConfigMap "cm" is invalid: {cause}\n'
     await edgek("create", "cm", "other")
     done = await edgek("patch", "cm", "cm", "other", "-p", "data: {b: x}", "-o", "json")
     assert [doc["data"]["b"] for doc in json.loads(done)["items"]] == ["x", "x"]
