@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from edgek.errors import Invalid, StoreUnavailable
-from edgek.util import atomic, mountinfo
+from edgek.util import atomic
 
 log = logging.getLogger(__name__)
 
@@ -33,6 +33,8 @@ def is_read_only(path: Path) -> bool:
 
     Since Linux 6.15, an ext4 that has stopped writing after an error says so only in its options.
     """
+    from edgek.util import mountinfo  # Most commands never need it.
+
     if os.statvfs(path).f_flag & os.ST_RDONLY:
         return True
     device = path.stat().st_dev
