@@ -158,7 +158,7 @@ class BackupScheduleStatus:
         return [SavedPath.from_tags(line.split()) for line in lines]
 
     def empty_paths(self) -> list[str]:
-        """Return the listed paths that had no files. An older node names them only in warnings."""
+        """Return the listed paths that had no files. The first releases stored only warnings."""
         if "emptyPaths" in self.facts:
             return self.facts["emptyPaths"].splitlines()
         return parsed_texts.empty_paths(self.warnings)

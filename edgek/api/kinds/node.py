@@ -168,7 +168,7 @@ class NodeVolume:
     problem_reason: str | None = None  # FolderMissing, PathDenied, DiskFull, ReadOnly or Other.
 
     def reason(self) -> str:
-        """Return the reason of the problem, also if an older node has reported it, or ""."""
+        """Return the reason of the problem, also if an earlier release has stored it, or ""."""
         return self.problem_reason or parsed_texts.volume_problem_reason(self.problem or "")
 
 

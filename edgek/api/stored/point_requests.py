@@ -30,7 +30,7 @@ class PointRequest:
     asked_at: float
     target: str = ""  # the point to go back to
     discards: bool = False  # The restore does not save the present.
-    # A person has agreed to the restore at a prompt. An older leader ignores and drops this.
+    # A person has agreed to the restore at a prompt.
     is_confirmed: bool = False
     next_images: tuple[ImageVersion, ...] = ()  # the images that wait for the snapshot
     outcome: str = ""  # DONE or REFUSED, once it has ended

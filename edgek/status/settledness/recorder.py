@@ -63,7 +63,7 @@ class Recorder:
         managed = obj.metadata.controller_ref() is not None or key.kind in MACHINES
         if managed and not by_user and not snapshot.history.of(key).series:
             return
-        # An older agent does not name its clients.
+        # A write without an author's name may be a client's.
         counts = by_user or not (managed or author.name)
         user = author.name.partition(" with ")[0]
         party = f"{user} {author.node}" if user.partition("/")[2] else ""
