@@ -482,8 +482,9 @@ class _Agent:
             lambda id_, nodes, names, show: images.get().fetch(id_, nodes, names, show),
             lambda: self.cluster.current,
         )
-        run = partial(
-            podman.run,
+        parts = podman.Parts(
+            network=network,
+            probing=Prober(zygote),
             cluster=self.who.cluster_id,
             host_ip=lambda: self.address.address,
             health_registry=self.health,
@@ -497,7 +498,7 @@ class _Agent:
             grants=self.grants,
             storage_peers=partial(transfers.connect_volumes, self.peers, self.membership),
         )
-        pods = await workers.start(run, config, store, self.cache, network, Prober(zygote))
+        pods = await workers.start(podman.run, config, store, self.cache, parts)
         report.pods = self.pod_io.pods = pods
         self.pods_started.set()
         self.on_stop.append(partial(_end_pods, pods, self.notifier, config))

@@ -96,6 +96,7 @@ from edgek.storage.context import Connect, Context
 from edgek.storage.obstacles import may_conflict
 from edgek.storage.task import Storage
 from edgek.util import inotify
+from edgek.util.classes import field, frozen
 from edgek.util.on_demand import OnDemand
 
 if TYPE_CHECKING:
@@ -125,105 +126,107 @@ ROUTING = (
 ROUTING_KINDS = tuple(cls.KIND for cls in ROUTING)
 
 
+@frozen(kw_only=True)
+class Parts:
+    """The agent's other parts that pods use. A test leaves out those that it does not need."""
+
+    network: Network | None = None
+    probing: Probing | None = None
+    cluster: str = ""
+    host_ip: Callable[[], str] = lambda: ""
+    health_registry: HealthRegistry = field(factory=HealthRegistry)
+    helper: Helper | None = None
+    routing: ServiceRouting | None = None
+    leases: Leases | None = None
+    hooks: HookRunner | None = None
+    # It reads the available memory and process IDs. Without it, no pod is evicted for them.
+    left: Callable[[], Left] | None = None
+    devices: Devices | None = None
+    grants: Grants | None = None
+    image_peers: Peers | None = None
+    storage_peers: Connect | None = None
+
+
 async def run(
     config: Config,
     store: Store,
     cache: Cache,
-    network: Network | None,
-    probing: Probing | None,
+    parts: Parts,
     *,
-    cluster: str = "",
-    host_ip: Callable[[], str] = lambda: "",
-    health_registry: HealthRegistry | None = None,
-    helper: Helper | None = None,
-    routing: ServiceRouting | None = None,
-    leases: Leases | None = None,
-    hooks: HookRunner | None = None,
-    left: Callable[[], Left] | None = None,
-    devices: Devices | None = None,
-    grants: Grants | None = None,
     runtime: Runtime | None = None,
-    image_peers: Peers | None = None,
-    storage_peers: Connect | None = None,
     task_status: trio.TaskStatus[Pods] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run this node's pods until cancelled. `cache` must have started.
 
-    `left` reads the available memory and process IDs; without it no pod is evicted for them.
     `runtime` replaces Podman in tests. The task reports `Pods` as started whether or not Podman
     responds."""
-    health_registry = health_registry or HealthRegistry()
     async with AsyncExitStack() as stack:
         runtime = runtime or await _start_podman(config, stack)
-        events, users = Events(store, config.node_name), VolumeUsers()
-        root = RootWork(helper, lambda: pause_pid(config)) if helper is not None else None
-        images = _make_images(config, runtime)
-        context = Context(
-            config=config,
-            store=store,
-            cache=cache,
-            health=health_registry,
-            emit=events.emit,
-            pods=users,
-            connect=storage_peers,
-            root=root,
-            leases=leases,
-            helper=helper if isinstance(helper, Zygote) else None,
-            grants=grants,
-            copy_images=images.copy_for,
-        )
-        storage = Storage(context)
-        kept = KeptAddresses(config.run_dir)
-        deps = Dependencies(
-            config=config,
-            cluster=cluster,
-            store=store,
-            cache=cache,
-            runtime=runtime,
-            network=network,
-            probing=probing,
-            hooks=hooks,
-            devices=devices or Devices(),
-            grants=grants or Grants(config),
-            images=images,
-            addresses=Addresses(config, store, cache, host_ip, network, kept),
-            claims=storage,
-            events=events,
-            host_ip=host_ip,
-            backoff=RestartBackoff(config.restart_backoff_s, config.restart_backoff_max_s),
-            runtime_info=RuntimeInfo(),
-            logs=LogKeeper(config.container_log_files_max),
-            turn=trio.Lock(),
-            clear=lambda uid: cleanup(config, uid, helper, pause_pid(config)),
-            empty=lambda uid: empty(config, uid, helper, pause_pid(config)),
-            root=root,
-            routing=routing,
-            leases=leases,
-        )
-        pods = Pods(deps, health_registry, storage, users)
-        await _manage(deps, pods, image_peers, left, task_status)
+        users = VolumeUsers()
+        deps = _make_dependencies(config, store, cache, runtime, users, parts)
+        pods = Pods(deps, parts.health_registry, deps.claims, users)
+        with deps.logs:
+            async with trio.open_nursery() as nursery:
+                manager = _PodManager(deps, pods, nursery, parts.image_peers)
+                await manager.start_parts(parts.left)
+                task_status.started(pods)
+                await manager.run()
+
+
+def _make_dependencies(
+    config: Config, store: Store, cache: Cache, runtime: Runtime, users: VolumeUsers, parts: Parts
+) -> Dependencies:
+    """Make what the workers share. No task is started."""
+    events, helper = Events(store, config.node_name), parts.helper
+    root = RootWork(helper, lambda: pause_pid(config)) if helper is not None else None
+    images = _make_images(config, runtime)
+    context = Context(
+        config=config,
+        store=store,
+        cache=cache,
+        health=parts.health_registry,
+        emit=events.emit,
+        pods=users,
+        connect=parts.storage_peers,
+        root=root,
+        leases=parts.leases,
+        helper=helper if isinstance(helper, Zygote) else None,
+        grants=parts.grants,
+        copy_images=images.copy_for,
+    )
+    kept = KeptAddresses(config.run_dir)
+    return Dependencies(
+        config=config,
+        cluster=parts.cluster,
+        store=store,
+        cache=cache,
+        runtime=runtime,
+        network=parts.network,
+        probing=parts.probing,
+        hooks=parts.hooks,
+        devices=parts.devices or Devices(),
+        grants=parts.grants or Grants(config),
+        images=images,
+        addresses=Addresses(config, store, cache, parts.host_ip, parts.network, kept),
+        claims=Storage(context),
+        events=events,
+        host_ip=parts.host_ip,
+        backoff=RestartBackoff(config.restart_backoff_s, config.restart_backoff_max_s),
+        runtime_info=RuntimeInfo(),
+        logs=LogKeeper(config.container_log_files_max),
+        turn=trio.Lock(),
+        clear=lambda uid: cleanup(config, uid, helper, pause_pid(config)),
+        empty=lambda uid: empty(config, uid, helper, pause_pid(config)),
+        root=root,
+        routing=parts.routing,
+        leases=parts.leases,
+    )
 
 
 def _make_images(config: Config, runtime: Runtime) -> Images:
     images = Images(runtime, config.image_pulls_max, Imported(config.state_dir))
     images.rate_limits = RateLimits() if isinstance(runtime, Client) else None
     return images
-
-
-async def _manage(
-    deps: Dependencies,
-    pods: Pods,
-    image_peers: Peers | None,
-    left: Callable[[], Left] | None,
-    task_status: trio.TaskStatus[Pods],
-) -> None:
-    """Start the manager's parts, report `pods` as started, and run them until cancelled."""
-    with deps.logs:
-        async with trio.open_nursery() as nursery:
-            manager = _PodManager(deps, pods, nursery, image_peers)
-            await manager.start_parts(left)
-            task_status.started(pods)
-            await manager.run()
 
 
 async def _start_podman(config: Config, stack: AsyncExitStack) -> Runtime:

@@ -100,12 +100,16 @@ async def run_worker(
     *,
     task_status: Any,
 ) -> None:
-    await worker.run(
-        config, store, cache, None, Prober(zygote), hooks=HookRunner(zygote),
+    parts = worker.Parts(
+        probing=Prober(zygote),
+        hooks=HookRunner(zygote),
         devices=Devices(config.devices, Grants(config)),
-        cluster="test", health_registry=board, helper=zygote, task_status=task_status,
+        cluster="test",
+        health_registry=board,
+        helper=zygote,
         left=left_to_pods if config.memory_available_min_bytes else None,
-    )  # fmt: skip
+    )
+    await worker.run(config, store, cache, parts, task_status=task_status)
 
 
 async def seed(store: Store) -> None:

@@ -273,10 +273,12 @@ class Rig:
                 task_status.started()
 
     async def _worker(self, *, task_status: trio.TaskStatus[Pods]) -> None:
-        await worker.run(
-            self.config, self.store, self.cache, self.network, self.probing,
+        parts = worker.Parts(
+            network=self.network,
+            probing=self.probing,
             cluster=self.cluster,
-            health_registry=self.board, runtime=self.runtime, host_ip=lambda: "192.0.2.1",
+            health_registry=self.board,
+            host_ip=lambda: "192.0.2.1",
             helper=self.root,
             routing=self.reach,
             leases=self.leases,
@@ -284,8 +286,15 @@ class Rig:
             left=self.left,
             grants=self.grants,
             devices=Devices(self.config.devices),
+        )
+        await worker.run(
+            self.config,
+            self.store,
+            self.cache,
+            parts,
+            runtime=self.runtime,
             task_status=task_status,
-        )  # fmt: skip
+        )
 
     def stop(self) -> None:
         self._scope.cancel()
