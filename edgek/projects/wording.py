@@ -150,4 +150,5 @@ def logs(pod: Pod, container: str, snapshot: Snapshot, *, previous: bool = False
     is_main = any(spec.name == container for spec in pod.spec.containers)
     if is_main and service_of(pod, snapshot):
         return compose_command("logs", pod, snapshot, container)
-    return command("logs", pod.key, "-c", container, *["--previous"] * previous)
+    flags = ["--previous"] if previous else []
+    return command("logs", pod.key, "-c", container, *flags)

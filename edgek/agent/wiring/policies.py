@@ -110,7 +110,7 @@ def _rebalancing(host: Host) -> Controller:
     def keys(_: Object, snapshot: Snapshot) -> list[ObjectKey]:
         has_part_time = bool(part_time.hosts(snapshot))
         is_on = any(policy.spec.rebalance for policy in snapshot.list(WorkloadPolicy))
-        return [ObjectKey(WorkloadPolicy.KIND, "", "rebalancing")] * (is_on or has_part_time)
+        return [ObjectKey(WorkloadPolicy.KIND, "", "rebalancing")] if is_on or has_part_time else []
 
     def reconcile(snapshot: Snapshot, _: ObjectKey, now: float) -> Result:
         from edgek.controllers.workloads import rebalancing

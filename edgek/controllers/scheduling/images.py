@@ -81,7 +81,7 @@ def locality(pod: Pod, rooms: Sequence[NodeUsage]) -> list[int] | None:
     if not any(held):
         return None
     if REPLACES in pod.metadata.annotations:
-        return [100 * (len(sizes) == len(wanted)) for sizes in held]
+        return [100 if len(sizes) == len(wanted) else 0 for sizes in held]
     spread = {name: sum(name in sizes for sizes in held) for name in wanted}
     low, high = MB_MIN * _MB, MB_MAX * _MB * len(containers)
 

@@ -34,7 +34,7 @@ def vacated(pod: Pod, rooms: Sequence[NodeUsage], taken: Sequence[int]) -> list[
         sum(not _stays(p, ref.uid) and _same_workload(pod, labels, ignored, p) for p in room.pods)
         for room in rooms
     ]
-    places = [100 * (free > newer) for free, newer in zip(found, taken, strict=True)]
+    places = [100 if free > newer else 0 for free, newer in zip(found, taken, strict=True)]
     return places if any(places) else None
 
 

@@ -14,6 +14,7 @@ import os
 import stat
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from attrs import define, evolve, field
@@ -131,7 +132,9 @@ class DeviceWatch:
             own = [Path(os.path.normpath(m.mount_path)) for m in spec.volume_mounts]
             inner = [at for at in own if Path(view) in at.parents]
             # The host's own /dev has the links already, and they lead to the mounted twins.
-            for path in (n for d in granted for n in (d.path, *d.links * (Path(view) not in own))):
+            has_links = Path(view) in own
+            paths = ((d.path,) if has_links else (d.path, *d.links) for d in granted)
+            for path in chain.from_iterable(paths):
                 place = Path(view, os.path.relpath(path, nodes.DEV))
                 if not any(map(place.is_relative_to, inner)):
                     found[str(place)] = path

@@ -197,7 +197,10 @@ def _row(context: Context, place: Place, item: DataPlace) -> tuple[str, ...]:
         kind, name = FOLDER, f"{item['path']} (claim {name})".lstrip()
     elif kind == CLAIM and is_compose:
         kind = "volume"
-    kind += ", read-only" * item["readOnly"] + ", waived" * item["waived"]
+    if item["readOnly"]:
+        kind += ", read-only"
+    if item["waived"]:
+        kind += ", waived"
     return (
         item["namespace"],
         kind,

@@ -231,7 +231,8 @@ def _issuer(key: ObjectKey, view: Snapshot) -> Iterator[Missing]:
     if view.get(ClusterIssuer if shared else Issuer, key.namespace, key.name) is None:
         how = "--local"
         if "letsencrypt" in key.name.replace("-", ""):
-            how = f"--acme letsencrypt{'-staging' * ('stag' in key.name)} --email ADDRESS"
+            server = "letsencrypt-staging" if "stag" in key.name else "letsencrypt"
+            how = f"--acme {server} --email ADDRESS"
         note = "" if shared else f"then name it as a ClusterIssuer ({CLUSTER_ISSUER})"
         yield Missing(
             f"the {key.kind} {key.name}", f"edgek issuer create {shlex.quote(key.name)} {how}", note

@@ -95,7 +95,7 @@ def waits(attempt: Attempt, snapshot: Snapshot) -> Iterator[Wait]:
                 yield Wait(f"{claim} is being restored")
         elif group.phase == REVERTING and pv.FROM_COPY in volume.metadata.annotations:
             state, is_stalled = move.state(volume, snapshot)
-            steps = [claim_step(attempt.namespace, name)] * is_stalled
+            steps = [claim_step(attempt.namespace, name)] if is_stalled else []
             yield Wait(f"{claim} is being restored: {state}", steps)
     if group.claims and group.phase not in (WAITING, FETCHING, STOPPING, PROBATION):
         for pod in (*attempt.replaced_pods(snapshot), *_job_pods(attempt, snapshot)):
