@@ -100,15 +100,6 @@ class Member:
         """Whether it announced a restart at this incarnation or a later one."""
         return self.back_by_s is not None and incarnation <= self.incarnation
 
-    def was_suspected_early(self, alive: Alive) -> bool:
-        """Whether a suspicion of this incarnation arrived before its restart announcement.
-
-        Older agents ignore such announcements. Their suspicion must not count just because it
-        arrived first.
-        """
-        early = self.alive.incarnation < alive.incarnation == self.incarnation
-        return early and self.state is not State.LEFT and away_s(alive) > 0
-
     def announcement(self, now: float) -> Alive:
         """Its announcement for forwarding, with only the remaining restart time."""
         alive = evolve(self.alive, incarnation=self.incarnation)

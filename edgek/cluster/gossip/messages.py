@@ -82,7 +82,7 @@ class PingReq:
 class Ack:
     seq: int
     awareness: int  # the sender's local health score, where 0 is healthy
-    busy: bool = False  # The sender runs late, so this ack may have waited. Older members omit it.
+    busy: bool = False  # The sender runs late, so this ack may have waited.
 
 
 @frozen

@@ -143,7 +143,7 @@ class Roster:
         member = self.members.get(alive.node_id)
         if member is None:
             member = self._add(alive, State.ALIVE, now)
-        elif alive.incarnation <= member.incarnation and not member.was_suspected_early(alive):
+        elif alive.incarnation <= member.incarnation:
             return
         else:
             self._renew(member, alive, now)

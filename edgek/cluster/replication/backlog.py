@@ -253,8 +253,7 @@ class Backlog:
     def _is_shared(self, linked: Collection[Session]) -> bool:
         """Return whether the store's part of each log is the present for one of those peers.
 
-        That holds for a log's writer, and for a peer that says that it awaits nothing. An older
-        release does not say.
+        That holds for a log's writer, and for a peer that says that it awaits nothing.
         """
         return all(
             any(
@@ -283,14 +282,8 @@ class Backlog:
         return {origin: at.seq for origin, at in self._streams.source.positions().items()}
 
     def _to_be_reported(self, session: Session) -> dict[str, int]:
-        """Return the positions in this node's Hello that the peer will report once it has them.
-
-        An older release does not report a log that a third node sends to it.
-        """
-        offered = session.offered.items()
-        if session.hello is not None and session.hello.reports_logs:
-            return {origin: seq for origin, seq in offered if origin != session.origin}
-        return {origin: seq for origin, seq in offered if origin == self._streams.source.origin}
+        """Return the positions in this node's Hello that the peer will report once it has them."""
+        return {origin: seq for origin, seq in session.offered.items() if origin != session.origin}
 
     def _has_received(self, session: Session, offered: dict[str, int]) -> bool:
         position = self._streams.source.position

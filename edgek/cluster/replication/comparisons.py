@@ -58,9 +58,9 @@ class Comparisons:
         self._asked: dict[str, _Peer] = {}  # those that are connected
 
     def meet(self, session: Session, now: float) -> None:
-        """Handle a peer's Hello. An older edgek is sent nothing."""
+        """Handle a peer's Hello."""
         me = self._streams.source.origin.partition(".")[0]
-        if session.hello is not None and session.hello.compares and dials(me, session.peer):
+        if dials(me, session.peer):
             peer = self._peers.setdefault(session.peer, _Peer(now + FIRST_S))
             peer.due = min(peer.due, now + FIRST_S)  # It may have come back with another store.
             self._asked[session.peer] = peer

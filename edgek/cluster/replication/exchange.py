@@ -491,7 +491,5 @@ class Exchange:
             self.source.collected(),
             self.version,
             self.source.floor(),
-            compares=True,
-            reports_logs=True,
             awaited=self.backlog.awaited,
         )

@@ -15,7 +15,7 @@ can add messages. An unknown version ends the stream.
     Status       in-memory statuses
     WantSnapshot, Snapshot, SnapshotAck    all records, in batches, with a window
     Trace, Traced  hashes of one log, used to locate a fork
-    Compare, Compared, Repair    digests of objects, only for a peer whose Hello has `compares`
+    Compare, Compared, Repair    digests of objects
     Ping, Pong, Bye
 
 Hashes are truncated to 8 bytes where they are only compared.
@@ -67,9 +67,7 @@ class Hello:
     collected: Mapping[str, int] = field(factory=dict)  # see `Source.collected`
     version: str = ""  # edgek's version, for display only
     floor: int = 0  # see `Source.floor`
-    compares: bool = False  # it understands Compare and Repair
-    reports_logs: bool = False  # it says when it has reached each position of the peer's Hello
-    awaited: Awaited | None = None  # None: an older release, which does not say
+    awaited: Awaited | None = None  # None: not stated
 
 
 @frozen
@@ -279,9 +277,10 @@ def _dump_hello(m: Hello) -> bytes:
             "collected": m.collected,
             "version": m.version,
             "floor": m.floor,
-            "compares": m.compares,
-            "reports_logs": m.reports_logs,
             "awaited": m.awaited,
+            # Without these two, 2026.12.6 would compare no digests, and await fewer logs.
+            "compares": True,
+            "reports_logs": True,
         }
     )
 
@@ -296,8 +295,6 @@ def _load_hello(data: bytes) -> Hello:
         _seqs(doc.get("collected", {})),
         _text(doc.get("version", "")),
         _seq(doc.get("floor", 0)),
-        doc.get("compares") is True,
-        doc.get("reports_logs") is True,
         load_awaited(doc),
     )
 

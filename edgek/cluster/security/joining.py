@@ -85,7 +85,7 @@ class Hello:
                 "ca": self.ca.decode("ascii"),
                 "challenge": base64.b64encode(self.challenge).decode(),
                 "version": self.version,
-                **_level_field(self.level),
+                "level": self.level,
                 **self.ranges,
             }
         }
@@ -114,7 +114,7 @@ class Ask:
     network: Mapping[str, str]  # what all members must agree on: `network_of`
     witness: bool = False
     level: int = 1  # the feature level of its agent
-    listener_key: str = ""  # which its listener shows until the join; "" if older or not listening
+    listener_key: str = ""  # which its listener shows until the join; "" if it does not listen
     peer_port: int = 0  # of that listener
 
     def message(self) -> dict[str, Any]:
@@ -132,7 +132,7 @@ class Ask:
                 "network": dict(self.network),
                 "witness": self.witness,
                 **{name: value for name, value in listener.items() if value},
-                **_level_field(self.level),
+                "level": self.level,
             }
         }
 
@@ -283,10 +283,6 @@ def _text(found: dict[str, Any], name: str) -> str:
     if not isinstance(value, str):
         raise BadRequest(f"read message: {name} must be a string")
     return value
-
-
-def _level_field(level: int) -> dict[str, int]:
-    return {"level": level} if level > 1 else {}
 
 
 def _level(found: dict[str, Any]) -> int:

@@ -66,16 +66,15 @@ def test_it_travels_through_a_member_of_the_version_before():
 
 # --- believing -------------------------------------------------------------------------------
 
-older = st.one_of(
+earlier = st.one_of(
     st.builds(lambda i: alive(incarnation=i), st.integers(1, 2)),
-    st.builds(lambda i, who: Suspect(A, i, who), st.integers(1, 3), st.sampled_from([B, C])),
-    st.builds(lambda i: Dead(A, i, B), st.integers(1, 3)),
+    st.builds(lambda i, who: Suspect(A, i, who), st.integers(1, 2), st.sampled_from([B, C])),
+    st.builds(lambda i: Dead(A, i, B), st.integers(1, 2)),
 )
 
 
-@given(st.lists(older, max_size=10), st.data())
-def test_no_claim_about_it_counts_whenever_it_comes(claims, data):
-    """Those of members that do not understand it."""
+@given(st.lists(earlier, max_size=10), st.data())
+def test_no_earlier_claim_about_it_counts_whenever_it_comes(claims, data):
     r = roster(alive())
     for word in data.draw(st.permutations([*claims, GONE, GONE])):
         hear(r, word, 1.0)
@@ -84,6 +83,14 @@ def test_no_claim_about_it_counts_whenever_it_comes(claims, data):
     assert r.peers()["n1"].restarting
     assert r.live_count == 2
     assert set(r._timers.pending()) == {("pause", A)}
+
+
+@pytest.mark.parametrize("word", [Suspect(A, 3, B), Dead(A, 3, B)])
+def test_no_doubt_of_its_incarnation_counts_while_it_lasts(word):
+    r = roster(alive(), GONE)
+    hear(r, word, 1.0)
+    assert r.members[A].state is State.ALIVE
+    assert r.peers()["n1"].restarting
 
 
 @pytest.mark.parametrize(

@@ -44,18 +44,10 @@ def test_a_node_reports_a_log_that_it_lacked_although_another_peer_sent_it(third
 
 def test_a_peer_catches_up_until_it_has_reported_every_log(third):
     node = having(third)
-    node.connect(PEER, reports_logs=True)
+    node.connect(PEER)
     node.hear(Have({node.store.replica.origin: At(1)}))
     assert PEER in node.exchange.backlog.replaying_peers()
     node.hear(Have({third.replica.origin: At(1)}))
-    assert PEER not in node.exchange.backlog.replaying_peers()
-
-
-def test_an_older_peer_need_only_report_this_nodes_own_log(third):
-    node = having(third)
-    node.connect(PEER)
-    assert PEER in node.exchange.backlog.replaying_peers()
-    node.hear(Have({node.store.replica.origin: At(1)}))
     assert PEER not in node.exchange.backlog.replaying_peers()
 
 

@@ -139,16 +139,3 @@ def test_among_writes_statuses_and_events_only_the_real_difference_is_reported(w
         world.run(world.rng.expovariate(3))
         seen |= reported(world)
     assert seen == {"d8"}
-
-
-def test_an_older_member_is_sent_no_comparison(monkeypatch):
-    world = ReplicationWorld(1, "ab")
-    asked = []
-    for host in world.hosts.values():
-        hello = host.exchange._hello
-        monkeypatch.setattr(host.exchange, "_hello", lambda h=hello: evolve(h(), compares=False))
-        host.exchange._handlers[comparisons.Compare] = lambda *args: asked.append(args) or ()
-    world.disconnect(next(iter(world.streams)))
-    world.run(REPORTED_S)
-    assert world.streams
-    assert not asked

@@ -67,7 +67,6 @@ messages: st.SearchStrategy[Message] = st.one_of(
         st.dictionaries(origins, seqs, max_size=3),
         texts,
         seqs,
-        st.booleans(),
         awaited=awaited,
     ),
     st.builds(Compare, keys, texts, texts),
@@ -167,14 +166,18 @@ def test_a_list_beyond_its_limit_is_refused():
         list(Decoder().receive(encode(Have({}, tuple("x" * 20_000)))))
 
 
+def test_a_hello_has_the_abilities_that_the_previous_release_looks_for():
+    frame = encode(Hello("cluster", "node", "node.1"))
+    said = json.loads(frame[frame.index(b'{"') :])
+    assert (said["compares"], said["reports_logs"]) == (True, True)
+
+
 def test_the_bytes_of_version_1_are_understood_for_ever():
     rows = [row for path in FIXTURES.glob("v1*.json") for row in json.loads(path.read_text())]
     heard = [m for row in rows for m in Decoder().receive(b64decode(row["frame"]))]
     assert [type(m).__name__ for m in heard] == [row["type"] for row in rows]
     assert {type(m) for m in heard} == set(wire._CODECS)
-    # These four fields came later.
-    abilities = ", compares=False, reports_logs=False"
-    sent = [repr(m).replace(", floor=0", "").replace(abilities, "") for m in heard]
-    sent = [text.replace(", awaited=None", "") for text in sent]
+    # These two fields came later.
+    sent = [repr(m).replace(", floor=0", "").replace(", awaited=None", "") for m in heard]
     # The fixture has the former Python names of two fields. Neither name is sent.
     assert sent == [r["repr"].replace("mark=", "stamp=").replace("aside=", "parked=") for r in rows]

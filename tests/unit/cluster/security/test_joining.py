@@ -54,8 +54,11 @@ def test_files_of_version_1_mean_what_they_meant():
 
 
 def test_what_is_written_now_is_version_1():
-    for name, said in (("hello", HELLO), ("ask", ASK), ("welcome", WELCOME)):
-        assert joining.frame(said.message()) == (FIXTURES / f"{name}-1.bin").read_bytes()
+    assert joining.frame(WELCOME.message()) == (FIXTURES / "welcome-1.bin").read_bytes()
+    for name, said in (("hello", HELLO), ("ask", ASK)):
+        first = message(name)
+        first[name]["level"] = 1  # It came later.
+        assert joining.frame(said.message()) == joining.frame(first)
 
 
 def test_a_newer_neighbour_may_say_more():
