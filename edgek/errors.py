@@ -48,7 +48,7 @@ class UnknownRoute(NotFound):
     """The agent has no such HTTP route."""
 
     def __init__(self, message: str = "find path: no such path", *, hint: str = "") -> None:
-        super().__init__(message, hint=hint)  # Released clients know it by this text.
+        super().__init__(message, hint=hint)
         self.facts = {"cause": "UnknownRoute"}
 
 

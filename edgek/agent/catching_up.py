@@ -2,8 +2,8 @@
 
 `replication/backlog.py` decides it. The tasks read it as `snapshot.presence.behind`, or wait in
 `Cache.wait_current`. A file in the state directory exists from before the first replayed write that
-must not be acted on until after the last. It has the positions that the store must reach. Older
-releases leave it empty, and only look whether it exists.
+must not be acted on until after the last. It has the positions that the store must reach. Up to
+2026.12.4, an agent left it empty.
 """
 
 from __future__ import annotations

@@ -13,12 +13,10 @@ from attrs import asdict, define, has
 from edgek import __version__
 from edgek.agent.clustering import Cluster
 from edgek.agent.leases import Leases
-from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.machinery.fields import camel
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import hosts
 from edgek.cluster.cache.cache import Cache
-from edgek.cluster.cache.claims import older_members
 from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.store.api import Store
 from edgek.controllers.nodes import disk_pressure
@@ -76,9 +74,6 @@ class Report:
         pressure = disk_pressure.pressure_messages(self.cache.snapshot)
         if pressure:
             made["pressure"] = pressure
-        snapshot = self.cache.snapshot
-        if snapshot.list(PersistentVolume) and (older := older_members(snapshot)):
-            made["recovery"] = {"olderMembers": older}
         fencing = self.fencing.statistics() if self.fencing is not None else None
         if fencing is not None:
             made["fencing"] = fencing

@@ -41,7 +41,7 @@ from edgek.cluster.cache.snapshot import Snapshot, workload_of
 # avoids surplus pods after a short network outage.
 LOST_AFTER_S = 1.0
 # A second copy of a Job's pod does its work twice. With `onPartition: stop`, the cut-off node does
-# not wait this long, because older members replace the pod after LOST_AFTER_S.
+# not wait this long, but stops the pod after LOST_AFTER_S.
 JOB_LOST_AFTER_S = 60.0
 STOP = "stop"
 WITNESS = "witness"

@@ -5,7 +5,7 @@
     Unsettled   It will not get there by itself, keeps failing, oscillates, or took longer
                 than PATIENCE_S.
 
-A verdict's `reason` is in the words of its objects. Scripts and older members read it, and its
+A verdict's `reason` is in the words of its objects. Scripts and other members read it, and its
 first words are part of a cause's id, so it stays as it was released. What a person reads is made
 from `told` and the steps, which may be reworded freely.
 

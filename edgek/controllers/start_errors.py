@@ -64,8 +64,8 @@ def classify(error: str) -> str:
 
 
 def cause_of(state: ContainerStateWaiting | ContainerStateTerminated) -> str:
-    """Return why a container did not start. An older node passes the error on unclassified."""
-    return state.facts.get("cause") or classify(state.message or "")
+    """Return why a container did not start."""
+    return state.facts.get("cause", "")
 
 
 def limit_remedy(cause: str, node: str) -> Step | None:
@@ -81,7 +81,7 @@ def limit_remedy(cause: str, node: str) -> Step | None:
 
 def waits_for_a_person(state: ContainerStateWaiting) -> bool:
     """Return whether a container waits for something that only a person can provide."""
-    return cause_of(state) in _LIMITS or state.fact("cause") in _LASTING
+    return cause_of(state) in (*_LIMITS, *_LASTING)
 
 
 def last_exit(container: ContainerStatus) -> str:

@@ -1,9 +1,8 @@
 """Shares images with the other hosts: for the pods that wait for one, and in the background.
 
-The pod manager imports this module once there is a second Node or an Image. Sharing is off while a
-member does not know the Image kind. A round of background work follows each change of a Pod, a
-Node, a Member or an Image, and calls Podman only if there is something to do. A round also
-creates the Images for names that were imported while sharing was off.
+The pod manager imports this module once there is a second Node or an Image. A round of background
+work follows each change of a Pod, a Node, a Member or an Image, and calls Podman only if there is
+something to do. A round also creates the Images for names that were imported before sharing began.
 
 If no host with the newest import is reachable, an earlier import on this host runs, with a warning.
 If hosts have different pulled images for a tag, the newest build is taken. A host takes a spare
@@ -19,14 +18,13 @@ from math import inf
 
 import trio
 
-from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node, Secret
-from edgek.api.kinds.image import KIND, Image
+from edgek.api.kinds.image import Image
 from edgek.api.kinds.node import HeldImage, NodeImages
-from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.pod import Pod
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Store
 from edgek.config import Config
@@ -69,7 +67,7 @@ class Sharing:
         event: EmitEvent,
     ) -> None:
         """`changed` is called with the names that pods must look up again."""
-        self.me, self._joined = config.node_name, config.joined
+        self.me, self._config = config.node_name, config
         self._store, self._cache, self._runtime = store, cache, runtime
         self._images, self._imported, self._collector = images, images.imported, collector
         self._health, self._peers = health, peers
@@ -93,16 +91,8 @@ class Sharing:
     def is_on(self) -> bool:
         """Return whether imports are published as Images, and hosts report what they hold.
 
-        A lone host publishes nothing, so that an older edgek can still open its store. A project's
-        history has ruled that out already, and its updates need to know of new imports."""
-        if self.snapshot.list(Image) or self.snapshot.has(ProjectHistory):
-            return True
-        members = self.snapshot.list(Member)
-        return (
-            len(self.snapshot.list(Node)) > 1
-            and (not self._joined or any(m.metadata.name == self.me for m in members))
-            and not levels.lacking(KIND.level, members, self.me)
-        )
+        A host that has just joined waits for the cluster's Images or its members."""
+        return self.snapshot.has(Image) or not hosts.awaits_members(self.snapshot, self._config)
 
     # --- for pods ----------------------------------------------------------------------------
 
@@ -330,7 +320,7 @@ class Sharing:
             self._due.set()
 
     async def _ask_registries(self) -> None:
-        with self._cache.changes((Node, Member)) as changes:
+        with self._cache.changes((Node,)) as changes:
             while not mixed(self.snapshot):
                 await changes.wait()
         from edgek.images import platforms

@@ -16,8 +16,6 @@ from edgek.projects.compose.host import SOURCE
 from edgek.projects.project import Project
 from edgek.util.classes import frozen
 
-# Below this feature level, an agent never replaces the usual names at the top of any folder.
-LEVEL = 5
 USUAL_NAMES = r"\.git|.*\.env|\.env\..+|(docker-)?compose(\..+)?\.ya?ml"
 
 

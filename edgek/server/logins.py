@@ -29,7 +29,7 @@ async def listing(context: Context, request: Request) -> Doc:
             body = await forward.fetch(context, Call("GET", request.path), node, ANSWER_BYTES_MAX)
         except EdgekError:
             return
-        rows.extend(orjson.loads(body).get("logins", ()))  # An older member has none.
+        rows.extend(orjson.loads(body).get("logins", ()))  # A kept-out member may list none.
         silent.remove(node)
 
     with trio.move_on_after(ANSWER_S):

@@ -26,7 +26,6 @@ from edgek.controllers.nodes.node import make
 from edgek.controllers.partition import failover, switched_off
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.scheduler import controller as scheduler
-from edgek.controllers.scheduler import older_members
 
 
 def of_nodes(host: Host) -> Iterator[Controller]:
@@ -48,7 +47,6 @@ def of_nodes(host: Host) -> Iterator[Controller]:
 
 def of_members(host: Host) -> Iterator[Controller]:
     yield switched_off.make(host.config.node_name)
-    yield older_members.make(host.config.node_name)
     if host.me is not None and host.allocations is not None:
         yield member.make(host.config, host.me, host.allocations, host.advertised_key)
 

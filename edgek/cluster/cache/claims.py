@@ -4,15 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import BUILT_IN, DEFAULT, IS_DEFAULT, StorageClass
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
-
-LEVEL = 3  # the feature level from which agents heed a claim's epoch and keep its last copy
 
 
 def claims_of(pod: Pod, snapshot: Snapshot) -> dict[str, PersistentVolumeClaim | None]:
@@ -82,11 +78,6 @@ def claim_named_by(volume: PersistentVolume, snapshot: Snapshot) -> PersistentVo
     key = volume.claim_key()
     claim = key and snapshot.get(PersistentVolumeClaim, key.namespace, key.name)
     return claim if claim and claim.metadata.uid == volume.claim_uid() else None
-
-
-def older_members(snapshot: Snapshot) -> list[str]:
-    """Return the members that do not follow today's rules for recovery."""
-    return levels.lacking(LEVEL, snapshot.list(Member))
 
 
 def pinned_node(pod: Pod, snapshot: Snapshot) -> str:

@@ -25,6 +25,7 @@ from edgek.api.stored.home import oldest
 from edgek.cluster import majority
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.cache.snapshot import Snapshot
+from edgek.config import Config
 
 RECHECK_S = 1.0  # A host can become dependable without a change of any object.
 
@@ -55,6 +56,11 @@ def _seen(name: str, presence: NodeLiveness) -> HostState:
     if name in presence.restarting:
         return HostState.RESTARTING
     return HostState.ALIVE
+
+
+def awaits_members(snapshot: Snapshot, config: Config) -> bool:
+    """Return whether this host has joined a cluster, and has not received its members yet."""
+    return config.joined and snapshot.get(Member, "", config.node_name) is None
 
 
 def is_removed(name: str, snapshot: Snapshot) -> bool:

@@ -13,8 +13,6 @@ from edgek.api.stored.home import oldest
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.cache.snapshot import Snapshot
 
-LEVEL = 6  # Members below this feature level ignore the label.
-
 
 def among(nodes: Iterable[Node]) -> frozenset[str]:
     return frozenset(node.metadata.name for node in nodes if node.is_part_time())

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from edgek.api import levels
-from edgek.api.cluster import Member
-from edgek.api.kinds.backupschedule import FOLDERS, FOLDERS_LEVEL, BackupSchedule
+from edgek.api.kinds.backupschedule import FOLDERS, BackupSchedule
 from edgek.api.stored.home import HOME
 from edgek.controllers.admission.request import Request
 
@@ -18,8 +16,7 @@ def include_folders(request: Request) -> Request:
     if request.old is not None:
         value = (request.old["metadata"].get("annotations") or {}).get(FOLDERS)
     elif HOME not in stated and request.config is not None:
-        older = levels.lacking(FOLDERS_LEVEL, request.view.list(Member), request.config.node_name)
-        value = None if older else "true"
+        value = "true"
     if value is None:
         return request
     return request.annotated({FOLDERS: value, **stated})

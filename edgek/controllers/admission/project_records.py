@@ -12,13 +12,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.api.workload import WORKLOADS
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Apply, Write
 from edgek.config import Config
@@ -45,16 +44,10 @@ class Recorder:
 
     def writes(self, records: Iterable[ProjectRecord]) -> list[Write]:
         """Return a write for each record that has changed, and warn of what is not recorded."""
-        if not self._every_member_has_level():
+        if hosts.awaits_members(self.snapshot, self.config):
             return []
         by_project = {record.project: record for record in records}
         return list(filter(None, map(self._write, by_project.values())))
-
-    def _every_member_has_level(self) -> bool:
-        members, me = self.snapshot.list(Member), self.config.node_name
-        if self.config.joined and self.snapshot.get(Member, "", me) is None:
-            return False  # The list of members has not arrived yet.
-        return not levels.lacking(project_record.LEVEL, members, me)
 
     def _write(self, stated: ProjectRecord) -> Write | None:
         """Return the write that stores a record under its true author, if one is due."""

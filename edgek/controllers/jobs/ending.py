@@ -1,6 +1,6 @@
 """How a failed Job ends a pod and keeps it for its log: it lowers the pod's own deadline.
 
-The nodes of every release obey that. One that is unreachable does so when it returns.
+A node that is unreachable obeys that when it returns.
 """
 
 from __future__ import annotations
@@ -29,9 +29,3 @@ def end(pod: Pod) -> tuple[Write, ...]:
 
 def was_ended(pod: Pod) -> bool:
     return pod.spec.active_deadline_seconds == DEADLINE_S
-
-
-def still_runs(pod: Pod) -> bool:
-    """An older node shows the pod as failed before its containers have stopped."""
-    is_failed = was_ended(pod) and pod.status.reason == "DeadlineExceeded"
-    return is_failed and any(c.state.running for c in podstate.container_statuses(pod))

@@ -329,7 +329,6 @@ class _Pass:
 
     def _finish(self, verdict: Verdict) -> None:
         """Stop the remaining pods. The Job has finished when all that can be reached have."""
-        self.stopping += filter(ending.still_runs, self.pods)
         copying = list(filter(is_copying, self.active))
         for pod in list(filterfalse(is_copying, self.active)):
             if not verdict.succeeded and self.record.finished_at is None:

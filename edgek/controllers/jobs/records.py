@@ -65,7 +65,7 @@ class JobRecord:
     start: Start = field(factory=Start)
     verdict: Verdict | None = None
     finished_at: float | None = None
-    interruptions: Mapping[int, int] = field(factory=dict)  # by slot; older members write none
+    interruptions: Mapping[int, int] = field(factory=dict)  # by slot
 
     @classmethod
     def of(cls, job: Job) -> JobRecord:
@@ -139,7 +139,7 @@ class CronRecord:
     succeeded: float | None = None
     last: Outcome | None = None
     version: int = 0
-    schedule: str = ""  # the one last seen, with its time zone; older members write none
+    schedule: str = ""  # the one last seen, with its time zone; an old record has none
 
     @classmethod
     def of(cls, cron: CronJob) -> CronRecord:

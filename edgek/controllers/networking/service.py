@@ -177,10 +177,9 @@ def make(
         return result
 
     def of_member(member: Member, snapshot: Snapshot) -> Iterator[ObjectKey]:
-        """Requeue the Services that wait for an address when our blocks or a level change."""
-        yield from (s.key for s in snapshot.list(Service) if ungranted(s))
+        """Requeue the Services that wait for an address when our blocks change."""
         if me is not None and member.metadata.name == me.name:
-            yield from (s.key for s in snapshot.list(Service) if _waits(s))
+            yield from (s.key for s in snapshot.list(Service) if ungranted(s) or _waits(s))
 
     watches: dict[type[Object], MapToKeys] = {
         Service: _rivals,

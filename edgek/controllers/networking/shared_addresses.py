@@ -6,8 +6,6 @@ write a Service that shares with another namespace (`access/powers.py`).
 
 from __future__ import annotations
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Service
 from edgek.api.kinds.service import (
     MOVE_ADDRESS,
@@ -21,8 +19,6 @@ from edgek.api.kinds.service import (
 from edgek.api.machinery.dualstack import family
 from edgek.cluster.cache.snapshot import Snapshot
 
-LEVEL = 3  # An agent below this feature level would take a shared address from all but one Service.
-
 
 def obstacle(service: Service, ip: str, snapshot: Snapshot) -> str:
     """Return which holder keeps the Service from that address and why, or "".
@@ -33,10 +29,7 @@ def obstacle(service: Service, ip: str, snapshot: Snapshot) -> str:
     for other in sorted(snapshot.indexed(Service, "external", ip), key=seniority):
         if held and seniority(other) >= seniority(service):
             break
-        why = conflict(service, other, ip)
-        if not why and not held and (older := _older_members(snapshot)):
-            why = f"sharing needs a newer edgek on {', '.join(older)}"
-        if why:
+        if why := conflict(service, other, ip):
             return f"belongs to {other.key.title_in(service.key.namespace)}, and {why}"
     return ""
 
@@ -62,7 +55,7 @@ def conflict(a: Service, b: Service, ip: str) -> str:
 
 def partners(service: Service, snapshot: Snapshot) -> list[Service]:
     """Return the namespace's other LoadBalancers with the same sharing key, oldest first."""
-    if not (key := sharing_key(service)) or _older_members(snapshot):
+    if not (key := sharing_key(service)):
         return []
     others = (s for s in snapshot.list(Service, service.key.namespace) if s.key != service.key)
     found = (s for s in others if s.spec.type == "LoadBalancer" and sharing_key(s) == key)
@@ -91,7 +84,3 @@ def seniority(service: Service) -> tuple[bool, str, str]:
 
 def _ports(service: Service) -> set[str]:
     return {f"{port.port}/{port.protocol or 'TCP'}" for port in service.spec.ports}
-
-
-def _older_members(snapshot: Snapshot) -> list[str]:
-    return levels.lacking(LEVEL, snapshot.list(Member))

@@ -24,14 +24,12 @@ A part-time home node hands its objects to a full-time one. Where the full-time 
 majority, each pins its objects. Only the pin gives a right to decide, and never the label. A pin
 keeps the others away at once, but its node relies on it only after a majority has acknowledged it.
 A concurrent takeover needs a majority too, so one of the two learns of the other, and gives way.
-An older member would not give way, so each of those must have acknowledged the pin.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 
-from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import Object, ObjectKey
@@ -269,13 +267,10 @@ def _pin(obj: Object, snapshot: Snapshot, me: str) -> Result:
         announced = with_annotations(obj, {HOME_PINNED: me, HOME_PINNING: me})
         return Result(edit(obj, announced, expected=True))
     members, confirmed = hosts.deciders(snapshot), snapshot.copies(obj).confirmed
-    older = members.intersection(levels.lacking(part_time.LEVEL, snapshot.list(Member), me))
-    if not older.isdisjoint(snapshot.presence.away):
-        return DONE
     # In a larger cluster only the neighbours acknowledge, as for a takeover.
     is_confirmed = is_majority(len(members & confirmed) + 1, len(members))
     is_enough = is_confirmed or len(members) > FULL_MESH_MAX
-    if is_enough and older <= confirmed and acknowledged(obj, snapshot, by_majority=True).open:
+    if is_enough and acknowledged(obj, snapshot, by_majority=True).open:
         return Result(edit(obj, with_annotations(obj, {HOME_PINNING: None}), expected=True))
     return Result(requeue_after_s=RETRY_S)
 

@@ -5,8 +5,6 @@ architectures, a node asks (`images/platforms.py`) and puts the answer into its 
 waits for that, because its volumes stay on its first host. Without an answer it goes anywhere, and
 its node deletes it once the answer is known and rules that node out for the replacement.
 
-Registries are asked only if all members have feature level 4.
-
 A misplaced pod stays if it has data on that node, or no workload to replace it.
 """
 
@@ -14,8 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.image import Image
@@ -31,9 +27,9 @@ WAIT_S = 20.0
 
 
 def mixed(snapshot: Snapshot) -> set[str]:
-    """The hosts' architectures, if they differ and every member's scheduler heeds the answers."""
+    """The hosts' architectures, if they differ."""
     hosts = {architecture(node) for node in snapshot.list(Node)} - {""}
-    return hosts if len(hosts) > 1 and not levels.lacking(4, snapshot.list(Member)) else set()
+    return hosts if len(hosts) > 1 else set()
 
 
 def answer(image: str, snapshot: Snapshot) -> ImagePlatforms | None:

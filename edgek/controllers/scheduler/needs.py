@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, LOWEST_PORT, PRIVILEGED, host_command
 from edgek.api.kinds.hostports import ALLOWED
@@ -23,7 +21,6 @@ from edgek.controllers.scheduling.need import Need, granted
 from edgek.network.external import devices_near, networks_of
 from edgek.util.classes import evolve, frozen
 
-GRANTS_LEVEL = 3  # Agents of a lower feature level do not publish their grants.
 FIRST_HIGH_PORT = 1024
 NODES_NAMED_MAX = 3
 
@@ -49,8 +46,7 @@ def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
 
         yield from of_runtime_class(name, snapshot.get(RuntimeClass, "", name), snapshot.list(Node))
     if any(c.security_context and c.security_context.privileged for c in containers):
-        need = granted(PRIVILEGED, "a grant for privileged containers")
-        yield evolve(need, met=lambda node: need.met(node) or is_older(node, snapshot))
+        yield granted(PRIVILEGED, "a grant for privileged containers")
     if any(v.nfs or v.host_path or v.persistent_volume_claim for v in pod.spec.volumes):
         from edgek.controllers.scheduler import folders, shares
 
@@ -73,7 +69,6 @@ def _of_host_network(ports: Iterable[int]) -> Iterator[Need]:
     port = min(ports, default=FIRST_HIGH_PORT)
     option = ("--lowest-port", str(port)) if port < FIRST_HIGH_PORT else ()
     command = host_command(HOST_NETWORK, *option)
-    # Every version sets the label.
     yield Need(
         "a grant for hostNetwork", command, lambda n: n.metadata.labels.get(ALLOWED) == "true"
     )
@@ -87,11 +82,6 @@ def lowest_port(node: Node) -> int:
     grant = node.grant(HOST_NETWORK)
     text = grant.options.get(LOWEST_PORT, "") if grant is not None else ""
     return int(text) if text.isdecimal() else FIRST_HIGH_PORT
-
-
-def is_older(node: Node, snapshot: Snapshot) -> bool:
-    member = snapshot.get(Member, "", node.metadata.name)
-    return member is not None and levels.advertised(member.metadata.annotations) < GRANTS_LEVEL
 
 
 def refusal(wanted: Iterable[Need], node: Node) -> str:

@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import Object, ObjectKey
@@ -30,7 +28,6 @@ from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.scheduling.affinity import admits
 
-LEVEL = 3  # the feature level from which nodes answer
 RECHECK_S = 10.0  # while a pod waits, because its node may become unreachable
 
 
@@ -74,8 +71,7 @@ def _request(workload: Workload, old: Pod, snapshot: Snapshot) -> str | None:
     if update is not None and update.state == ROLLED_BACK:  # The nodes have kept those images.
         return None
     new = Pod(metadata=old.metadata, spec=pinned(workload.template().spec))
-    older = levels.lacking(LEVEL, snapshot.list(Member))
-    if node.metadata.name in older or not admits(new, node):
+    if not admits(new, node):
         return None
     images = dict.fromkeys(
         _lacking(old, workload.template(), snapshot.find(workload.key) or workload)

@@ -31,7 +31,6 @@ from edgek.api.selectors import matches
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import MOVED_FROM, Workload, scalable
 from edgek.cluster.cache import part_time
-from edgek.cluster.cache.claims import older_members
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.types import DONE, Notice, Result
@@ -106,7 +105,8 @@ def under_way(snapshot: Snapshot) -> Iterator[tuple[Pod, Workload, str]]:
             owned = snapshot.owned(Pod, rs.metadata.uid or "")
             others = [p for p in owned if p.key != pod.key and podstate.is_active(p)]
             would_repeat = is_automatic(top, pod.spec.node_name or "", others, snapshot)
-            name, first = pod.key.name, "set rebalance: false and " * would_repeat
+            name = pod.key.name
+            first = "set rebalance: false and " if would_repeat else ""
             text = f"pod {name} on {pod.spec.node_name} replaces another once it is available"
             cancel = f"{first}run: edgek delete pod {name}{namespace_flag(pod.key)}"
             yield pod, top, f"{text}; to cancel the move, {cancel}"
@@ -119,12 +119,9 @@ def waiting(snapshot: Snapshot, now: float) -> tuple[str, float]:
     presence = snapshot.presence
     if presence.away.keys() - part_time.absent(snapshot) or presence.cut_off:
         return f"members are unreachable: {', '.join(sorted(presence.away)) or 'most'}", math.inf
-    if older := older_members(snapshot):  # It would take the new pod for a surplus one.
-        return f"members run an older edgek: {', '.join(older)}", math.inf
-    if wait_s := presence.stable_in_s(moves.STABLE_S, now) or moves.STABLE_S * bool(
-        presence.restarting
-    ):
-        return "a member has just joined, returned or restarted", wait_s
+    wait_s = presence.stable_in_s(moves.STABLE_S, now)
+    if wait_s or presence.restarting:
+        return "a member has just joined, returned or restarted", wait_s or moves.STABLE_S
     for pod in unfinished(snapshot):
         left_s = STUCK_S - abs(now - podstate.created_at(pod))
         if left_s > 0 and not (podstate.is_terminal(pod) or podstate.is_failing(pod)):
@@ -136,7 +133,7 @@ def why(workload: Workload, snapshot: Snapshot, now: float) -> str:
     plan = Plan([workload], snapshot, now)
     held = waiting(snapshot, now)[0]
     for _, _, text in plan.moves():
-        return f"it will move {text}" + f", but {held}" * bool(held)
+        return f"it will move {text}, but {held}" if held else f"it will move {text}"
     return held or "; ".join(plan.staying.values()) or "no move would improve where its pods run"
 
 
@@ -231,9 +228,10 @@ class Plan:
             for there, node in enumerate(zone):
                 liked = [part[there] - part[here] for part in parts]
                 replicas, crowd = on_node[source] - 1 - on_node[node], load[source] - 1 - load[node]
-                zones = in_zone[zone[source]] - 1 - in_zone[zone[node]]
+                is_same_zone = zone[source] == zone[node]
+                zones = 0 if is_same_zone else in_zone[zone[source]] - 1 - in_zone[zone[node]]
                 stays_up = bool(lasting - is_full_time[source] + is_full_time[node]) - bool(lasting)
-                gains = sum(liked), stays_up, replicas, zones * (zone[source] != zone[node]), crowd
+                gains = sum(liked), stays_up, replicas, zones, crowd
                 is_there = node not in self._snapshot.presence.away
                 if is_there and gains > (0,) * len(gains) and min(liked, default=0) >= 0:
                     yield gains, source, node
@@ -272,14 +270,15 @@ class Plan:
         others = (p for room in self._rooms.values() for p in room.pods if p.spec.affinity)
         others = (p for p in others if p.metadata.controller_ref() != pod.metadata.controller_ref())
         wanted = (term.label_selector for p in others for term in required(p, anti=False))
-        is_needed = any(selector and matches(selector, pod.metadata.labels) for selector in wanted)
-        return f"pod {pod.key.name} stays because another pod must run near it" * is_needed
+        if any(selector and matches(selector, pod.metadata.labels) for selector in wanted):
+            return f"pod {pod.key.name} stays because another pod must run near it"
+        return ""
 
     def _breaks_spread(self, pod: Pod, rooms: Rooms, node: str) -> str:
         moved = {**rooms, node: rooms[node].with_pod(pod)}
         before = Topology(pod, list(self._rooms.values()), self._namespaces).excess()
         is_worse = Topology(pod, list(moved.values()), self._namespaces).excess() > before
-        return f"pod {pod.key.name} stays because of its spread constraint" * is_worse
+        return f"pod {pod.key.name} stays because of its spread constraint" if is_worse else ""
 
     def _without(self, pod: Pod) -> Rooms:
         node = pod.spec.node_name or ""

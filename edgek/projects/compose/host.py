@@ -89,7 +89,7 @@ def _unknown(_image: str, _pull: bool = False) -> None:
 class Host:
     """The defaults know nothing, so no bind mount becomes a claim."""
 
-    has_folder_claims: bool = False  # Every member of the cluster understands them.
+    has_folder_claims: bool = False  # The reader sees the files of a node, which can hold them.
     gives_grants: bool = False  # `edgek host folder` works on the host that has the files.
     granted: tuple[str, ...] = ()  # the node's folders that keep their owners
     folders: Mapping[str, Held] = Factory(dict)  # the project's claims, by SOURCE

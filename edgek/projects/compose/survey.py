@@ -5,7 +5,6 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from edgek.api import levels
 from edgek.api.document import Document, annotations_of
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE, ONLY, PROVISIONED_BY
@@ -23,7 +22,6 @@ from edgek.host.mounts import folders
 from edgek.projects import stopping
 from edgek.projects.compose.host import SOURCE, Held, Host, Mounted, Unkept
 
-FOLDER_LEVEL = levels.ANNOTATIONS["PersistentVolumeClaim"][FOLDER]
 Lister = Callable[[str, str], Sequence[Document]]  # by kind and namespace, where "" means all
 
 
@@ -41,7 +39,7 @@ def host(docs: Lister, project: str, node: str = "") -> Host:
         for container in workload["spec"]["template"]["spec"]["containers"]
     ]
     return Host(
-        has_folder_claims=bool(node) and _peers_know_folder_claims(docs, node),
+        has_folder_claims=bool(node),
         granted=granted,
         folders=folder_claims(docs, claims),
         claims={claim["metadata"]["name"] for claim in claims},
@@ -85,12 +83,6 @@ def _granted_folders(docs: Lister, node: str) -> tuple[str, ...]:
         for grant in nodes.get(node, {}).get("status", {}).get("grants", ())
         if grant["type"] == folders.FOLDER and KEEPS in grant.get("options", ())
     )
-
-
-def _peers_know_folder_claims(docs: Lister, node: str) -> bool:
-    """Return whether all members other than `node` have the feature level for claims on folders."""
-    peers = (member for member in docs("Member", "") if member["metadata"]["name"] != node)
-    return all(levels.advertised(annotations_of(peer)) >= FOLDER_LEVEL for peer in peers)
 
 
 def folder_claims(docs: Lister, claims: Sequence[Document]) -> dict[str, Held]:

@@ -10,8 +10,6 @@ import posixpath
 from collections.abc import Collection, Iterator
 from pathlib import PurePosixPath
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
@@ -37,8 +35,6 @@ from edgek.projects.updates import history
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.triggers import start_update
 from edgek.util.classes import evolve, frozen
-
-LEVEL = 5
 
 
 @frozen
@@ -181,9 +177,6 @@ def check_start(plan: Plan, snapshot: Snapshot, *, has_grants: bool) -> None:
 
 def check(plan: Plan, snapshot: Snapshot) -> None:
     """Raise Conflict unless the project could be switched to the target now."""
-    if older := levels.lacking(LEVEL, snapshot.list(Member)):
-        hint = f"upgrade edgek on {', '.join(older)}; until then, use `edgek volume move`"
-        raise _refusal(plan, f"that needs feature level {LEVEL} on every member", hint)
     volumes = [part.volume for part in plan.moving()]
     if problem := move_checks.why_no_storage(volumes, plan.change.node, snapshot):
         raise _refusal(plan, problem)

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import PurePosixPath
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -28,17 +26,14 @@ from edgek.projects.recovery import move_plan, moved_workloads, new_home
 from edgek.projects.recovery.move_plan import Part, Plan
 from edgek.util.classes import evolve
 
-LEVEL = 6  # from which root on a node can rename a folder
-
 
 def is_possible(plan: Plan, snapshot: Snapshot) -> bool:
     """Return whether the move changes nothing but the path of the project's folder."""
     change = plan.change
     outer, inner = sorted(map(PurePosixPath, (change.path, change.former_path)))
-    is_known = change.node not in levels.lacking(LEVEL, snapshot.list(Member))
     if change.former_nodes or not change.former_path or inner.is_relative_to(outer):
         return False
-    if not is_known or move_plan.moving_volumes(plan.project, snapshot):
+    if move_plan.moving_volumes(plan.project, snapshot):
         return False
     here = snapshot.indexed(PersistentVolume, "node", change.node)
     if any(_is_in(volume.path(), change.path) for volume in here):

@@ -27,7 +27,6 @@ from edgek.api.meta import ObjectKey, StrMap
 from edgek.api.podspec import references
 from edgek.api.stored.restarts import PREFIX, RELOADER, Restarts, restarts_of
 from edgek.api.workload import Workload
-from edgek.cluster.cache.claims import older_members
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.naming import short_hash, template_hash
@@ -44,7 +43,7 @@ def reconcile(
 ) -> Result:
     """Record changes of the watched objects, and restart the pods once the changes pause. With
     nothing to record, call `roll`, which is the rest of the workload's controller."""
-    if workload.metadata.deletion_timestamp or older_members(snapshot):
+    if workload.metadata.deletion_timestamp:
         return roll()
     old = restarts_of(workload)
     versions, changed = compare(workload, old, snapshot)

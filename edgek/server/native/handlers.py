@@ -307,12 +307,9 @@ async def _status(context: Context, request: Request) -> Answer:
     """One JSON document, or with `watch` one line for each change. With `level`, the first line
     waits until earlier changes, including dropped files, have been processed."""
     every = request.query.flag("all")
-    # The command of 2026.12.1 sends no `all`, and would print the causes as one raw line.
-    older = request.header("user-agent") == "edgek status" and not request.query.all("all")
 
     async def document() -> dict[str, Any]:
         overviews = None
-        # Released commands would print this part raw, so it has to be asked for.
         if request.query.flag("projects") and has_compose(context.cache.snapshot):
             from edgek.server.native.projects import compose_overviews
 
@@ -322,7 +319,7 @@ async def _status(context: Context, request: Request) -> Answer:
             from edgek.pods.options.container import highest_limits
 
             whole["containerLimits"] = highest_limits(context.config)
-        return {key: part for key, part in whole.items() if not (older and key == "causes")}
+        return whole
 
     if not request.query.flag("watch"):
         return Reply.json(await document())

@@ -317,7 +317,6 @@ def cause_entry(cause: Cause) -> dict[str, Any]:
         "sinceSeconds": int(cause.since_s),
         "affects": [key._asdict() for key in cause.affects],
         "recurring": cause.recurring,
-        # Clients recognise an older agent's answer by the absence of this key.
         "successor": cause.successor._asdict() if cause.successor else None,
     }
 

@@ -35,7 +35,7 @@ from edgek.server.http.messages import Call, Query
 from edgek.server.streams import forward
 
 REGISTRY_S = 20.0  # for all questions about one image
-ANSWER_BYTES_MAX = 8 << 20  # An older member lists all images.
+ANSWER_BYTES_MAX = 1 << 10
 
 
 class _Need(NamedTuple):
@@ -139,15 +139,13 @@ async def _is_on_a_host(context: Context, need: _Need) -> bool:
 
 
 async def _still_has(context: Context, node: str, image_id: str) -> bool:
-    """Ask another host, whose Node still lists an image that was removed with Podman itself.
-
-    An older member ignores the question, and its Node is then believed."""
+    """Ask another host, whose Node still lists an image that was removed with Podman itself."""
     call = Call("GET", "/apis/edgek.dev/v1/images", Query((("has", image_id),)))
     try:
         answer = await forward.fetch(evolve(context, rights=None), call, node, ANSWER_BYTES_MAX)
     except EdgekError:
         return False
-    return bool(orjson.loads(answer).get("has", True))
+    return bool(orjson.loads(answer).get("has"))
 
 
 async def _why_not_pulled(context: Context, need: _Need) -> str:

@@ -32,16 +32,15 @@ from functools import partial
 import orjson
 import trio
 
-from edgek.api import levels
 from edgek.api.answers import projects as answers
 from edgek.api.apps import Deployment
-from edgek.api.cluster import Member
 from edgek.api.core import Namespace
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.restorepoint import LEVEL, ProjectHistory, RestorePoint
+from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.stored import group_record
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.access import project_rights
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable, UnknownRoute
@@ -393,13 +392,8 @@ def _request_state(context: Context, project: Project, request_id: str) -> answe
 def _require_usable(context: Context, project: Project) -> None:
     """Raise an error unless this host knows the present state, and the project can have points."""
     snapshot = project.snapshot
-    me = context.config.node_name
-    lacks_members = context.config.joined and snapshot.get(Member, "", me) is None
-    if snapshot.presence.behind or lacks_members:
+    if snapshot.presence.behind or hosts.awaits_members(snapshot, context.config):
         raise Unavailable("this host is catching up with the others", hint="try again in a moment")
-    if older := levels.lacking(LEVEL, snapshot.list(Member), me):
-        hint = f"upgrade edgek on {', '.join(older)}; until then, use `edgek volume snapshot`"
-        raise Conflict(f"restore points need feature level {LEVEL} on every member", hint=hint)
     namespace = snapshot.get(Namespace, "", project.name)
     if namespace and namespace.metadata.deletion_timestamp:
         raise Conflict(f"the namespace {project.name} is being deleted")

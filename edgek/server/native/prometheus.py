@@ -81,11 +81,7 @@ async def proxy(context: Context, route: Route, request: Request) -> Reply:
         raise PeerUnavailable(f"ask node {name}: this node cannot forward the request")
     # The client needs only nodes/proxy, so this node asks in its own name.
     asked = Call("GET", "/" + "/".join(route.rest))
-    try:
-        body = await forward.fetch(evolve(context, rights=None), asked, name, PAGE_BYTES_MAX)
-    except NotFound as error:
-        hint = "upgrade edgek on that node"
-        raise NotFound(f"ask node {name}: it has no {asked.path}", hint=hint) from error
+    body = await forward.fetch(evolve(context, rights=None), asked, name, PAGE_BYTES_MAX)
     return Reply(200, body, CONTENT_TYPE)
 
 

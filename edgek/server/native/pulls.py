@@ -14,21 +14,18 @@ from functools import partial
 
 import orjson
 
-from edgek.api import levels
 from edgek.api.apps import Deployment
-from edgek.api.cluster import Member
 from edgek.api.core import Namespace, Node, Secret
 from edgek.api.document import Document
-from edgek.api.kinds.restorepoint import LEVEL
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodSpec
 from edgek.cluster.accounts import pull_secret_names
+from edgek.cluster.cache import hosts
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import Credentials, credentials_for
 from edgek.projects.project import Project, compose_name
 from edgek.projects.updates.records import pulled
-from edgek.projects.updates.triggers import on_apply
 from edgek.server.context import Context, caught_up, commit_edit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.http.slow_answer import slow_answer
@@ -115,7 +112,7 @@ async def _fetch_here(context: Context, request: Request, service: ObjectKey) ->
 def _host_of(context: Context, service: ObjectKey, named: str) -> str:
     """Return the node that the file names, or that has the service's pod or the project's data.
 
-    If that node is unknown or too old, return this one, from which the image is later copied."""
+    If that node is unknown, return this one, from which the image is later copied."""
     snapshot = context.cache.snapshot
     project = Project(service.namespace, snapshot)
     workload = snapshot.get(Deployment, service.namespace, service.name)
@@ -123,7 +120,7 @@ def _host_of(context: Context, service: ObjectKey, named: str) -> str:
     of_pods = (pod.spec.node_name for pod in pods)
     of_data = (place.node for place in project.places())
     node = next(filter(None, (named, *of_pods, *of_data)), "")
-    if snapshot.get(Node, "", node) and node not in levels.lacking(LEVEL, snapshot.list(Member)):
+    if snapshot.get(Node, "", node):
         return node
     return context.config.node_name
 
@@ -142,7 +139,7 @@ def _logins(context: Context, service: ObjectKey, image: str) -> Sequence[Creden
 async def _record_what_runs(context: Context, project: str) -> None:
     """Give a project with services its history, so that it knows what ran before a new image."""
     snapshot = context.cache.snapshot
-    if _services(context, project) and on_apply.supports_histories(snapshot, context.config):
+    if _services(context, project) and not hosts.awaits_members(snapshot, context.config):
         await begin_history(context, project)
 
 

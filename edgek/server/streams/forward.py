@@ -105,7 +105,7 @@ async def slow_answer_of(context: Context, request: Request, node: str) -> Answe
     """Pass on an answer of `slow_answer`, with its progress if the client follows that."""
     if not progress.is_followed():
         return stream(context, request, node)
-    with progress.step(""):  # An older member sends only white space meanwhile.
+    with progress.step(""):  # The client must outwait a member that hangs, to hear its name.
         return Reply(body=await fetch(context, request, node, SLOW_ANSWER_BYTES_MAX))
 
 

@@ -8,8 +8,8 @@ An exec may also have the parameters `user`, `workingDir`, `envFollows` and `det
 client sends `program` in place of `command`, so that an agent which would ignore them runs nothing.
 With `envFollows`, the client's first message is on channel 254, and has NAME=VALUE entries with a
 zero byte between them. They are in neither the URL nor a header, because proxies log those.
-With `keepRunning`, which an older agent may ignore, the program goes on when its client is lost.
-An attach with `replay`, which an older agent ignores, begins with the output that is in the log.
+With `keepRunning`, the program goes on when its client is lost.
+An attach with `replay` begins with the output that is in the log.
 
 A log can also be read over WebSocket. Kubernetes' subprotocols carry only its bytes. The dashboard
 uses log.edgek.dev, with the channels 1 and 3, because a browser cannot read why a handshake failed.

@@ -36,7 +36,7 @@ class SharingHost:
         self.world, self.name, self.free, self.told = world, name, 90, []
         state = world.path / name
         state.mkdir()
-        config = Config(node_name=name, state_dir=state, image_age_min_s=0.0)
+        config = Config(node_name=name, state_dir=state, image_age_min_s=0.0, joined=world.joined)
         self.runtime, self.health = FakeRuntime(), HealthRegistry()
         self.images = Images(self.runtime, 2, Imported(state))
         self.collector = ImageCollector(
@@ -90,6 +90,7 @@ class SharingHost:
 class SharingCluster:
     def __init__(self, path, nursery):
         self.path, self.nursery, self.hosts = path, nursery, {}
+        self.joined = False  # whether the next hosts have joined a cluster
         self.store, self.cache = Rig(path).store, Cache()
         self.store.commit_now(
             [

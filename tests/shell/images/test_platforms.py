@@ -9,7 +9,6 @@ import trio
 from edgek.api.codec import unstructure_part
 from edgek.api.kinds.node import HeldImage, NodeImages
 from edgek.api.kinds.pod_state import created_at
-from edgek.api.levels import ANNOTATION
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.store.api import PutStatus
@@ -100,14 +99,9 @@ async def test_without_a_usable_answer_the_pod_does_not_wait(
     assert (refusal(world, pod), wait_s(pod, world.cache.snapshot, created_at(pod))) == ("", 0)
 
 
-@pytest.mark.parametrize(("architecture", "level"), [("amd64", "4"), ("arm64", "3")])
-async def test_one_architecture_or_an_older_member_asks_nothing(
-    world, autojump_clock, hosts, architecture, level
-):
+async def test_a_cluster_of_one_architecture_asks_nothing(world, autojump_clock, hosts):
     hosts.push("web", s390x="1")
-    metadata = {"annotations": {ANNOTATION: level}}
-    world.create("Member", "pi", "edgek.dev/v1", spec=MEMBER, metadata=metadata)
-    pod = await pending(world, architecture)
+    pod = await pending(world, "amd64")
     assert (hosts.asked, world.hosts["a"].health.image_store.platforms) == ([], ())
     assert wait_s(pod, world.cache.snapshot, created_at(pod)) == 0
 

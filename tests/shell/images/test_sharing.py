@@ -5,11 +5,10 @@ from __future__ import annotations
 import trio
 
 from edgek.api.kinds.image import Image as ImageObject
-from edgek.api.levels import ANNOTATION
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.workload import REPLACES
-from edgek.cluster.store.api import Create, Delete, PutStatus
+from edgek.cluster.store.api import Create, PutStatus
 from edgek.controllers.scheduler.placement import place
 from edgek.errors import RuntimeFailed
 from edgek.host.runtime.credentials import Credentials
@@ -44,18 +43,16 @@ async def test_an_import_succeeds_while_another_hosts_import_arrives(
     assert [image.spec.id for image in world.cache.snapshot.list(ImageObject)] == [id]
 
 
-async def test_an_import_is_published_only_once_every_member_knows_images(world, autojump_clock):
+async def test_a_new_member_publishes_its_import_once_it_has_the_members(world, autojump_clock):
+    world.joined = True
     (a,) = await world.add("a")
     id = await a.load()
-    world.create("Member", "old", "edgek.dev/v1", spec=MEMBER)
     (b,) = await world.add("b")
     assert await a.gets("app:1") == id
     assert not world.cache.snapshot.list(ImageObject)
     assert a.health.image_store is None
-    world.store.commit_now([Delete(ObjectKey("Member", "", "old"))])
-    world.create(
-        "Member", "new", "edgek.dev/v1", spec=MEMBER, metadata={"annotations": {ANNOTATION: "2"}}
-    )
+    for name in "ab":
+        world.create("Member", name, "edgek.dev/v1", spec=MEMBER)
     await rest()
     assert b.runtime.local[APP].id == id
 
@@ -105,10 +102,11 @@ async def test_a_short_name_means_the_image_that_was_imported_last(world, autoju
 
 
 async def test_earlier_imports_that_clash_are_both_kept(world, autojump_clock):
-    world.create("Member", "old", "edgek.dev/v1", spec=MEMBER)
+    world.joined = True
     a, b = await world.add("a", "b")
     ids = {await a.load(mark="one"), await b.load(mark="two")}
-    world.store.commit_now([Delete(ObjectKey("Member", "", "old"))])
+    for name in "ab":
+        world.create("Member", name, "edgek.dev/v1", spec=MEMBER)
     await trio.sleep(200)
     assert {image.spec.id for image in world.cache.snapshot.list(ImageObject)} == ids
     assert await a.gets("app:1") == await b.gets("app:1")

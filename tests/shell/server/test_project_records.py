@@ -7,11 +7,11 @@ import pytest
 from attrs import evolve
 
 from edgek.agent.peers import imports
-from edgek.api import levels
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import project_record
 from edgek.cluster.store.api import Apply, Delete
+from edgek.controllers.admission.project_records import Recorder
 from edgek.controllers.lifecycle import namespace
 from edgek.projects import spared_files
 from edgek.server.context import caught_up
@@ -125,13 +125,14 @@ def test_a_malformed_record_is_refused_with_the_place(damage, place):
         project_record.decode(SAMPLE["data"] | damage)
 
 
-async def test_nothing_is_recorded_beside_an_older_member():
+async def test_a_new_member_records_nothing_before_it_has_the_members():
     async with cluster() as it:
-        for level in (4, 5):
-            member = doc("Member", "b", meta={"annotations": {levels.ANNOTATION: str(level)}})
-            await it.world.store.commit([Apply(ObjectKey("Member", "", "b"), member)])
-            assert await apply(it, "") == 200
-            assert (stored(it) is not None) == (level == 5)
+        config = evolve(it.world.config, joined=True, node_name="b")
+        assert not Recorder(it.world.cache.snapshot, config, "ada", print).writes([RECORD])
+        await it.world.store.commit([Apply(ObjectKey("Member", "", "b"), doc("Member", "b"))])
+        await caught_up(it.context())
+        (write,) = Recorder(it.world.cache.snapshot, config, "ada", print).writes([RECORD])
+        assert write.key == KEY
 
 
 async def test_a_record_is_not_imported_and_ends_with_its_namespace():
@@ -147,14 +148,11 @@ async def test_a_record_is_not_imported_and_ends_with_its_namespace():
         assert store.get(record_key) is None
 
 
-@pytest.mark.parametrize(("level", "expected"), [(4, []), (5, [RECORD])])
-async def test_a_namespace_is_restored_with_its_own_record_unless_a_member_is_old(level, expected):
+async def test_a_namespace_is_restored_with_its_own_record():
     async with cluster() as it:
         store, other = it.world.store, project_record.key_of("other")
-        member = doc("Member", "b", meta={"annotations": {levels.ANNOTATION: str(level)}})
         await store.commit(
             [
-                Apply(ObjectKey("Member", "", "b"), member),
                 Apply(KEY, project_record.document(RECORD)),
                 Apply(other, project_record.document(evolve(RECORD, project="other"))),
             ]
@@ -171,7 +169,7 @@ async def test_a_namespace_is_restored_with_its_own_record_unless_a_member_is_ol
         )
         await admit.check(made, it.world.cache.snapshot, it.world.config)
         secrets = (structure_lenient(w.doc) for w in made.writes if w.key.kind == "Secret")
-        assert list(map(project_record.read, secrets)) == expected
+        assert list(map(project_record.read, secrets)) == [RECORD]
 
 
 async def test_the_dashboard_gives_only_the_compose_files_and_only_to_administrators():

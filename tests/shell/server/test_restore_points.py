@@ -7,7 +7,6 @@ import pytest
 import trio
 
 from edgek.agent.peers import imports
-from edgek.api import levels
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.podspec.options import COMPOSE_PROJECT
@@ -150,13 +149,6 @@ async def test_an_editor_does_not_take_up_an_administrators_template_from_the_hi
         service = workload("Deployment", "web")
         service["metadata"]["labels"] = {COMPOSE_PROJECT: "shop"}
         await it.refuses("ed", service, "the saved template of web")
-
-
-async def test_no_history_begins_beside_an_older_member():
-    async with cluster() as it:
-        await as_agent(it, doc("Member", "b", meta={"annotations": {levels.ANNOTATION: "4"}}))
-        assert b"upgrade edgek on b" in (await it.ask("", "POST", f"{SHOP}/snapshot")).body
-        assert history_in(it) is None
 
 
 async def test_before_update_skips_restores_and_one_off_images_and_points_without_data():
@@ -351,9 +343,8 @@ async def test_the_plan_of_a_restore_names_an_image_that_nothing_supplies(regist
 
 @pytest.mark.parametrize(
     ("holder", "answer", "is_missing"),
-    [("n1", {}, True), ("n2", {"has": False}, True), ("n2", {"has": True}, False),
-     ("n2", {"items": []}, False)],
-)  # fmt: skip
+    [("n1", {}, True), ("n2", {"has": False}, True), ("n2", {"has": True}, False)],
+)
 async def test_a_host_is_asked_for_an_image_that_its_node_still_lists(
     monkeypatch, holder, answer, is_missing
 ):

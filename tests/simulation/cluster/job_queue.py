@@ -1,7 +1,7 @@
 """More Jobs than a simulated cluster has room for, with mixed sizes and several home nodes.
 
 In a storm, `ledger.py` checks that none is decided twice, and `rest.py` that all finish after it.
-A round in fair weather checks more, except for what a release without the queue decides:
+A round in fair weather checks more:
 
     order        a Job passes only earlier ones that are larger
     reserved     and not on the host where the first of them lacks least
@@ -141,8 +141,6 @@ class JobQueue:
         if name in self._unstarted:
             earlier = self._unstarted[: self._unstarted.index(name)]
             self._unstarted.remove(name)
-        if agent.machine.release == released.WITHOUT_LAB:
-            return
         if any(self._sizes[other] <= demand(pod)["cpu"] for other in earlier):
             raise Broken(f"order: {agent.name} starts {name} before {earlier}")
         if earlier and node == _emptiest(agent.snapshot, pod):
@@ -153,6 +151,5 @@ class JobQueue:
                 raise Broken(f"starved: {agent.name} starts {name} while {waiting.key} waits")
         exited = self._world.machines[node].exited
         there = (p for uid, (p, n) in self._bound.items() if n == node and uid not in exited)
-        all_queue = all(m.release != released.WITHOUT_LAB for m in self._world.staying)
-        if room(agent.snapshot.get(Node, "", node), there).left("cpu") < 0 and all_queue:
+        if room(agent.snapshot.get(Node, "", node), there).left("cpu") < 0:
             raise Broken(f"room: {agent.name} puts {name} on {node}, which is full")

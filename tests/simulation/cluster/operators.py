@@ -28,7 +28,7 @@ from edgek.controllers.admission.request import Request
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import EdgekError
-from tests.simulation.cluster import manifests, released
+from tests.simulation.cluster import manifests
 from tests.simulation.cluster.manifests import Doc
 from tests.simulation.storage.keepers import Keepers, advice
 
@@ -224,15 +224,13 @@ class Operators:
 
 def _admit(agent: Agent, doc: Doc, old: Doc | None, *, from_file: bool = False, **how: bool) -> Doc:
     snapshot = agent.snapshot
-    knows_label = released.level(agent.machine) >= part_time.LEVEL
-    marked = part_time.hosts(snapshot) if knows_label else frozenset()
     choose = partial(
         home.choose,
         agent.name,
         snapshot.list(Member),
         snapshot.presence,
         oldest_node=from_file,
-        part_time=marked,
+        part_time=part_time.hosts(snapshot),
     )
     return chain.run(
         Request(copy.deepcopy(doc), old, snapshot, home=choose, **how), chain.STEPS

@@ -1,4 +1,4 @@
-"""Has some simulated hosts decide as a release does, about home nodes and in the scheduler.
+"""Has some simulated hosts follow the previous release, about home nodes and in the scheduler.
 
 Those modules come from git. All else on those hosts is today's code.
 """
@@ -14,28 +14,13 @@ from edgek.api import levels
 from edgek.controllers.partition import home
 from tests.support import release
 
-WITHOUT_LAB = release.LEVEL_5  # It knows neither part-time hosts nor the queue of Jobs.
-COMMITS = release.LAST, WITHOUT_LAB
-# By release, where its imports are today.
-MOVED = {
-    release.LEVEL_5: {
-        "api.home": "api.stored.home",
-        "api.podspec import state": "api.kinds import pod_state",
-        "cache": "cluster.cache",
-        "classes": "util.classes",
-        "controllers.nodes.disk_pressure": "controllers.runtime.sharding",
-        "controllers.workloads.creator_grace": "controllers.runtime.creator_grace",
-        "scheduling.ownership": "cluster.ownership",
-        "store.": "cluster.store.",
-    }
-}
 QUEUE = "controllers.scheduler.queue"
 RULES = ("gate", "may_bind", "inherited", "may_be_stale")
 
 
 def of_seed(seed):
     """Return the release that some hosts of a life run. It is "" for an even seed."""
-    return COMMITS[seed // 4 % len(COMMITS)] if seed % 2 and release.is_available() else ""
+    return release.LAST if seed % 2 and release.is_available() else ""
 
 
 def level(machine):
@@ -47,8 +32,6 @@ def module(commit, name):
     """Return a release's module. It imports today's modules, except for the release's queue."""
     path = f"{commit}:edgek/{name.replace('.', '/')}.py"
     source = subprocess.check_output(["git", "-C", release.ROOT, "show", path], text=True)
-    for old, new in MOVED.get(commit, {}).items():
-        source = source.replace(f"from edgek.{old}", f"from edgek.{new}")
     if (line := f"from edgek.{QUEUE} import") in source:
         source = source.replace(line, f"from {module(commit, QUEUE).__name__} import")
     made = ModuleType(f"released_{commit}_{name.replace('.', '_')}")

@@ -28,7 +28,7 @@ from edgek.status.behaviours import registry as behaviours
 from edgek.status.behaviours.job import JOB
 from edgek.status.behaviours.node import node_state
 from edgek.status.reports.starts import start_of
-from tests.simulation.cluster import manifests, released
+from tests.simulation.cluster import manifests
 from tests.simulation.cluster.lab import (
     BENCHES,
     assert_settled,
@@ -51,7 +51,7 @@ CRON = manifests.cron_job("dump", **AT_MOST_ONCE)
 needs_release = pytest.mark.skipif(not release.is_available(), reason="it needs git's history")
 beside_a_release = pytest.mark.parametrize(
     "world",
-    [pytest.param("", id="new"), *(pytest.param(c, marks=needs_release) for c in released.COMMITS)],
+    [pytest.param("", id="new"), pytest.param(release.LAST, marks=needs_release)],
     indirect=True,
 )
 

@@ -2,13 +2,11 @@
 
 import pytest
 import yaml
-from attrs import evolve
 
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
 from edgek.cluster.store.api import Delete
 from edgek.controllers.nodes.disk_pressure import can_move
-from edgek.controllers.scheduler import placement
 from edgek.host.facts.health import DISK
 from tests.simulation.cluster.rest import at_rest
 from tests.simulation.cluster.shortages import PARTS, report
@@ -79,29 +77,3 @@ def test_two_short_hosts_do_not_pass_pods_back_and_forth(seed):
     world.net.run(300)
     assert {pod.metadata.uid for pod in pods(home)} == before
     replace_all(world, home)
-
-
-@pytest.mark.parametrize("seed", range(3))
-def test_the_short_host_binds_what_an_older_member_refuses(seed, monkeypatch):
-    world, home, other = two_hosts(seed)
-    decide, refused = placement.decide, []
-
-    def as_a_release(*arguments):
-        with monkeypatch.context() as patch:
-            patch.setattr(placement, "despite_pressure", lambda pod: pod)
-            found = decide(*arguments)
-        refused.append(found.node is None)
-        return found
-
-    def reconcile(*arguments):
-        with monkeypatch.context() as patch:
-            patch.setattr(placement, "decide", as_a_release)
-            return real(*arguments)
-
-    (loop,) = (loop for loop in other.loops if loop.controller.name == "scheduler")
-    real = loop.controller.reconcile
-    loop.controller = evolve(loop.controller, reconcile=reconcile)
-    report(home, DISK, short=True)
-    world.net.run(60)
-    replace_all(world, other)
-    assert any(refused), "the older member owns no tied workload"

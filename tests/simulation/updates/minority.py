@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE
@@ -17,7 +16,7 @@ from edgek.api.stored import update_record
 from edgek.api.stored.failovers import SWITCHED_OFF
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects.updates import history
-from edgek.projects.updates.attempts import group_waits, groups, partial_points, sole_host
+from edgek.projects.updates.attempts import group_waits, groups, partial_points
 from edgek.projects.updates.leaders.group_leader import STARTING_S
 from edgek.projects.updates.points import point_requests
 from tests.simulation.cluster import manifests
@@ -195,16 +194,6 @@ def removed_server(world: LabWorld) -> None:
     world.net.run(3 * STARTING_S)
     images = {pod.spec.containers[0].image for pod in bench.snapshot.on_node(bench.name)}
     expect("sound:1" in images, f"{images} run after the removal")
-
-
-def older_bench(world: LabWorld) -> None:
-    """An older member would skip the server, so the update waits for the morning."""
-    world.night()
-    agent = world.server.agent
-    member = agent.snapshot.get(Member, "", BENCHES[0])
-    older = with_annotations(member, {levels.ANNOTATION: str(sole_host.LEVEL - 1)})
-    agent.commit(*edit(member, older), who="levels")
-    _waits_for_the_morning(world)
 
 
 def with_replica(world: LabWorld) -> None:

@@ -55,10 +55,9 @@ def test_the_checker_finds_a_majority_that_skips_the_server(monkeypatch):
     assert minority.run(0, minority.both_sides, minority.leave_out).startswith("one leader: ")
 
 
-@pytest.mark.parametrize("trial", [minority.older_bench, minority.with_replica], ids=name_of)
-def test_the_wait_remains(trial):
+def test_the_wait_remains_for_a_project_with_a_replica():
     for seed in seeds(1):
-        assert minority.run(seed, trial) == "", seed
+        assert minority.run(seed, minority.with_replica) == "", seed
 
 
 def test_an_edit_goes_on_once_the_dead_server_is_removed():

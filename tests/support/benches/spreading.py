@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.workload import MOVED_FROM
@@ -92,11 +90,6 @@ def prefers(host):
     term = {"matchExpressions": [{"key": HOST, "operator": "In", "values": [host]}]}
     wish = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 9, "preference": term}]}
     return {"affinity": {"nodeAffinity": wish}}
-
-
-def set_level(cluster, name, level=levels.LEVEL):
-    marks = {levels.ANNOTATION: str(level)}
-    cluster.edit(Member, name, lambda d: d["metadata"].update(annotations=marks), "")
 
 
 def finish(cluster):

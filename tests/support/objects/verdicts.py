@@ -16,6 +16,7 @@ from edgek.api.pod import (
     Pod,
 )
 from edgek.cluster.store.api import PutStatus
+from edgek.controllers import start_errors
 from edgek.status.behaviours import registry
 from tests.support.objects import storagekit as kit
 from tests.unit.status.behaviours.delivered.case import applied
@@ -51,6 +52,7 @@ def container(
         ended = ContainerStateTerminated(
             exit_code=code, reason=reason, finished_at=at, message=said,
             started_at=at if ran else None,
+            facts={"cause": start_errors.classify(said)} if said and not ran else {},
         )  # fmt: skip
     running = None
     if up_s is not None:

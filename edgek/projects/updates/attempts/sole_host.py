@@ -6,7 +6,6 @@ So one pinned claim is enough for the majority to leave the lead to that host, a
 
 from __future__ import annotations
 
-from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -19,15 +18,13 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.projects.updates import history
 
-LEVEL = 7  # A member below this level would skip the host, and lead too.
-
 
 def candidates(namespace: str, snapshot: Snapshot) -> list[str]:
     """Return the hosts that may be leading the project on another side of a partition.
 
     A failover takes a host's pins away, so the labels that have caused them count too."""
     members = snapshot.list(Member)
-    if len(members) <= 2 or levels.lacking(LEVEL, members) or not history.of(namespace, snapshot):
+    if len(members) <= 2 or not history.of(namespace, snapshot):
         return []
     full_time = part_time.pinning(members, part_time.hosts(snapshot), EVERYBODY)
     return sorted({node for node, pin in _data(namespace, snapshot) if node in (*full_time, pin)})

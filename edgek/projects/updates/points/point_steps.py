@@ -37,7 +37,7 @@ def record_snapshots(
     """Return the commit that records the snapshots, which are given by the names of their claims.
 
     A volume's record keeps only the snapshots that an open attempt needs. The points list all.
-    What a snapshot has `skipped` is noted apart, since older members refuse a record with more."""
+    What a snapshot has `skipped` is noted apart, since 2026.12.6 refuses a record with more."""
     needed = point_requests.points_in_use(attempt.namespace, snapshot) - {attempt.group.snapshot}
     volumes = attempt.volumes(snapshot)
     writes = list[Write]()

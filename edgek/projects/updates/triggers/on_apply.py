@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import (
     BEFORE_RESTORE,
-    LEVEL,
     ImageVersion,
     ProjectHistory,
     RestorePoint,
@@ -18,6 +15,7 @@ from edgek.api.kinds.restorepoint import (
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import digests, project_record, update_record
 from edgek.api.workload import WORKLOADS, Workload
+from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Apply, Write
 from edgek.config import Config
@@ -45,7 +43,7 @@ def writes(
     A project without data needs no point for the images of its applied services, nor for
     `first_images`, which are those of the services that `compose run` does not apply yet. Nor does
     one that comes from Docker, where the same images have run on the data, which is still there."""
-    if not supports_histories(snapshot, config):
+    if hosts.awaits_members(snapshot, config):
         return []
     services = list(_services(applied))
     added = list[Write]()
@@ -77,12 +75,6 @@ def _is_adoption(project: str, applied: Sequence[Write]) -> bool:
         for write in applied
         if isinstance(write, Apply) and write.key == ObjectKey("Namespace", "", project)
     )
-
-
-def supports_histories(snapshot: Snapshot, config: Config) -> bool:
-    """Return whether every member is known to have the feature level of a ProjectHistory."""
-    is_unlisted = config.joined and snapshot.get(Member, "", config.node_name) is None
-    return not (is_unlisted or levels.lacking(LEVEL, snapshot.list(Member), config.node_name))
 
 
 def warnings(

@@ -7,10 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from edgek.api import levels
 from edgek.api.advice import command
 from edgek.api.apps import Deployment
-from edgek.api.cluster import Member
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ImageVersion
@@ -30,8 +28,6 @@ from edgek.projects.project import Project, group_policy
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import group_state, group_waits, migrations
 from edgek.util.classes import field, frozen
-
-LEVEL = 4
 
 
 @frozen
@@ -58,8 +54,6 @@ def take(
     Annotations that the caller has added to a workload that is updated are written too. `named`
     says that a person has named each of the workloads.
     """
-    if older := levels.lacking(LEVEL, snapshot.list(Member)):
-        return Taking(refusal=f"upgrade edgek on {', '.join(older)} first")
     writes: list[Write] = []
     notices: list[Notice] = []
     updated: list[Workload] = []

@@ -10,7 +10,6 @@ Otherwise every long-running watcher would hold a connection to every node.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from urllib.parse import quote
@@ -143,10 +142,7 @@ def _peer_request(
     selection: Selection, query: Query, more: tuple[tuple[str, str], ...] = ()
 ) -> Call:
     where = f"namespaces/{quote(selection.namespace, safe='')}/" if selection.namespace else ""
-    # An older member refuses the selector `source`, so it is left to `_is_of`.
-    terms = query.get("fieldSelector").split(",")
-    known = ",".join(term for term in terms if term and not re.match(r"\s*source\s*[!=]", term))
-    selectors = (("fieldSelector", known), ("labelSelector", query.get("labelSelector")))
+    selectors = ((name, query.get(name)) for name in ("fieldSelector", "labelSelector"))
     pairs = tuple((name, value) for name, value in selectors if value)
     return Call("GET", f"/api/v1/{where}events", Query(pairs + more))
 

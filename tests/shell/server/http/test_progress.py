@@ -114,7 +114,7 @@ async def test_the_work_ends_when_the_client_leaves(through_member, autojump_clo
 
 
 @pytest.mark.parametrize("through_member", [False, True])
-async def test_a_client_of_an_older_release_gets_white_space_as_before(through_member):
+async def test_a_client_that_does_not_follow_the_progress_gets_white_space(through_member):
     async with asking(Work().handle_slowly, "", through_member=through_member) as client:
         reports, answer = await answer_of(client, patience_s=10)
     assert reports == []

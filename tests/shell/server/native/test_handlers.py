@@ -206,15 +206,6 @@ async def test_status_tells_what_has_not_settled_and_the_agents_own_part():
         assert said["unsettledCount"] == 1
 
 
-async def test_only_the_status_command_of_2026_12_1_gets_no_causes():
-    async with serving() as world:
-        client, path = await world.client(), "/apis/edgek.dev/v1/status"
-        command = {"user-agent": "edgek status"}
-        assert "causes" not in (await client.ask("GET", path, headers=command)).json()
-        assert "causes" in (await client.ask("GET", f"{path}?all=false", headers=command)).json()
-        assert "causes" in (await client.ask("GET", path)).json()
-
-
 async def test_status_can_be_watched():
     async with serving() as world:
         client, other = await world.client(), await world.client()

@@ -108,17 +108,6 @@ def test_a_failed_job_keeps_the_pods_that_have_a_log_and_names_the_one_that_cras
     assert crashed.key.name in behaviours.settled(job, bench.snapshot, bench.now).remedy
 
 
-def test_a_job_has_not_failed_while_an_older_node_still_stops_its_pod():
-    bench = running(activeDeadlineSeconds=10)
-    bench.advance(10)
-    bench.fail_pod(bench.pods()[0], "DeadlineExceeded")  # Its container still runs.
-    bench.settle()
-    assert conditions(job_of(bench)) == {"FailureTarget": "DeadlineExceeded"}
-    bench.expire(bench.pods()[0])
-    bench.settle()
-    assert conditions(job_of(bench)) == failed("DeadlineExceeded")
-
-
 def test_a_result_outlives_its_pod_and_a_lost_status():
     bench = running(completions=2)
     first = active(bench)[0]

@@ -2,13 +2,10 @@
 
 import pytest
 
-from edgek.api.cluster import Member
 from edgek.api.codec import unstructure
 from edgek.api.core import Service
 from edgek.api.kinds.service import MOVE_ADDRESS
-from edgek.api.levels import ANNOTATION
-from edgek.api.meta import ObjectKey
-from edgek.cluster.store.api import Allocate, Create
+from edgek.cluster.store.api import Allocate
 from edgek.controllers.networking import service
 from edgek.status.behaviours.registry import settled
 from tests.support.benches.controllerkit import config, service_yaml
@@ -432,14 +429,3 @@ def test_an_upgrade_moves_no_address_but_a_person_does(consent):
     b.commit(Allocate(key, {service.INGRESS: [{"ip": FIRST}]}))  # An older agent chose it.
     assert held(b, put(b, "web", notes={ASKS: SECOND})) == [FIRST]
     assert held(b, put(b, "web", notes={ASKS: SECOND, **consent})) == [SECOND]
-
-
-def test_sharing_waits_for_the_last_older_member():
-    b = bench(**POOL)
-    b.commit(Create(ObjectKey("Member", "", "old"), {"metadata": {"name": "old"}, "spec": {}}))
-    assert held(b, put(b, "tcp")) == [FIRST]
-    udp = put(b, "udp", protocol="UDP", loadBalancerIP=FIRST)
-    assert held(b, udp) == []
-    assert "a newer edgek on old" in settled(b.service("udp"), b.snapshot, b.now).reason
-    b.edit(Member, "old", lambda d: d["metadata"].update(annotations={ANNOTATION: "3"}), "")
-    assert held(b, udp) == [FIRST]

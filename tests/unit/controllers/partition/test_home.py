@@ -4,7 +4,6 @@ from itertools import combinations
 
 import pytest
 
-from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import PART_TIME
@@ -17,7 +16,6 @@ from edgek.cluster.cache.node_liveness import Away, Back, NodeLiveness
 from edgek.cluster.ownership import owner_node, shard_of
 from edgek.cluster.replication.copies import Copies
 from edgek.controllers.partition import home
-from edgek.controllers.runtime.writes import with_annotations
 
 BORN, CUT, NOW = 1000.0, 2000.0, 3000.0
 
@@ -109,27 +107,16 @@ def test_a_pinned_home_node_is_not_replaced_until_it_has_met_a_majority():
     assert write.doc["metadata"]["annotations"] == {HOME: "n0"}
 
 
-@pytest.mark.parametrize(
-    ("confirmed", "older", "holds"),
-    [
-        ({"n1", "n2"}, "", True),
-        ({"n1"}, "", False),
-        ({"n1", "n2"}, "n2", True),
-        ({"n1", "n2"}, "n4", False),
-    ],
-)
-def test_a_pin_holds_once_a_majority_and_every_older_member_have_it(confirmed, older, holds):
+@pytest.mark.parametrize(("confirmed", "holds"), [({"n1", "n2"}, True), ({"n1"}, False)])
+def test_a_pin_holds_once_a_majority_has_it(confirmed, holds):
     snapshot = side(5)
     for name in ("n2", "n3", "n4"):
         snapshot.put(Node(metadata=ObjectMeta(name=name, labels={PART_TIME: "true"})))
-    for member in snapshot.list(Member):
-        level = "5" if member.key.name == older else "6"
-        snapshot.put(with_annotations(member, {levels.ANNOTATION: level}))
     snapshot.copies = lambda obj: Copies(frozenset(confirmed))
     announced = claim(**{HOME_PINNED: "n0", HOME_PINNING: "n0"})
     writes = home.gate(announced, snapshot, "n0", NOW).result.writes
     marks = [write.doc["metadata"]["annotations"] for write in writes]
-    assert marks == [{HOME: "n0", HOME_PINNED: "n0"}] * holds
+    assert marks == ([{HOME: "n0", HOME_PINNED: "n0"}] if holds else [])
 
 
 def test_a_takeover_gives_way_to_a_pin_that_it_learns_of():

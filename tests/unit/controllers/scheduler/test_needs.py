@@ -5,12 +5,10 @@ import pytest
 import yaml
 
 from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.grant import Grant
 from edgek.api.kinds.hostports import ALLOWED
 from edgek.api.kinds.node import NodeDevice
-from edgek.api.meta import ObjectMeta
 from edgek.api.pod import (
     ContainerState,
     ContainerStateTerminated,
@@ -19,7 +17,7 @@ from edgek.api.pod import (
 )
 from edgek.api.quantity import Quantity
 from edgek.controllers import start_errors
-from edgek.controllers.runtime.writes import create, put_status
+from edgek.controllers.runtime.writes import put_status
 from edgek.status.behaviours import pod as behaviour
 from edgek.status.behaviours.registry import settled
 from edgek.status.explain import remedies
@@ -95,14 +93,6 @@ def test_the_command_is_for_a_node_that_the_pod_selects(bench):
     assert verdict(bench).remedy == "on host n2, run `sudo edgek host privileged`"
 
 
-@pytest.mark.parametrize(("level", "placed"), [("2", "n2"), ("3", None)])
-def test_an_older_member_still_gets_privileged_pods(bench, level, placed):
-    meta = ObjectMeta(name="n2", annotations={levels.ANNOTATION: level})
-    bench.commit(create(Member(metadata=meta)))
-    apply(bench, PRIVILEGED)
-    assert bench.pods()[0].spec.node_name == placed
-
-
 @pytest.mark.parametrize("opened", ["n2", "n3", ""])
 def test_an_open_low_port_is_preferred_but_not_required(bench, opened):
     for name in ("n2", "n3"):
@@ -154,7 +144,9 @@ def test_the_remedies_for_a_cdi_spec_lead_to_the_guide(bench):
     stale = "the CDI spec /etc/cdi/a.yaml names /lib/a.so: No such file or directory"
     waiting = ContainerStateWaiting(reason="X", message=stale, facts={"cause": "CdiSpec"})
     waits = ContainerState(waiting=waiting)
-    rejected = ContainerStateTerminated(exit_code=128, message="unresolvable CDI devices a/b=0")
+    error = "unresolvable CDI devices a/b=0"
+    facts = {"cause": start_errors.classify(error)}
+    rejected = ContainerStateTerminated(exit_code=128, message=error, facts=facts)
     status = ContainerStatus(name="c", state=waits, last_state=ContainerState(terminated=rejected))
     assert start_errors.waits_for_a_person(waiting)
     assert "edgek help devices" in remedies.waiting(pod, status, bench.snapshot).remedy

@@ -4,22 +4,17 @@ import pytest
 import yaml
 from attrs import evolve
 
-from edgek.api import levels
-from edgek.api.cluster import Member
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
-from edgek.cluster.store.api import Bind, Scale
+from edgek.cluster.store.api import Scale
 from edgek.controllers.nodes.disk_pressure import PATIENCE_S, can_move, evicted
 from edgek.controllers.runtime.writes import put_status
-from edgek.controllers.scheduler import older_members
-from edgek.controllers.scheduler.controller import _unschedulable
 from edgek.controllers.workloads.replicaset import slot_of
 from edgek.host.facts.health import DISK, MEMORY, PIDS
 from edgek.status.behaviours import registry as behaviours
 from tests.support.benches.controllerkit import Bench, deployment_yaml
 from tests.support.objects.memberkit import member, node
-from tests.support.objects.storagekit import pod_yaml
 
 HERE = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}
 PREFERRED = {
@@ -92,25 +87,6 @@ def test_a_pod_that_writes_to_a_folder_is_not_moved_from_it():
     bench.commit(member("n2"), node("n2"))
     bench.advance(10 * PATIENCE_S)
     assert not any(map(podstate.is_evicted, bench.pods()))
-
-
-@pytest.mark.parametrize(("level", "is_bound"), [(4, True), (5, False)])
-def test_the_node_binds_a_pod_that_an_older_member_has_refused(level, is_bound):
-    bench = short(DISK, web(), member("n2"), node("n2", unschedulable=True))
-    mark = {levels.ANNOTATION: str(level)}
-    bench.edit(Member, "n2", lambda d: d["metadata"].setdefault("annotations", {}).update(mark), "")
-    del bench.loops["scheduler"]  # n2 owns the pod.
-    bench.snapshot.owns = lambda _: False
-    bench.apply(pod_yaml(claims=()))
-    pod = bench.snapshot.get(Pod, "default", "app")
-    controller = older_members.make("n1")
-    assert not controller.reconcile(bench.snapshot, pod.key, bench.now).writes, "n2 comes first"
-
-    bench.commit(*_unschedulable(pod, "1 node(s) had untolerated taint", [], bench.now).writes)
-    pod = bench.snapshot.get(Pod, "default", "app")
-    assert (pod.key in controller.watches[Pod](pod, bench.snapshot)) is is_bound
-    writes = controller.reconcile(bench.snapshot, pod.key, bench.now).writes
-    assert (Bind(pod.key, "n1", uid=pod.metadata.uid) in writes) is is_bound
 
 
 def test_too_little_ephemeral_storage_is_no_missing_device():

@@ -12,7 +12,6 @@ from tests.support.benches.spreading import (
     policy,
     prefers,
     reboot,
-    set_level,
 )
 from tests.support.objects.storagekit import three_nodes
 
@@ -24,7 +23,6 @@ def lab(*manifests, off=()):
     cluster = three_nodes()
     for name in ("n1", *BENCHES):
         label(cluster, name, **{PART_TIME: str(name in BENCHES).lower()})
-        set_level(cluster, name)
     cluster.away(*off)
     cluster.apply(*manifests)
     cluster.serve()

@@ -4,10 +4,9 @@ import pytest
 
 from edgek.api.apps import Deployment
 from edgek.api.kinds.statefulset import StatefulSet
-from edgek.api.meta import ObjectKey, get_condition
+from edgek.api.meta import get_condition
 from edgek.api.workload import FETCHED, NEXT_IMAGES
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from edgek.cluster.store.api import Create
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.workloads import next_images
 from edgek.host.facts.health import RUNTIME
@@ -102,15 +101,6 @@ def test_the_same_name_is_fetched_again_only_with_always(cls, image, waits):
 def test_nothing_waits_for_a_node_that_the_new_pod_must_leave(cls):
     bench = running(cls)
     apply(bench, cls, "img:2", "nodeSelector: {disk: fast}")
-    assert not bench.live()
-
-
-@both
-def test_nothing_waits_for_an_older_agent(cls):
-    bench = running(cls)
-    member = {"apiVersion": "edgek.dev/v1", "kind": "Member", "metadata": {"name": NODE}}
-    bench.commit(Create(ObjectKey("Member", "", NODE), member))
-    apply(bench, cls, "img:2")
     assert not bench.live()
 
 

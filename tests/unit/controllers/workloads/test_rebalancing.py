@@ -32,7 +32,6 @@ from tests.support.benches.spreading import (
     policy,
     prefers,
     running,
-    set_level,
     web,
 )
 from tests.support.objects.memberkit import member, node
@@ -41,13 +40,6 @@ from tests.support.objects.storagekit import manifest
 
 def set_spec(cluster, name, **spec):
     cluster.edit(Node, name, lambda d: d.update(spec=spec), "")
-
-
-def on_n1(*manifests):
-    cluster = crowded(*manifests)
-    for name in ("n1", "n2", "n3"):
-        set_level(cluster, name)
-    return cluster
 
 
 def why(cluster):
@@ -60,7 +52,7 @@ def planned(cluster):
 
 
 def test_two_of_six_replicas_move_to_each_empty_node_and_the_new_pod_comes_first():
-    cluster = on_n1(web(6), budget(6), policy())
+    cluster = crowded(web(6), budget(6), policy())
     assert "from n1 to n2, a node with fewer replicas, but a member has just" in why(cluster)
     assert "rebalanced" in of_workload(cluster.deployment(), cluster.snapshot, 0).desired
     cluster.advance(STABLE_S - 1)
@@ -75,50 +67,49 @@ def test_two_of_six_replicas_move_to_each_empty_node_and_the_new_pod_comes_first
 
 @pytest.mark.parametrize("policies", [(), (policy("a", WEB, rebalance=False), policy("b"))])
 def test_nothing_moves_unless_the_deciding_policy_asks(policies):
-    cluster = on_n1(web(), *policies)
+    cluster = crowded(web(), *policies)
     assert finish(cluster) == []
     assert "rebalancing" not in why(cluster)
 
 
 def test_single_pods_share_the_nodes_and_do_not_all_move_at_once():
-    cluster = on_n1(*(app(f"a{n}") for n in range(6)), policy())
+    cluster = crowded(*(app(f"a{n}") for n in range(6)), policy())
     assert len(finish(cluster)) == 4
     assert Counter(places(cluster)) == {"n1": 2, "n2": 2, "n3": 2}
 
 
 def test_a_smaller_node_gets_no_pod_for_the_count_alone():
     requests = {"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": 1}}}]}
-    cluster = on_n1(app("a", **requests), app("b", **requests), policy())
+    cluster = crowded(app("a", **requests), app("b", **requests), policy())
     for name in ("n2", "n3"):
         set_spec(cluster, name, unschedulable=True)
     cluster.commit(member("n4"), node("n4", cpu="1"))
-    set_level(cluster, "n4")
     assert finish(cluster) == []
     set_spec(cluster, "n2")
     assert finish(cluster) == ["n2"]
 
 
 def test_pods_go_to_the_node_that_they_prefer():
-    cluster = on_n1(web(2, **prefers("n3")), policy())
+    cluster = crowded(web(2, **prefers("n3")), policy())
     assert finish(cluster) == ["n3", "n3"]
 
 
 def test_one_preference_is_not_traded_for_another():
     soft = {**RULE, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": WEB}
-    cluster = on_n1(web(3, topologySpreadConstraints=[soft], **prefers("n3")), policy())
+    cluster = crowded(web(3, topologySpreadConstraints=[soft], **prefers("n3")), policy())
     finish(cluster)
     assert places(cluster) == ["n1", "n3", "n3"]
 
 
 def test_a_pod_moves_to_another_zone():
-    cluster = on_n1(web(2), policy())
+    cluster = crowded(web(2), policy())
     for name, zone in (("n1", "a"), ("n2", "a"), ("n3", "b")):
         label(cluster, name, **{ZONE: zone})
     assert finish(cluster) == ["n3"]
 
 
 def test_no_pod_moves_to_a_node_that_it_should_avoid():
-    cluster = on_n1(web(), policy())
+    cluster = crowded(web(), policy())
     taints = [{"key": "slow", "effect": "PreferNoSchedule"}]
     set_spec(cluster, "n2", taints=taints)
     assert finish(cluster) == ["n3"]
@@ -140,19 +131,18 @@ NEAR = {
     ],
 )
 def test_a_pod_that_must_not_move_stays_and_why_says_so(manifests, words):
-    cluster = on_n1(*manifests, policy())
+    cluster = crowded(*manifests, policy())
     assert finish(cluster) == []
     assert words in why(cluster)
 
 
 def test_the_scheduler_is_asked_once_for_all_nodes_that_refuse_a_workload(monkeypatch):
     requests = {"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": 1}}}]}
-    cluster = on_n1(web(**requests), policy())
+    cluster = crowded(web(**requests), policy())
     for name in ("n2", "n3"):
         set_spec(cluster, name, unschedulable=True)
     for name in ("n4", "n5"):
         cluster.commit(member(name), node(name, cpu="500m"))
-        set_level(cluster, name)
     assert finish(cluster) == []
     assert "node n4 cannot take it" in why(cluster)
     monkeypatch.setattr(rebalancing, "place", place := Mock(wraps=rebalancing.place))
@@ -161,7 +151,7 @@ def test_the_scheduler_is_asked_once_for_all_nodes_that_refuse_a_workload(monkey
 
 def test_no_move_breaks_a_spread_constraint():
     rule = {**RULE, "labelSelector": WEB}
-    cluster = on_n1(web(3, topologySpreadConstraints=[rule], **prefers("n3")), policy())
+    cluster = crowded(web(3, topologySpreadConstraints=[rule], **prefers("n3")), policy())
     finish(cluster)
     assert places(cluster) == ["n1", "n2", "n3"]
 
@@ -169,7 +159,7 @@ def test_no_move_breaks_a_spread_constraint():
 def test_a_stateful_set_stays():
     spec = {**yaml.safe_load(web())["spec"], "podManagementPolicy": "Parallel"}
     doc = manifest("StatefulSet", "web", "apps/v1", spec=spec)
-    cluster = on_n1(policy())
+    cluster = crowded(policy())
     cluster.advance(60)
     for name in ("n2", "n3"):
         set_spec(cluster, name, unschedulable=True)
@@ -180,21 +170,18 @@ def test_a_stateful_set_stays():
     assert places(cluster) == ["n1"] * 3
 
 
-def test_nothing_moves_while_a_member_is_unreachable_or_older():
-    cluster = on_n1(web(), policy())
+def test_nothing_moves_while_a_member_is_unreachable():
+    cluster = crowded(web(), policy())
     cluster.away("n3")
     assert finish(cluster) == []
     assert "members are unreachable: n3" in why(cluster)
     cluster.back("n3")
     cluster.everybody()
-    set_level(cluster, "n2", 2)
-    assert finish(cluster) == []
-    set_level(cluster, "n2")
     assert finish(cluster) == ["n2", "n3"]
 
 
 def test_a_node_that_comes_and_goes_gets_pods_only_when_that_is_over():
-    cluster = on_n1(web(), policy())
+    cluster = crowded(web(), policy())
     key = cluster.node("n2").key
     for ago_s in (400, 200, 0):
         cluster.snapshot.history.series(key, "away", "NodeFlapping", 900).add(cluster.now - ago_s)
@@ -205,7 +192,7 @@ def test_a_node_that_comes_and_goes_gets_pods_only_when_that_is_over():
 
 
 def test_nothing_moves_during_a_probation():
-    cluster = on_n1(web(), policy(rollback={"probation": "5m"}))
+    cluster = crowded(web(), policy(rollback={"probation": "5m"}))
     assert finish(cluster) == []
     assert "rebalancing: its template is on probation" in why(cluster)
     cluster.advance(300)
@@ -213,7 +200,7 @@ def test_nothing_moves_during_a_probation():
 
 
 def test_a_move_that_hangs_holds_up_other_workloads_only_for_a_while():
-    cluster = on_n1(app("a", 2), app("b", 2), policy())
+    cluster = crowded(app("a", 2), app("b", 2), policy())
     cluster.advance(STUCK_S)
     assert len(newcomers(cluster)) == 1
     cluster.advance(3600)
@@ -222,7 +209,7 @@ def test_a_move_that_hangs_holds_up_other_workloads_only_for_a_while():
 
 
 def test_why_says_how_to_cancel_a_move_that_hangs():
-    cluster = on_n1(web(), policy())
+    cluster = crowded(web(), policy())
     cluster.advance(STABLE_S)
     cluster.advance(3600)
     (new,) = newcomers(cluster)
@@ -232,7 +219,7 @@ def test_why_says_how_to_cancel_a_move_that_hangs():
 
 
 def test_a_move_that_fails_is_repeated_only_when_the_members_change():
-    cluster = on_n1(web(), policy())
+    cluster = crowded(web(), policy())
     cluster.advance(STABLE_S)
     (new,) = newcomers(cluster)
     cluster.fail_pod(new)
@@ -245,7 +232,7 @@ def test_a_move_that_fails_is_repeated_only_when_the_members_change():
 
 
 def test_a_node_that_evicts_a_pod_does_not_get_it_back():
-    cluster = on_n1(web(1, **prefers("n3")), policy())
+    cluster = crowded(web(1, **prefers("n3")), policy())
     assert finish(cluster) == ["n3"]
     set_spec(cluster, "n3", unschedulable=True)
     cluster.fail_pod(cluster.live()[0], "Evicted")
@@ -257,8 +244,6 @@ def test_a_node_that_evicts_a_pod_does_not_get_it_back():
 
 def test_a_balanced_cluster_is_not_written_to():
     cluster = running(web(4), app("b", 2))
-    for name in ("n1", "n2", "n3"):
-        set_level(cluster, name)
     cluster.apply(policy())
     finish(cluster)
     cluster.log.clear()
@@ -271,7 +256,7 @@ def test_the_moves_are_those_that_were_planned_and_no_pod_moves_twice(seed):
     rng = Random(seed)
     wishes = [{}, {}, prefers("n2"), prefers("n1")]
     apps = [app(f"a{n}", rng.randint(1, 4), **rng.choice(wishes)) for n in range(4)]
-    cluster = on_n1(*apps, policy())
+    cluster = crowded(*apps, policy())
     expected = planned(cluster)
     assert finish(cluster) == expected
     assert len(expected) == len(cluster.on("n2", "n3")) > 0

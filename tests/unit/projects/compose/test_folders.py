@@ -58,7 +58,7 @@ def test_the_whole_folder_holds_its_parts_but_not_its_neighbours(root):
 
 
 @pytest.mark.parametrize("has_grant", [False, True])
-def test_without_the_grant_or_the_level_host_paths_stay(root, has_grant):
+def test_without_the_grant_or_a_node_host_paths_stay(root, has_grant):
     host = Host(has_folder_claims=not has_grant, granted=(str(root),) * has_grant)
     result = Applied(root, host, web=WEB)
     assert result.mounts()["/up"] == path(root / "data/up")

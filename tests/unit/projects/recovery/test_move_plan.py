@@ -2,9 +2,7 @@
 
 import pytest
 
-from edgek.api import levels
 from edgek.api.apps import Deployment
-from edgek.api.cluster import Member
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.api.kinds.pod import RESTORED_WITHOUT
@@ -156,14 +154,6 @@ def test_it_is_refused_for_lack_of_room():
     bench = site()
     report(bench, "n2", storage=[storage(free=1 << 20)])
     with pytest.raises(Conflict, match="of disk space"):
-        planned(bench)
-
-
-def test_it_is_refused_beside_an_older_member():
-    bench = site()
-    older = {levels.ANNOTATION: "4"}
-    bench.edit(Member, "n3", lambda doc: doc["metadata"].update(annotations=older), "")
-    with pytest.raises(Conflict, match="feature level 5"):
         planned(bench)
 
 

@@ -2,9 +2,8 @@
 
 import pytest
 
-from edgek.api import levels, revisions
+from edgek.api import revisions
 from edgek.api.apps import Deployment, ReplicaSet
-from edgek.api.cluster import Member
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import ObjectKey
@@ -212,18 +211,19 @@ def test_reloaders_annotations(has_policy, on_workload, on_secret, expected):
     assert ("record.edgek.dev" in str(bench.deployment())) == bool(expected)
 
 
-def test_annotations_wait_for_older_members():
+def test_a_member_without_a_recorded_level_holds_up_no_restart():
     bench = Bench()
     bench.commit(member("n2"))
     bench.apply(settings(), secret(), web(**{f"{R}auto": "true"}))
     rest(bench)
-    assert not restarts(bench, settings("2"))
-    assert "record.edgek.dev" not in str(bench.deployment())
-    assert why(bench)[-1].endswith("but only once edgek is upgraded on host n2")
-    level = {levels.ANNOTATION: str(levels.LEVEL)}
-    bench.edit(Member, "n2", lambda doc: doc["metadata"].update(annotations=level), "")
-    assert not restarts(bench)
-    assert restarts(bench, settings("3"))
+    assert restarts(bench, settings("2"))
+
+
+def test_why_names_the_objects_that_the_annotation_watches():
+    bench = Bench()
+    bench.apply(settings(), secret(), web(**{f"{R}auto": "true"}))
+    rest(bench)
+    assert restarts(bench, settings("2"))
     assert why(bench)[-1] == "its pods restart when ConfigMap settings or Secret tls changes"
     loop = of_workload(bench.deployment(), bench.snapshot, bench.now)
     assert loop.desired == "2 ready pods on current configuration"

@@ -4,12 +4,9 @@ import pytest
 import yaml
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.apps import Deployment
-from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient, unstructure, unstructure_part
 from edgek.api.kinds.hostports import AS_DOCKER
-from edgek.api.meta import ObjectMeta
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.revisions import RESTORE_IMAGES
 from edgek.api.stored import digests, offers
@@ -17,7 +14,7 @@ from edgek.api.stored.update_record import PASSED, PROBATION, ROLLED_BACK, updat
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import Request
-from edgek.controllers.runtime.writes import create, edit, with_annotations
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.runtime.podman import responses
 from edgek.network.backends import Sockets
 from edgek.projects.updates.triggers import pins, start_update
@@ -163,15 +160,6 @@ def test_a_project_has_one_update_at_a_time():
     assert site.take("other").writes
     site.advance(65)
     assert site.take("db").writes
-
-
-def test_nothing_is_taken_beside_an_older_member():
-    site = StartBench(service("web"))
-    site.offer()
-    site.commit(
-        create(Member(metadata=ObjectMeta(name="n2", annotations={levels.ANNOTATION: "3"})))
-    )
-    assert site.take() == start_update.Taking(refusal="upgrade edgek on n2 first")
 
 
 @pytest.mark.parametrize(

@@ -31,11 +31,8 @@ from tests.support.objects.apikit import pod as document
         ("crun: executable file `inotifywait` not found in $PATH", ""),
     ],
 )
-@pytest.mark.parametrize("is_released", [True, False])
-def test_the_remedy_names_the_limit(message, words, is_released):
+def test_the_remedy_names_the_limit(message, words):
     said = {"message": "too many open files", "facts": {"cause": start_errors.classify(message)}}
-    if is_released:
-        said = {"message": message}
     bench = Bench()
     bench.apply(json.dumps(document()))
     bench.settle()

@@ -318,4 +318,4 @@ async def test_the_selector_source_works_with_a_member_that_does_not_know_it(mon
         for source, wanted in (("kubelet", ["from n1", "from n2"]), ("other", [])):
             answer = await client.ask("GET", f"{EVENTS}?fieldSelector=source={source},type=Normal")
             assert messages(answer) == wanted
-    assert asked == ["type=Normal"] * 2
+    assert asked == ["source=kubelet,type=Normal", "source=other,type=Normal"]

@@ -1,12 +1,7 @@
 """A policy's `rebalance`."""
 
-from tests.support.benches.spreading import SCRATCH, finish, label, policy, prefers, set_level, web
+from tests.support.benches.spreading import SCRATCH, finish, label, policy, prefers, web
 from tests.unit.status.behaviours.delivered.case import Case, applied, steps
-
-
-def upgraded(cluster):
-    for name in ("n1", "n2", "n3"):
-        set_level(cluster, name)
 
 
 def prefer_another(cluster):
@@ -20,13 +15,13 @@ CASES = (
     Case(
         kind="Deployment", field="`rebalance`", state="Settled",
         when="A pod cannot move to a better node. `edgek why` gives the reason.",
-        healthy=steps(upgraded, applied(web(2, volumes=SCRATCH, **prefers("best")), policy())),
+        healthy=steps(applied(web(2, volumes=SCRATCH, **prefers("best")), policy())),
         broken=prefer_another, words="available",
     ),
     Case(
         kind="Deployment", field="`rebalance`", state="Settling",
         when="A pod is moving.",
-        healthy=steps(upgraded, applied(web(2, **prefers("best")), policy())),
+        healthy=steps(applied(web(2, **prefers("best")), policy())),
         broken=prefer_another, mended=steps(finish, applied()), words="1 surplus pod",
     ),
 )  # fmt: skip
