@@ -10,7 +10,7 @@ from edgek.api.parsed_texts import EMPTIED, ROLLED_BACK
 from edgek.controllers.storage import losses
 
 NAME = f"{LOSS_PREFIX}0badcafe"
-REMOVED = f"{EMPTIED} from 1970-01-01T00:01:00Z to 1970-01-01T00:02:00Z"
+REMOVED = f"{EMPTIED} 1970-01-01T00:01:00Z and 1970-01-01T00:02:00Z"
 
 
 def claim_with(**fields):
