@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from edgek.host.mounts import table
+from edgek.util import mountinfo
 
 SEARCH_S = 3.0
 _DEPTH_MAX = 64
@@ -20,7 +20,7 @@ _PASSING_ENDS = ("/__pycache__", "/.cache", ".pid", "sh_history")
 
 def mount_points(pid: int) -> set[str]:
     """Return where a process has something mounted. Raises OSError."""
-    return {str(entry.point) for entry in table.entries(str(pid))}
+    return {str(entry.point) for entry in mountinfo.entries(str(pid))}
 
 
 def start_of(pid: int) -> float:
