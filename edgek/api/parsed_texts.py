@@ -52,15 +52,12 @@ def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
-    """Return a Status's `details.facts`. For an unknown kind, 2026.12.6 gives only the message, and
-    so do the older agents that `install` and `node upgrade` ask, for an unknown path."""
+    """Return a Status's `details.facts`, or else the budget that its message names."""
     details = status.get("details")
     if isinstance(details, dict) and isinstance(details.get("facts"), dict):
         return dict(details["facts"])
-    message = str(status.get("message", ""))
-    if "no such path" in message or message == "the server could not find the requested resource":
-        return {"cause": "UnknownRoute"}
-    return {}
+    budget = _capture(r"The disruption budget (\S+) needs", str(status.get("message", "")))
+    return {"budget": budget} if budget else {}
 
 
 def blames_role(message: str) -> bool:

@@ -44,8 +44,7 @@ def test_texts_are_split_into_their_parts():
 @pytest.mark.parametrize(
     ("message", "facts"),
     [
-        ("the server could not find the requested resource", {"cause": "UnknownRoute"}),
-        ("find path: no such path", {"cause": "UnknownRoute"}),
+        ("The disruption budget db needs 2 healthy pods ", {"budget": "db"}),
         ('pods "a" not found', {}),
     ],
 )
