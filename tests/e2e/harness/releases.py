@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from edgek.api.levels import ANNOTATION
-from tests.e2e.conftest import Node
+from tests.e2e.conftest import Node, cluster
 from tests.support import release
 from tests.support.paths import ROOT
 
@@ -68,20 +68,6 @@ TOUR = """
 0 uncordon NODE
 0 delete namespace NS
 """
-# These need a host that has stored one of everything, and leave all that as it was.
-TOUR_OF_LEVEL_2 = """
-0 get pvc,pv,storageclasses,volumereplicas,images,users -o json
-0 volume ls to-old -o json
-0 volume du to-old -o json
-1 volume cat to-old:missing
-0 volume status -o json
-0 volume snapshots -o json
-0 volume trash -o json
-0 image ls -o json
-0 user list -o json
-0 loops -o json
-0 create job NS --image=localhost/ledger:1 --dry-run -o json
-"""
 ROUTES = """
 version healthz readyz api apis api/v1 apis/apps/v1 apis/edgek.dev/v1 openapi/v3 api/v1/namespaces
 apis/edgek.dev/v1/status apis/edgek.dev/v1/membership apis/metrics.k8s.io/v1beta1/nodes
@@ -103,6 +89,13 @@ def checked_out(commit: str) -> Iterator[Path]:
 
 def command(checkout: Path) -> str:
     return str(checkout / ".venv/bin/edgek")
+
+
+def upgraded(node: Node, name: str) -> Node:
+    """Restart a host of the named cluster with this checkout, and return it with that command."""
+    cluster("restart", node.name, f"--checkout={ROOT}", name=name)
+    shown = json.loads(cluster("show", name=name))["nodes"]
+    return next(Node(fields) for fields in shown if fields["name"] == node.name)
 
 
 def together(function, *arguments) -> list:

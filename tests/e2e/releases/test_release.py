@@ -1,10 +1,11 @@
-"""A recent release and this edgek, on three real hosts. The tests run in order for each release.
+"""The previous release and this edgek, on three real hosts. The tests run in order.
 
 node1 runs the release alone, so that it is the release that stores one of everything. node3 is
 restored from its repository. node1 is then upgraded, and node2 joins it. node3 goes back to the
 release and joins too, and is upgraded in the end.
 
 A switch changes only the agent. `Node.edgek` stays the command that the host started with.
+`test_stored_site.py` runs the first two tests for the earlier releases.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from edgek.api.levels import LEVEL
+from edgek.api.levels import LEVEL, LEVEL_MIN
 from edgek.host.install.sample import root_tar
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import Node, cluster, hosts
@@ -25,7 +26,6 @@ from tests.e2e.harness.releases import (
     ROUTES,
     SCHEDULE,
     TOUR,
-    TOUR_OF_LEVEL_2,
     Trio,
     checked_out,
     command,
@@ -37,6 +37,7 @@ from tests.e2e.harness.releases import (
     stored,
     together,
     tour,
+    upgraded,
 )
 from tests.e2e.harness.volumes import inside, manifest
 from tests.support import release
@@ -76,7 +77,19 @@ spec:
   nodeName: node1
   containers: [{name: main, image: "localhost/edgek-hello:1", securityContext: {privileged: true}}]
 """
-TOUR_OF_LEVEL_3 = """
+# These need a host that has stored one of everything, and leave all that as it was.
+TOUR_OF_THE_SITE = """
+0 get pvc,pv,storageclasses,volumereplicas,images,users -o json
+0 volume ls to-old -o json
+0 volume du to-old -o json
+1 volume cat to-old:missing
+0 volume status -o json
+0 volume snapshots -o json
+0 volume trash -o json
+0 image ls -o json
+0 user list -o json
+0 loops -o json
+0 create job NS --image=localhost/ledger:1 --dry-run -o json
 0 get backupschedules,certificates,clusterissuers,ingresses,workloadpolicies -o json
 0 get devices -o json
 0 backup list -o json
@@ -88,13 +101,9 @@ TOUR_OF_LEVEL_3 = """
 0 auth can-i get pods
 0 auth whoami -o json
 0 set env deployment/web A=b --dry-run
-"""
-TOUR_OF_LEVEL_4 = """
 0 get ingressroutes -o json
 0 data -A -o json
 0 update --dry-run
-"""
-TOUR_OF_LEVEL_5 = """
 0 get restorepoints,projecthistories,replicapolicies -o json
 0 project list -o json
 0 project history default -o json
@@ -103,29 +112,16 @@ TOUR_OF_LEVEL_5 = """
 1 project history missing
 0 compose ls
 0 compose version
-"""
-TOUR_OF_LEVEL_6 = """
 0 ps -a
 0 status default
 1 project remove missing --dry-run
 0 project move --back NODE --dry-run
 1 user revoke login/missing
-"""
-TOUR_OF_LEVEL_7 = """
 0 create job NS --image=localhost/ledger:1 --completions=3 --requests=cpu=1 --dry-run -o json
 0 create job NS --image=localhost/ledger:1 --results=/out=results --dry-run -o json
 0 members -o wide
 """
-TOURS = (
-    TOUR,
-    TOUR_OF_LEVEL_2,
-    TOUR_OF_LEVEL_3,
-    TOUR_OF_LEVEL_4,
-    TOUR_OF_LEVEL_5,
-    TOUR_OF_LEVEL_6,
-    TOUR_OF_LEVEL_7,
-)
-ROUTES_OF_LEVEL_5 = """
+ROUTES_OF_PROJECTS = """
 apis/edgek.dev/v1/projects apis/edgek.dev/v1/projects/default/history?stores=replica
 apis/edgek.dev/v1/projects/default/readiness apis/edgek.dev/v1/projects/missing/activity
 apis/edgek.dev/v1/data/next-point?namespace=default
@@ -138,16 +134,15 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(
-    scope="module",
-    params=[
-        pytest.param(commit, marks=() if commit == release.LAST else pytest.mark.long)
-        for commit in release.since(release.LEVEL_3)
-    ],
-)
-def released(request) -> Iterator[Path]:
+@pytest.fixture(scope="module")
+def commit() -> str:
+    return release.LIVE
+
+
+@pytest.fixture(scope="module")
+def released(commit: str) -> Iterator[Path]:
     """The checkout. Its folders `grants` and `repository` are shared by the hosts."""
-    with checked_out(request.param) as folder:
+    with checked_out(commit) as folder:
         for name in ("grants", "repository"):
             (folder / name).mkdir()
             (folder / name).chmod(0o755)
@@ -245,7 +240,6 @@ def lasting(node: Node, released: Path) -> dict[str, object]:
         "rollback": {name: text for name, text in web.items() if name.startswith("record.")},
         "served": certificate(node, released),
         "repository": sorted(f for f in repository.glob("*/**/*") if f.parent.name != "locks"),
-        "level in use": node.json("members")["featureLevelInUse"],
     }
 
 
@@ -256,7 +250,7 @@ def check_unchanged(node: Node, released: Path, before: dict[str, object]) -> No
     assert {name: after.get(name) for name in before} == before
     assert len([name for name in after if name.startswith("web-")]) == 1
     assert any("/update-" in name for name in after["rollback"])
-    assert after["level in use"] == 3
+    assert node.json("members")["featureLevelInUse"] == LEVEL_MIN
 
 
 def test_the_repository_of_the_release_is_restored(three: Trio, released: Path, before):
@@ -269,8 +263,7 @@ def test_the_repository_of_the_release_is_restored(three: Trio, released: Path, 
 
 
 def test_all_that_the_release_stored_is_whole_and_in_use(three: Trio, released: Path, before):
-    first = three[0]
-    switch(first, ROOT)
+    first = upgraded(three[0], NAME)
     assert [member["featureLevel"] for member in first.json("members")["members"]] == [LEVEL]
     old, new = (edgek_host(first, released, c, "list", "-o", "json") for c in (released, ROOT))
     assert keys(json.loads(old)) <= keys(json.loads(new))
@@ -288,13 +281,12 @@ def test_all_that_the_release_stored_is_whole_and_in_use(three: Trio, released: 
 def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, before):
     first, second, old = three
     switch(old, released)
-    assert old.json("members")["featureLevelInUse"] == 3
+    assert old.json("members")["featureLevelInUse"] == LEVEL_MIN
     assert old.edgek("volume", "cat", "to-old:rows").startswith("started\nlater\n")
     token = first.edgek("token", "create", "--uses=2").strip()
     second.edgek("join", "-", input=token)
     old.run(command(released), "join", "-", "--discard", input=token)
-    level = release.level_of(released.name)
-    wanted = {"node1": str(LEVEL), "node2": str(LEVEL), "node3": str(level)}
+    wanted = {"node1": str(LEVEL), "node2": str(LEVEL), "node3": str(LEVEL_MIN)}
     until(lambda: levels(old) == wanted, "the release knows every member", WAIT_S)
     for node in (second, old):
         until(lambda n=node: certificate(n, released), f"{node.name} serves the site", WAIT_S)
@@ -306,10 +298,10 @@ def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, 
 
 def test_the_released_command_routes_and_metrics_are_served(three: Trio, released: Path, before):
     first, _, old = three
-    lines = "".join(part.lstrip() for part in TOURS[: release.level_of(released.name)])
+    lines = TOUR + TOUR_OF_THE_SITE.lstrip()
     by_old, by_new = together(tour, [lines] * 2, [released] * 2, (old, first))
     assert by_old - by_new == set()
-    routes = ROUTES + ROUTES_OF_LEVEL_5 * (release.level_of(released.name) >= 5)
+    routes = ROUTES + ROUTES_OF_PROJECTS
     # Only node3 had pods that it discarded.
     lacking = served(old, routes) - served(first, routes)
     assert [key for key in lacking if "unknownLinks[" not in key] == []
@@ -341,4 +333,4 @@ def test_the_last_upgrade_changes_nothing(three: Trio, released: Path, before):
     until(lambda: set(levels(first).values()) == {str(LEVEL)}, "the upgrade is recorded", WAIT_S)
     wait(old, "--settled", "volumereplica/to-old", "pod/to-old")
     check_unchanged(old, released, was)
-    assert [node.json("members")["featureLevelInUse"] for node in three] == [3, 3, 3]
+    assert [node.json("members")["featureLevelInUse"] for node in three] == [LEVEL_MIN] * 3

@@ -1,4 +1,4 @@
-"""Replicas and backups between a release on node2 and this edgek on node1.
+"""Replicas and backups that a release has made, or makes beside this edgek.
 
 Each host has a project of two claims, whose pod keeps a file open in both.
 """
@@ -15,7 +15,7 @@ import pytest
 from edgek.storage.layout import on_disk
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.releases import SCHEDULE, checked_out, command, has_run
+from tests.e2e.harness.releases import SCHEDULE, checked_out, command, has_run, upgraded
 from tests.e2e.harness.volumes import manifest
 from tests.support import release
 from tests.support.paths import ROOT
@@ -32,7 +32,7 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(params=release.since(release.LEVEL_2))  # The first release has no volumes.
+@pytest.fixture
 def released(request) -> Iterator[Path]:
     with checked_out(request.param) as folder:
         yield folder
@@ -105,39 +105,61 @@ def backups(node: Node, project: str) -> list[dict]:
     return sorted(found, key=lambda item: item["takenAt"])
 
 
+def start_backups(node: Node, released: Path) -> None:
+    (repository := released / "repository").mkdir()
+    shutil.chown(repository, "edgek", "edgek")
+    node.apply(SCHEDULE.replace("FOLDER", str(repository)))
+    until(lambda: has_run(node, None), "the backup is complete", WAIT_S)
+
+
+@pytest.mark.parametrize("released", [release.LIVE], indirect=True)
 def test_copies_of_either_version_are_renewed_and_read_by_the_other(released: Path) -> None:
-    has_backups = released.name != release.LEVEL_2
-    has_points = release.level_of(released.name) >= 5  # It saves a project's claims at one instant.
     with hosts(2, NAME, f"--checkout=2={released}") as nodes:
         new, old = nodes
         start_project(new, old)
         start_project(old, new)
         write_and_replicate(nodes, "mixed")
-        if has_points:
-            await_one_point(nodes)
-        else:
-            assert points(new) == {None}
-        if has_backups:
-            (repository := released / "repository").mkdir()
-            shutil.chown(repository, "edgek", "edgek")
-            new.apply(SCHEDULE.replace("FOLDER", str(repository)))
-            until(lambda: has_run(new, None), "the backup is complete", WAIT_S)
+        await_one_point(nodes)
+        start_backups(new, released)
 
         cluster("restart", old.name, f"--checkout={ROOT}", name=NAME)
         write_and_replicate(nodes, "upgraded")
         await_one_point(nodes)
-        if has_backups:
-            back_up(new, "upgraded")
-            mixed, upgraded = backups(new, old.name)
-            assert mixed["claims"] == upgraded["claims"] == list(CLAIMS)
-            assert sorted(mixed["partTimes"]) == ([] if has_points else list(CLAIMS))
-            assert upgraded["partTimes"] == {}
+        back_up(new, "upgraded")
+        earlier, later = backups(new, old.name)
+        assert earlier["claims"] == later["claims"] == list(CLAIMS)
+        assert earlier["partTimes"] == later["partTimes"] == {}
 
         cluster("restart", old.name, f"--checkout={released}", name=NAME)
         write_and_replicate(nodes, "downgraded")
+        old.edgek("delete", "-n", old.name, "volumereplica/db", "pod/db", "pvc/db")
+        restore = "restore", "--schedule=offsite", "-n", old.name, "--claim=db"
+        old.run(command(released), *restore, timeout=WAIT_S)
+        restored = old.edgek("volume", "cat", "-n", old.name, "db:rows")
+        assert restored == f"{old.name} upgraded\n"
+
+
+# The first release has no volumes.
+@pytest.mark.parametrize("released", release.STORED_ONLY[1:], indirect=True)
+def test_the_copies_of_an_earlier_release_are_renewed_after_a_direct_upgrade(released: Path):
+    has_backups = released.name != release.LEVEL_2
+    has_points = release.level_of(released.name) >= 5  # It saves a project's claims at one instant.
+    with hosts(2, NAME, f"--checkout=1={released}", f"--checkout=2={released}") as nodes:
+        first, second = nodes
+        start_project(first, second)
+        start_project(second, first)
+        write_and_replicate(nodes, "released")
         if has_backups:
-            old.edgek("delete", "-n", old.name, "volumereplica/db", "pod/db", "pvc/db")
-            restore = "restore", "--schedule=offsite", "-n", old.name, "--claim=db"
-            old.run(command(released), *restore, timeout=WAIT_S)
-            restored = old.edgek("volume", "cat", "-n", old.name, "db:rows")
-            assert restored == f"{old.name} upgraded\n"
+            start_backups(first, released)
+
+        for node in nodes:
+            cluster("kill", node.name, "--agent", name=NAME)
+        first, second = nodes = upgraded(first, NAME), upgraded(second, NAME)
+        write_and_replicate(nodes, "upgraded")
+        await_one_point(nodes)
+        if has_backups:
+            back_up(first, "upgraded")
+            earlier, later = backups(first, second.name)
+            assert earlier["claims"] == later["claims"] == list(CLAIMS)
+            assert sorted(earlier["partTimes"]) == ([] if has_points else list(CLAIMS))
+            assert later["partTimes"] == {}

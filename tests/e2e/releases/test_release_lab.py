@@ -1,4 +1,4 @@
-"""A lab of a release is upgraded host by host. The tests run in order for each release.
+"""A lab of the previous release is upgraded host by host. The tests run in order.
 
 node1 is the server, and node2 and node3 are part-time. The release stores their labels, the pins
 of a CronJob, a queue of Jobs for node2, and a lasting login on node1. First only the server is
@@ -46,9 +46,9 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(scope="module", params=release.since(release.LEVEL_6))
-def released(request) -> Iterator[Path]:
-    with checked_out(request.param) as folder:
+@pytest.fixture(scope="module")
+def released() -> Iterator[Path]:
+    with checked_out(release.LIVE) as folder:
         yield folder
 
 

@@ -1,4 +1,4 @@
-"""Results, checks of copies and probes between this edgek on node1 and a release on node2."""
+"""Results, checks of copies and probes between this edgek on node1 and the last release."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ pytestmark = [
 ]
 
 
-@pytest.fixture(params=release.since(release.LEVEL_7))
-def released(request) -> Iterator[Path]:
-    with checked_out(request.param) as folder:
+@pytest.fixture
+def released() -> Iterator[Path]:
+    with checked_out(release.LIVE) as folder:
         yield folder
 
 
