@@ -9,6 +9,7 @@ from edgek.api.registry import KINDS
 from edgek.host.install.system import VENV
 from tests.installed import cache, environments
 from tests.installed.host import Host
+from tests.support.polling import until_equal
 
 
 def install(host: Host, commit: str, options: str = "", stdin: str = "") -> str:
@@ -18,8 +19,17 @@ def install(host: Host, commit: str, options: str = "", stdin: str = "") -> str:
     return environments.install(host, options, stdin)
 
 
+def upgrade_stopped(*hosts: Host) -> None:
+    """Upgrade the members of a release that this edgek does not run beside."""
+    for host in hosts:
+        host.run("systemctl stop edgek")
+    for host in hosts:
+        environments.upgrade(host)
+
+
 def assert_nothing_is_above(level: int, host: Host) -> None:
     """The cluster uses this feature level, and no object needs a higher one."""
-    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == level
+    # The agent raises the store's level a moment after `install` has accepted it.
+    until_equal(lambda: json.loads(host.run("edgek members -o json"))["featureLevelInUse"], level)
     for doc in host.get(f"{','.join(kind.plural for kind in KINDS.kinds)} -A")["items"]:
         assert levels.needed(doc["kind"], doc) <= level, doc

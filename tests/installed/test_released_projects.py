@@ -4,6 +4,7 @@ The release makes all of them on the host pi. `shop` has a snapshot, a replica o
 backup file and an off-site backup. `wiki` is adopted from a real Docker. `good` and `bad` are in
 the probation of an update, which goes on until a test creates the file `go` in their folder.
 `album` mounts a login's folder, and one that keeps its owners and has a disk below it.
+The hosts of the previous release are upgraded one by one. Those of the others are stopped first.
 """
 
 from __future__ import annotations
@@ -32,7 +33,6 @@ pytestmark = [
 ]
 
 RELEASED = "/root/released/bin/python /root/released/bin/edgek"
-POINTS_LEVEL = 5  # The projects use nothing of a higher level.
 CLAIM = "shop/folder-data"
 SERVE = "touch /tmp/ready; exec sleep 9999"
 MIGRATE = "echo migrated > /data/rows; until test -e /data/go; do sleep 1; done"
@@ -207,10 +207,6 @@ def lasting(pi: Host) -> dict[str, object]:
     }
 
 
-def assert_nothing_is_newer_than_the_release(host: Host, commit: str) -> None:
-    releases.assert_nothing_is_above(min(release.level_of(commit), POINTS_LEVEL), host)
-
-
 def copy(source: Host, target: Host, *paths: str) -> None:
     for path in paths:
         cache.sh("cp", "-a", source.path(path), target.path(path))
@@ -232,7 +228,7 @@ def commit(request) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def released(boot, commit) -> tuple[Host, Host]:
-    """Two members that run the release. pi keeps its command."""
+    """Two members that run the release. pi keeps its command, which lists grants without the agent."""
     pi, attic = boot_with_restic(boot, "pi", docker=True), boot_with_restic(boot, "attic")
     releases.install(pi, commit)
     releases.install(attic, commit, "--join -", pi.run("edgek token create"))
@@ -282,11 +278,18 @@ def site(released) -> ReleasedProjects:
 def test_the_upgrade_writes_nothing_newer_restarts_no_pod_and_uploads_nothing(site, commit):
     before = lasting(site.pi)
     assert before["updates"] == [update_record.PROBATION] * 2
-    for number, host in enumerate((site.pi, site.attic)):
-        environments.upgrade(host)  # It also applies each grant again.
-        replicate(site, f"after-upgrade-{number}")
+    if commit == release.LIVE:
+        environments.upgrade(site.pi)  # It also applies each grant again.
+        replicate(site, "after-the-first-upgrade")
         assert lasting(site.pi) == before
-        assert_nothing_is_newer_than_the_release(host, commit)
+        releases.assert_nothing_is_above(levels.LEVEL_MIN, site.pi)
+        environments.upgrade(site.attic)
+    else:
+        releases.upgrade_stopped(site.pi, site.attic)
+    replicate(site, "after-the-upgrade")
+    assert lasting(site.pi) == before
+    for host in (site.pi, site.attic):
+        releases.assert_nothing_is_above(levels.LEVEL_MIN, host)
     members = site.pi.get("members")["items"]
     assert {levels.advertised(it["metadata"]["annotations"]) for it in members} == {levels.LEVEL}
 
@@ -303,7 +306,7 @@ def test_the_next_off_site_backup_takes_no_more_than_that_of_the_release(site):
     await_backup(site.pi, "1")
     assert "rows" in before
     assert saved() == before
-    earlier, later = json.loads(site.pi.run(f"{RELEASED} backup list -o json"))["items"]
+    earlier, later = json.loads(site.pi.run("edgek backup list -o json"))["items"]
     assert later["complete"]
     assert later["images"] == earlier["images"], "the image was not sent again"
 
@@ -324,7 +327,7 @@ def test_one_probation_passes_and_the_other_is_rolled_back_with_its_data(site, c
         )
     await_rows(pi, "bad", "first\n")
     assert pi.run("cd /srv; cat {good,bad}/data/rows; ls bad/data") == "migrated\nfirst\nrows\n"
-    assert_nothing_is_newer_than_the_release(pi, commit)
+    releases.assert_nothing_is_above(levels.LEVEL_MIN, pi)
 
 
 def test_the_adoption_is_undone_with_what_both_versions_wrote(site):

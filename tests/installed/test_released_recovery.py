@@ -2,7 +2,8 @@
 
 The release protects two projects: blog on cellar and shop on attic, each with a replica on the
 other host, and with a backup on attic. Each has a point of its owner, and an undone second version.
-cellar is upgraded first, so that each version serves the other's project, and attic later.
+After the previous release, cellar is upgraded first, so that each version serves the other's
+project, and attic later. After an earlier one, both are stopped and then upgraded.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from typing import NamedTuple
 
 import pytest
 
+from edgek.api.levels import LEVEL_MIN
 from edgek.host.install import sample
 from tests.installed import environments, releases
 from tests.installed.conftest import RUNNING
@@ -31,7 +33,6 @@ pytestmark = [
 
 HOMES = {"blog": "cellar", "shop": "attic"}
 FIRST, UNDONE = "localhost/ledger:1", "localhost/ledger:2"
-LEVEL_IN_USE = 5  # that of restore points
 KIT = "/root/kit.txt"
 REPOSITORY, RELEASED_REPOSITORY = "/srv/backups", "/srv/released-backups"
 STORED = (
@@ -45,6 +46,7 @@ class ReleasedPair(NamedTuple):
     attic: Host
     own_points: dict[str, str]  # By project, the point that has only the row "first".
     released_backups: dict[str, str]  # By project, the backup that the release has made.
+    released_histories: dict[str, dict]  # by project, as the release has listed them
 
     def home(self, project: str) -> Host:
         return getattr(self, HOMES[project])
@@ -168,13 +170,18 @@ def undo_a_second_version(host: Host, project: str) -> None:
 
 
 @pytest.fixture(scope="module", params=release.since(release.LEVEL_5))
-def released(boot, request) -> Iterator[tuple[Host, Host]]:
+def commit(request) -> str:
+    return request.param
+
+
+@pytest.fixture(scope="module")
+def released(boot, commit) -> Iterator[tuple[Host, Host]]:
     """Two members that run the release. root on cellar can log in as pi on attic."""
     cellar, attic = boot("cellar", ssh=True), boot("attic", ssh=True)
     for host in (cellar, attic):
         shutil.copy(shutil.which("restic"), host.path("/usr/bin/restic"))
-    releases.install(cellar, request.param)
-    releases.install(attic, request.param, "--join -", cellar.run("edgek token create"))
+    releases.install(cellar, commit)
+    releases.install(attic, commit, "--join -", cellar.run("edgek token create"))
     key = cellar.run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/*.pub")
     attic.run(f"useradd -m pi; install -d -o pi -m 700 /home/pi/.ssh {REPOSITORY}")
     attic.run("runuser -u pi -- tee /home/pi/.ssh/authorized_keys", key)
@@ -188,7 +195,7 @@ def released(boot, request) -> Iterator[tuple[Host, Host]]:
 
 @pytest.fixture(scope="module")
 def site(released) -> ReleasedPair:
-    site = ReleasedPair(*released, {}, {})
+    site = ReleasedPair(*released, {}, {}, {})
     for project in HOMES:
         host = site.home(project)
         start_project(host, project)
@@ -201,24 +208,28 @@ def site(released) -> ReleasedPair:
     for project in HOMES:
         site.released_backups[project] = points_in(site.attic, project, "backup")[-1]["name"]
         replicate(site, project, "released")
+        site.released_histories[project] = ask(site.attic, f"project history {project}")
     site.attic.run(
         f"cp -a {REPOSITORY} {RELEASED_REPOSITORY}; cat > {KIT}", site.cellar.run(f"cat {KIT}")
     )
     return site
 
 
-def test_the_first_upgrade_changes_nothing_and_the_replicas_go_on(site):
+def test_the_first_upgrade_changes_nothing_and_the_replicas_go_on(site, commit):
     before = lasting(site)
-    environments.upgrade(site.cellar)
+    if commit == release.LIVE:
+        environments.upgrade(site.cellar)
+    else:
+        releases.upgrade_stopped(site.cellar, site.attic)
     for project in HOMES:
         replicate(site, project, "mixed")
     assert lasting(site) == before
-    releases.assert_nothing_is_above(LEVEL_IN_USE, site.cellar)
+    releases.assert_nothing_is_above(LEVEL_MIN, site.cellar)
 
 
 @pytest.mark.parametrize("project", HOMES)
 def test_the_history_has_what_the_release_lists(site, project):
-    new, old = (ask(host, f"project history {project}") for host in (site.cellar, site.attic))
+    new, old = ask(site.cellar, f"project history {project}"), site.released_histories[project]
     assert old.keys() <= new.keys()
     assert len(old["items"]) == 3, "the owner's, and those before the update and the restore"
     for theirs, ours in zip(old["items"], new["items"], strict=True):
@@ -230,17 +241,17 @@ def test_the_history_has_what_the_release_lists(site, project):
     }
 
 
-def test_both_versions_back_up_into_the_repository_and_the_kit_stays(site):
+def test_both_hosts_back_up_into_the_repository_and_the_kit_stays(site):
     for project in HOMES:
         write(site.home(project), project, "mixed")
     back_up(site.cellar, "mixed")
     protect(site)
     assert site.cellar.run(f"cat {KIT}") == site.attic.run(f"cat {KIT}")
-    releases.assert_nothing_is_above(LEVEL_IN_USE, site.attic)
+    releases.assert_nothing_is_above(LEVEL_MIN, site.attic)
 
 
 @pytest.mark.parametrize("project", HOMES)
-def test_each_version_restores_the_project_on_the_other(site, project):
+def test_each_host_restores_the_project_on_the_other(site, project):
     home, other = site.home(project), site.other(project)
     newest = points_in(other, project, "backup")[-1]["name"]
     other.run(f"edgek project restore {project} {newest} --file cache:rows --to /root/{project}")
@@ -250,18 +261,19 @@ def test_each_version_restores_the_project_on_the_other(site, project):
     other.run(f"edgek project restore {project} {newest} --yes")
     assert rows(home, project) == ["first", "second", "third", "mixed"]
     other.run(f"edgek project dismiss {project}")
-    releases.assert_nothing_is_above(LEVEL_IN_USE, other)
+    releases.assert_nothing_is_above(LEVEL_MIN, other)
 
 
-def test_the_undone_image_stays_off_the_data_after_the_last_upgrade(site):
-    environments.upgrade(site.attic)
+def test_the_undone_image_stays_off_the_data_after_the_last_upgrade(site, commit):
+    if commit == release.LIVE:
+        environments.upgrade(site.attic)
     for project in HOMES:
         home = site.home(project)
         compose(home, project, "down")
         compose(home, project, "up -d")
         home.run(f"edgek wait --for=condition=Available deploy/app -n {project} --timeout=120s")
         assert images(home, project) == {FIRST}
-    releases.assert_nothing_is_above(LEVEL_IN_USE, site.attic)
+    releases.assert_nothing_is_above(LEVEL_MIN, site.attic)
 
 
 def test_the_points_and_the_backup_of_the_release_are_restored(site):
