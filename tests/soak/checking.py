@@ -49,8 +49,6 @@ def check_usage(owner: Owner, first: Usage, steps: int) -> None:
 
 def check_points(owner: Owner) -> None:
     """Apply rule 7."""
-    if not owner.takes_points:
-        return
     history = points.history(owner)
     owner.before_update = history["beforeUpdate"]
     items = (item for item in history["items"] if item["name"] not in owner.wiped_points)

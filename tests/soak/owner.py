@@ -33,8 +33,6 @@ class Update:
     began: float
     old: int
     new: int
-    is_edit: bool  # The tag in the file was changed.
-    has_point: bool = False  # The project took restore points by then.
     since: set[str] = field(default_factory=set)  # what has happened since, from `Owner.note`
 
 
@@ -83,7 +81,6 @@ class Owner:
     recorded: tuple[str, int] | None = None  # the tag and setting in edgek's copy of the file
 
     # Its restore points
-    takes_points: bool = False  # It begins with an apply or a snapshot at feature level 5.
     points: list[Point] = field(default_factory=list)  # the owner's own, oldest first
     before_restore: Point | None = None
     listed: dict[str, dict[str, Any]] = field(default_factory=dict)  # all at the last check
@@ -236,12 +233,14 @@ class Owner:
         return is_current and is_recorded and self.state != "down"
 
     def yes(self) -> str:
-        """Return the flag for consent, for a command that lacks it in the releases."""
+        """Return the flag for consent, for a command that lacks it in the last release."""
         return "" if self.on_release else " --yes"
 
-    def on_level_4(self) -> bool:
-        """Return whether the hosts run 2026.12.3, without restore points or `edgek compose`."""
-        return self.on_release and "older" in self.shape
+    def from_snapshot(self, claim: str, name: str) -> str:
+        """Return the command that gives a claim the data of its snapshot."""
+        if self.on_release:
+            return f"volume restore {claim} {name}"
+        return f"volume recover {claim} --from {name} --yes"
 
     def may_upgrade(self) -> bool:
         return self.on_release and not self.stays_on_release

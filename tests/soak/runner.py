@@ -109,7 +109,7 @@ def play(plan: Plan, log_path: Path) -> Result:
 def new_owner(result: Result, log: Callable[[str], None]) -> Iterator[Owner]:
     """Start two hosts, and yield an owner whose project runs on the first."""
     plan = result.plan
-    commit = _first_release(plan, result.shape)
+    commit = release.LIVE if plan.release or "old" in result.shape else ""
     kind = InstalledHosts if plan.installed else LightHosts
     log(f"shape: {','.join(sorted(result.shape))}")
     with (
@@ -139,13 +139,6 @@ def new_owner(result: Result, log: Callable[[str], None]) -> Iterator[Owner]:
         except Exception:
             _log_evidence(owner)
             raise
-
-
-def _first_release(plan: Plan, shape: project.Shape) -> str:
-    """Return the commit on which the hosts begin, or "" for this checkout."""
-    if "older" in shape:
-        return release.LEVEL_4
-    return release.LAST if plan.release or "old" in shape else ""
 
 
 def _actions(plan: Plan, rng: random.Random, owner: Owner) -> Iterator[Action]:

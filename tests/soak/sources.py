@@ -39,12 +39,9 @@ def deliver(owner: Owner) -> None:
     else:
         folder = owner.hosts.project_dir(owner.home)
         save(owner)
-        has_points = not owner.on_level_4()
         if "the earlier image and settings keep running" in owner.must(f"apply -f {folder}").err:
             settings = owner.promise.settings
-        if has_points:
-            owner.takes_points = True
-            owner.recorded = owner.tag, owner.setting
+        owner.recorded = owner.tag, owner.setting
     owner.promise.settings = settings
 
 

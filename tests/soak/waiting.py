@@ -63,9 +63,8 @@ def at_rest(owner: Owner) -> View:
 
 def shorten_deadline(owner: Owner) -> None:
     """Spare the ten minutes that an unhealthy version gets. Each apply brings those back."""
-    if "health" in owner.shape or owner.takes_points:
-        patch = json.dumps({"spec": {"progressDeadlineSeconds": DEADLINE_S}})
-        owner.terminal.run(f"patch {APP} -p '{patch}'")
+    patch = json.dumps({"spec": {"progressDeadlineSeconds": DEADLINE_S}})
+    owner.terminal.run(f"patch {APP} -p '{patch}'")
 
 
 def is_failing(owner: Owner) -> bool:

@@ -13,16 +13,13 @@ FEATURES = {
     "health": 0.35,  # a health check
     "replica": 0.4,  # x-edgek: replica
     "old": 0.2,  # the hosts begin on the last release
-    "older": 0.07,  # they begin on 2026.12.3; these seeds are among those of "old"
     "terminal": 0.5,  # the owner answers questions at a terminal, and is no script with --yes
 }
 Shape = frozenset[str]
 
 
 def draw_shape(rng: random.Random) -> Shape:
-    drawn = {name: rng.random() for name in FEATURES if name != "older"}
-    drawn["older"] = drawn["old"]
-    return frozenset(name for name, share in FEATURES.items() if drawn[name] < share)
+    return frozenset(name for name, share in FEATURES.items() if rng.random() < share)
 
 
 def folders(shape: Shape) -> list[str]:

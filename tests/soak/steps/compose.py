@@ -26,7 +26,7 @@ WAYS_DOWN = {
 def _uses_compose(owner: Owner) -> bool:
     """Return whether the application is well, and its Compose file has the version that runs."""
     is_current = owner.is_well() and owner.tag == owner.tag_of[owner.live_version()]
-    return is_current and owner.source == "apply" and not owner.on_level_4()
+    return is_current and owner.source == "apply"
 
 
 def _can_update(owner: Owner) -> bool:
@@ -115,7 +115,7 @@ def load_and_dump(owner: Owner, verb: str) -> None:
 def _update(owner: Owner, kind: str, before_up: Callable[[], None]) -> None:
     """Pull a new version of the file's tag, take another step, and run `up`."""
     old = owner.live_version()
-    owner.update = Update(time.time(), old, owner.publish(kind), is_edit=False, has_point=True)
+    owner.update = Update(time.time(), old, owner.publish(kind))
     sources.save(owner)
     owner.must(command(owner, "pull"))
     before_up()
@@ -138,7 +138,6 @@ def take_down(owner: Owner, way: str) -> None:
 
 def up(owner: Owner, flags: str = "-d") -> Done:
     done = owner.edgek(command(owner, f"up {flags}"))
-    owner.takes_points = True
     owner.recorded = owner.tag, owner.setting
     owner.promise.settings.add(owner.setting)
     return done

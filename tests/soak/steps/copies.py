@@ -32,7 +32,8 @@ def snapshot(owner: Owner) -> None:
 
 @step(15, lambda owner: _fits(owner, owner.snapshot))
 def restore(owner: Owner) -> None:
-    _put_back(owner, owner.snapshot, [f"restore {c} {owner.snapshot.name}" for c in owner.claims()])
+    commands = [owner.from_snapshot(claim, owner.snapshot.name) for claim in owner.claims()]
+    _put_back(owner, owner.snapshot, commands)
 
 
 @step(3, Owner.is_undamaged)
@@ -64,9 +65,8 @@ def restore_backup(owner: Owner) -> None:
             owner.judge([Violation(5, "no-backup", f"the last backup of {claim} is not listed")])
             return
         source = f"--from {copy['id']} --node {owner.data_node()}"
-        commands.append(f"recover {claim} {source}{owner.yes()}")
+        commands.append(f"volume recover {claim} {source}{owner.yes()}")
     _put_back(owner, owner.backup, commands)
-    owner.note("recovered")
 
 
 @step(9, lambda owner: owner.is_undamaged() and owner.data_node() == owner.home)
@@ -76,8 +76,6 @@ def move_away(owner: Owner) -> None:
 
 @step(30, lambda owner: owner.is_undamaged() and owner.data_node() != owner.home)
 def move_home(owner: Owner) -> None:
-    if owner.on_level_4():
-        owner.note("folder written by the release")
     move(owner, owner.home)
 
 
@@ -98,17 +96,15 @@ def newest_copy(
 
 
 def _put_back(owner: Owner, copy: Copy, commands: list[str]) -> None:
-    """Run a command of `edgek volume` for each claim, unless the first is refused."""
-    if owner.on_level_4() and owner.data_node() == owner.home:
-        owner.note("folder written by the release")
+    """Run a command for each claim, unless the first is refused."""
     with _as_one(owner):
-        done = owner.edgek(f"volume {commands[0]}")
+        done = owner.edgek(commands[0])
         if done.ok:
             if copy is owner.snapshot:  # An undone restore may have brought those rows back.
                 told = [Span(seconds(a), seconds(b)) for a, b in LOSS.findall(done.out)]
                 owner.written_off |= owner.snapshot_lacks & excused(owner.client.writes, told, 0)
             for command in commands[1:]:
-                owner.must(f"volume {command}")
+                owner.must(command)
             owner.goes_back_to(copy.taken)
             owner.note("data replaced")
 

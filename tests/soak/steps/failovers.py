@@ -10,7 +10,7 @@ from tests.soak.terminal import seconds
 
 
 def _is_replicated(owner: Owner) -> bool:
-    return owner.is_well() and "replica" in owner.shape and not owner.on_level_4()
+    return owner.is_well() and "replica" in owner.shape
 
 
 @step(14, _is_replicated, can_be_struck=False)

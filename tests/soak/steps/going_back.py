@@ -17,7 +17,7 @@ SOME_WRITES = 4
 
 def _is_judged(owner: Owner) -> bool:
     """The releases go wrong here, so hosts that will be upgraded are spared until then."""
-    is_ready = owner.is_well() and points.knows_data(owner) and owner.takes_points
+    is_ready = owner.is_well() and points.knows_data(owner)
     return is_ready and not owner.may_upgrade()
 
 
@@ -139,7 +139,7 @@ def confirm_restore(owner: Owner) -> None:
 def _edit_tag(owner: Owner, kind: str) -> Update:
     owner.tag = f"v{len(owner.tag_of) + 1}"
     new = owner.publish(kind)
-    owner.update = Update(time.time(), owner.live_version(), new, is_edit=True, has_point=True)
+    owner.update = Update(time.time(), owner.live_version(), new)
     return owner.update
 
 

@@ -60,8 +60,7 @@ def down_up(owner: Owner) -> None:
     up(owner)
 
 
-# The manual says to upgrade from 2026.12.3 before another source takes over a project.
-@step(4, lambda owner: owner.is_well() and not owner.on_level_4(), ("apply", "folder", "git"))
+@step(4, Owner.is_well, ("apply", "folder", "git"))
 def change_source(owner: Owner, source: str) -> None:
     former = owner.source
     owner.source = source

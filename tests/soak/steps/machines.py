@@ -79,7 +79,7 @@ def without(owner: Owner, node: str) -> Iterator[None]:
 
 def await_advice(owner: Owner, node: str) -> None:
     """Wait until the status names the command for a dead host."""
-    advice = f"edgek node {'remove' if owner.on_level_4() else 'failover'} {node}"
+    advice = f"edgek node failover {node}"
     with owner.terminal.watching():
         if not waiting.until(lambda: advice in str(owner.terminal.status)):
             owner.judge([Violation(4, "death-unnoticed", f"the status does not name {advice}")])
@@ -102,7 +102,6 @@ def _recover(owner: Owner) -> bool:
         owner.copy_taken = min(owner.copy_taken, seconds(copy["time"]))
     owner.promise.nodes = {owner.terminal.node}
     owner.note("data replaced")
-    owner.note("recovered")
     owner.note("moved")
     expect_answer(owner, "the application does not run on the replica")
     return True

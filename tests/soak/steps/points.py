@@ -43,13 +43,12 @@ def _can_undo_restore(owner: Owner) -> bool:
     return kind == GOOD or (kind == DAMAGING and is_last_update)
 
 
-@step(12, lambda owner: knows_data(owner) and not owner.on_level_4(), cut_share=CUT_SHARE)
+@step(12, knows_data, cut_share=CUT_SHARE)
 def take_point(owner: Owner) -> None:
     starts = len(owner.laptop.starts)
     done = owner.must_unless_struck("project snapshot ledger --timeout 4m -o json")
     if not done.ok:
         return
-    owner.takes_points = True
     name = json.loads(done.out)["point"]["name"]
     owner.points.append(present(owner, name, owner.began, owner.live_version(), lacking(owner)))
     if owner.laptop.starts[starts:] and not owner.strike:
@@ -90,7 +89,7 @@ def undo_restore(owner: Owner) -> None:
     go_to(owner, owner.before_restore, owner.before_restore.name)
 
 
-@step(8, lambda owner: owner.takes_points and owner.put_off, cut_share=CUT_SHARE)
+@step(8, lambda owner: owner.put_off, cut_share=CUT_SHARE)
 def dismiss(owner: Owner) -> None:
     owner.must("project dismiss ledger")
     if LOSS.search(str(waiting.at_rest(owner).status)):

@@ -10,7 +10,7 @@ from tests.soak.steps.catalog import step
 from tests.soak.terminal import seconds
 
 
-@step(4, lambda owner: owner.is_undamaged() and not owner.on_level_4(), ("backup", "both"))
+@step(4, Owner.is_undamaged, ("backup", "both"))
 def protect(owner: Owner, what: str) -> None:
     flags = " --replicas" if what == "both" else ""
     owner.backup = None

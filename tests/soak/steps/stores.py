@@ -13,9 +13,7 @@ from tests.soak.terminal import seconds
 
 
 def may_restore(owner: Owner) -> bool:
-    return (
-        points.knows_data(owner) and owner.is_well() and not (owner.on_level_4() or owner.put_off)
-    )
+    return points.knows_data(owner) and owner.is_well() and not owner.put_off
 
 
 def _newest(owner: Owner, store: str) -> dict | None:
@@ -66,7 +64,6 @@ def back_up_project(owner: Owner) -> None:
     cut_share=points.CUT_SHARE,
 )
 def restore_from_backup(owner: Owner) -> None:
-    owner.takes_points = True
     points.go_to(owner, owner.backup, owner.backup.name)
 
 
@@ -76,7 +73,6 @@ def restore_from_replica(owner: Owner) -> None:
     point = _remember(owner, await_replica(owner, int(owner.began)))
     time.sleep(1)  # for some later writes
     owner.began = time.time()
-    owner.takes_points = True
     points.go_to(owner, point, point.name)
 
 
@@ -93,7 +89,6 @@ def restore_file(owner: Owner, store: str) -> None:
         point = owner.backup.name
     else:
         point = json.loads(owner.must("project snapshot ledger -o json").out)["point"]["name"]
-        owner.takes_points = True
     owner.must(f"volume rm {claim}:files/{name}")
     path = f"{claim.partition('/')[2]}:files/{name}"
     owner.must(f"project restore ledger {point} --file {path} --yes")

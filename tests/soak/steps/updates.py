@@ -38,8 +38,7 @@ def move_tag(owner: Owner) -> None:
 
 @step(26, follows_tag, (GOOD, DAMAGING, *KINDS))
 def update(owner: Owner, kind: str) -> None:
-    owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=False)
-    owner.update.has_point = owner.takes_points
+    owner.update = Update(time.time(), owner.live_version(), owner.publish(kind))
     waiting.shorten_deadline(owner)
     done = owner.edgek("update -n ledger --timeout 4m")
     if done.ok and not owner.is_struck():
@@ -51,19 +50,15 @@ def update(owner: Owner, kind: str) -> None:
 @step(12, _wants_new_version, KINDS)
 def edit_version(owner: Owner, kind: str) -> None:
     owner.tag = f"v{len(owner.tag_of) + 1}"
-    owner.update = Update(time.time(), owner.live_version(), owner.publish(kind), is_edit=True)
+    owner.update = Update(time.time(), owner.live_version(), owner.publish(kind))
     sources.deliver(owner)
-    owner.update.has_point = owner.takes_points
     owner.promise.versions = {owner.update.new}
     owner.events.add("edited")
 
 
 @step(8, can_undo, cut_share=points.CUT_SHARE)
 def undo(owner: Owner) -> None:
-    if owner.update.has_point:
-        _judge_undo(owner, points.restore(owner, "--before-update"))
-    else:
-        undo_rollout(owner)
+    _judge_undo(owner, points.restore(owner, "--before-update"))
 
 
 @step(12, can_undo)
@@ -74,7 +69,6 @@ def undo_rollout(owner: Owner) -> None:
 def _judge_undo(owner: Owner, done: Done) -> None:
     """Expect the former version with its data, or else a refusal that the manual allows."""
     last = owner.update
-    ends_undo = "moved" if last.has_point else "data replaced"
     if done.ok or owner.is_struck():
         owner.leaving = last.new
         owner.copy_taken = min(owner.copy_taken, last.began)
@@ -87,8 +81,8 @@ def _judge_undo(owner: Owner, done: Done) -> None:
     if done.ok:
         detail = f"version {owner.live_version()} runs after the undo, and not {last.old}"
         owner.judge([Violation(5, "not-undone", detail)])
-    elif ends_undo in last.since:
-        owner.log(f"the manual allows the refusal: {ends_undo}")
+    elif "moved" in last.since:
+        owner.log("the manual allows the refusal, since the data has moved")
     elif waiting.snapshots_since(owner, last.began):
         detail = f"the update's snapshots are listed, but: {done.err.strip()}"
         owner.judge([Violation(5, "undo-refused", detail)])

@@ -9,7 +9,7 @@ from tests.soak import actions, known_faults, remedies, rules
 from tests.soak.hosts import point_files
 from tests.soak.hosts.usage import Usage
 from tests.soak.observations import Answer, Data, File, Promise, Span, Start, Write, upload_of
-from tests.soak.owner import Owner, RuleBrokenError, Update
+from tests.soak.owner import Owner, RuleBrokenError
 from tests.soak.shortening import shorten
 from tests.soak.steps import STEPS, points
 from tests.soak.terminal import Done
@@ -123,14 +123,14 @@ def test_usage_is_bounded(name):
 
 
 @pytest.mark.parametrize(
-    ("rows", "on_release", "name"),
-    [({1, 3}, True, "folder-loses-dot-files"), ({1, 4}, True, ""), ({1, 3}, False, "")],
+    ("kind", "rows", "name"),
+    [("no-upload", {1}, "first-row"), ("no-upload", {1, 4}, ""), ("lost", {1}, "")],
 )
-def test_a_known_fault_excuses_nothing_else(rows, on_release, name, owner):
-    owner.on_release = on_release
-    owner.shape |= {"older"}
-    owner.note("folder written by the release")
-    assert known_faults.name_of(rules.Violation(3, "no-upload", "", rows), owner) == name
+def test_a_known_fault_excuses_nothing_else(kind, rows, name, owner, monkeypatch):
+    replay = known_faults.Replay("stop")
+    fault = known_faults.KnownFault(["no-upload"], lambda found, _: found.rows == {1}, replay)
+    monkeypatch.setattr(known_faults, "KNOWN", {"first-row": fault})
+    assert known_faults.name_of(rules.Violation(3, kind, "", rows), owner) == name
 
 
 @pytest.fixture
@@ -175,41 +175,9 @@ def test_a_restore_gives_what_was_meant_whatever_is_reported(owner, version, row
 def test_old_hosts_are_spared_only_until_their_upgrade(owner, on_release, stays, is_taken):
     owner.laptop = Mock(starts=[], images=Mock(kinds={1: "good"}))
     owner.shape |= {"old"}
-    owner.takes_points = True
     owner.on_release = on_release
     owner.stays_on_release = stays
     assert STEPS["update-twice"].when(owner) == is_taken
-
-
-@pytest.mark.parametrize(("rows", "is_known"), [({3, 4}, True), ({1, 3}, False)])
-def test_an_upload_from_before_both_copies_must_be_recovered(owner, rows, is_known):
-    owner.note("recovered")
-    owner.copy_taken = 25
-    violation = rules.Violation(3, "no-upload", "", rows)
-    assert not known_faults.name_of(violation, owner), "this checkout is not excused"
-    owner.on_release = True
-    assert not known_faults.name_of(violation, owner), "nor is the last release"
-    owner.shape |= {"older"}
-    assert bool(known_faults.name_of(violation, owner)) == is_known
-
-
-@pytest.mark.parametrize(("version", "is_known"), [(3, True), (2, False)])
-def test_a_restart_does_not_excuse_an_undo_to_a_third_version(owner, version, is_known):
-    owner.update = Update(0, old=1, new=3, is_edit=True, since={"restarted"})
-    owner.laptop.starts = [Start(5, version, found=1)]
-    assert bool(known_faults.name_of(rules.Violation(5, "not-undone", ""), owner)) == is_known
-
-
-@pytest.mark.parametrize("event", ["recreated", "restarted"])
-@pytest.mark.parametrize(("version", "is_known"), [(3, True), (2, False)])
-def test_only_the_tag_in_the_file_is_known_to_return(owner, event, version, is_known):
-    owner.note(event)
-    owner.on_release = True
-    owner.shape |= {"older"}
-    owner.tag = "v3"
-    owner.tag_of = {1: "v1", 2: "v2", 3: "v3"}
-    (violation,) = rules.versions_keep_order([Start(15, version, found=1)], {version: 10})
-    assert bool(known_faults.name_of(violation, owner)) == is_known
 
 
 @pytest.mark.parametrize(
@@ -251,7 +219,7 @@ def test_only_complete_remedies_are_followed():
 
 
 def test_steps_are_read_as_they_are_written():
-    replays = " ".join(fault.replay for fault in known_faults.KNOWN.values())
+    replays = " ".join(replay.steps for replay in known_faults.replays().values())
     for text in ["update:dead+cut-power:node2@1.5/later", *replays.split()]:
         assert str(actions.parse(text)) == text
 
@@ -270,12 +238,6 @@ def test_shortening_keeps_only_what_the_failure_needs():
 
     found = shorten([actions.parse(text) for text in steps.split()], still_fails)
     assert " ".join(map(str, found)) == "update:good restart+ctrl-c:node1@1.0 undo"
-
-
-@pytest.mark.parametrize(("has_point", "name"), [(False, "down-forfeits-undo"), (True, "")])
-def test_a_mended_fault_is_excused_only_for_an_update_by_the_release(owner, has_point, name):
-    owner.update = Update(0, 1, 2, is_edit=False, has_point=has_point, since={"recreated"})
-    assert known_faults.name_of(rules.Violation(5, "undo-refused", ""), owner) == name
 
 
 def test_a_point_that_is_written_through_a_hard_link_has_changed(tmp_path):
