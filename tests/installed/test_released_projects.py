@@ -228,7 +228,7 @@ def commit(request) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def released(boot, commit) -> tuple[Host, Host]:
-    """Two members that run the release. pi keeps its command, which lists grants without the agent."""
+    """Two members that run the release. pi keeps its command, to list the grants."""
     pi, attic = boot_with_restic(boot, "pi", docker=True), boot_with_restic(boot, "attic")
     releases.install(pi, commit)
     releases.install(attic, commit, "--join -", pi.run("edgek token create"))
