@@ -108,7 +108,7 @@ def undo_by_hand(owner: Owner) -> None:
         return
     lifecycle.stop(owner)
     for claim in owner.claims():
-        owner.must(f"volume recover {claim} --from {snapshots[0]['name']} --yes")
+        owner.must(owner.from_snapshot(claim, snapshots[0]["name"]))
     owner.must(f"rollout undo {APP}{owner.yes()}")
     owner.tag = owner.tag_of[last.old]
     owner.note("undone by hand")
