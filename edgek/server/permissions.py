@@ -135,10 +135,10 @@ def _devices(*_: object) -> Iterator[Access]:
 def _volumes(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
     query, action = request.query, "/".join(route.rest)
     verb = {"ls": "get", "du": "get", "download": "get", "upload": "update", "chown": "update"}
-    verb |= {"rm": "update", "promote": "update", "resume": "update"}
+    verb |= {"rm": "update", "resume": "update"}
     verb |= {"recover": "get" if request.method == "GET" else "update"}
     verb |= {"snapshots": "get", "export": "get", "clone": "get"}  # `new_claims` checks a target.
-    verb |= {"snapshot": "update", "rollback": "update", "import": "update"}
+    verb |= {"snapshot": "update", "import": "update"}
     verb |= {"accept-damage": "update"}
     key = ObjectKey("PersistentVolumeClaim", query.get("namespace", "default"), query.get("claim"))
     is_in_place = query.flag("update")  # A pod could lead such an import astray with a link.

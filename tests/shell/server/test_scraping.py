@@ -8,7 +8,6 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Bind, Create, PutStatus
-from edgek.server import routes
 from edgek.server.context import caught_up
 from tests.reference import exchanges
 from tests.support.server.prometheus import check
@@ -164,7 +163,7 @@ async def test_each_permission_opens_only_its_paths():
             assert [await it.code(user, "GET", target) for target in targets] == codes, user
 
 
-async def test_the_proxy_reaches_the_metrics_of_another_node_and_nothing_else(monkeypatch):
+async def test_the_proxy_reaches_the_metrics_of_another_node_and_nothing_else():
     way = Way()
     async with discovered(remote=way) as it, cluster(node="n2") as far:
         way.far, way.nursery = far.world, it.world.nursery
@@ -181,9 +180,6 @@ async def test_the_proxy_reaches_the_metrics_of_another_node_and_nothing_else(mo
         assert await it.code("proxy", "POST", PROXY.format("n2")) == 405
         assert way.asked == ["n2", "n2"]
 
-        parse = routes.parse
-        monkeypatch.setattr(routes, "parse", lambda m, p: parse(m, p.removeprefix("/metrics")))
-        assert "upgrade edgek" in (await it.ask("proxy", "GET", cadvisor)).json()["message"]
         way.away = True
         assert await it.code("proxy", "GET", PROXY.format("n2")) == 503
 
