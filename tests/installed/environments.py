@@ -20,6 +20,7 @@ from tests.support import release
 from tests.support.paths import ROOT
 
 SITE = Path(f"lib/python{cache.PYTHON}/site-packages")
+INSTALL_THE_COPY = "/root/new/bin/python /root/new/bin/edgek install"
 
 
 def unpack(host: Host) -> None:
@@ -36,12 +37,17 @@ def install(host: Host, options: str = "", stdin: str = "") -> str:
     return host.run(f"{VENV}/bin/edgek install {options}", stdin)
 
 
-def install_a_copy(host: Host, options: str = "") -> None:
-    """Run `edgek install` from another folder, so that it puts the environment in place itself."""
+def put_a_copy(host: Host) -> None:
+    """Put the working tree's environment into /root/new."""
     cache.sh("cp", "-aT", current_environment(), host.path("/root/new"))
     # With this list of the one file, the installer copies the environment and compiles nothing.
     host.run(f"dpkg-query --show > /root/new/{environment.CONTENTS}")
-    host.run(f"/root/new/bin/python /root/new/bin/edgek install {options}", timeout_s=600)
+
+
+def install_a_copy(host: Host, options: str = "") -> None:
+    """Run `edgek install` from another folder, so that it puts the environment in place itself."""
+    put_a_copy(host)
+    host.run(f"{INSTALL_THE_COPY} {options}", timeout_s=600)
 
 
 def upgrade(host: Host) -> None:

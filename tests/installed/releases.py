@@ -27,6 +27,20 @@ def upgrade_stopped(*hosts: Host) -> None:
         environments.upgrade(host)
 
 
+def fail_to_upgrade(host: Host, venv: str = "/root/new") -> None:
+    """Install a version whose agent opens the store and adopts the pods, and then crashes."""
+    daemon = f"{venv}/lib/python3*/site-packages/edgek/agent/daemon.py"
+    files = "cat /opt/edgek/venv/.edgek-source /etc/systemd/system/edgek*.service; ls /opt/edgek"
+    before = host.run(files)
+    host.run(f"sed -i 's/agent.announce_ready(/planted_bug(/' {daemon}")
+    done = host.attempt(f"{venv}/bin/python {venv}/bin/edgek install")
+    host.run(f"sed -i 's/planted_bug(/agent.announce_ready(/' {daemon}")
+    assert done.returncode == 1
+    assert "planted_bug" in done.stderr
+    assert "the previous version is running again" in done.stderr
+    assert host.run(files) == before
+
+
 def assert_nothing_is_above(level: int, host: Host) -> None:
     """The cluster uses this feature level, and no object needs a higher one."""
     # The agent raises the store's level a moment after `install` has accepted it.

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from edgek import __version__
-from edgek.api.levels import LEVEL
+from edgek.api.levels import LEVEL, LEVEL_MIN
 from edgek.host.install import sample
 from tests.installed import cache, environments, releases
 from tests.installed.host import AS_EDGEK, PATIENCE_S
@@ -46,21 +46,6 @@ def host(boot):
 def connections_opened(host) -> int:
     names, values = map(str.split, host.run("grep ^Tcp: /proc/net/snmp").splitlines())
     return int(values[names.index("ActiveOpens")])
-
-
-def fail_to_upgrade(host):
-    """The new agent opens the store and adopts the pods, and then crashes."""
-    daemon = "/root/v/lib/python3*/site-packages/edgek/agent/daemon.py"
-    files = "cat /opt/edgek/venv/.edgek-source /etc/systemd/system/edgek*.service; ls /opt/edgek"
-    before = host.run(files)
-    host.run(f"sed -i 's/agent.announce_ready(/planted_bug(/' {daemon}")
-    done = host.attempt("/root/v/bin/edgek install")
-    host.run(f"sed -i 's/planted_bug(/agent.announce_ready(/' {daemon}")
-    assert done.returncode == 1
-    assert "planted_bug" in done.stderr
-    assert "the previous version is running again" in done.stderr
-    assert host.run(files) == before
-    host.settle()
 
 
 @contextmanager
@@ -144,7 +129,7 @@ def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade
     assert f"edgek {__version__}" in host.run("edgek status || true")
     assert (host.uids(STORED), running(host)) == (uids, containers)
     until_equal(login.status, 200)
-    releases.assert_nothing_is_above(7, host)  # A Job's results have that level.
+    releases.assert_nothing_is_above(LEVEL_MIN, host)
 
     host.run(f"edgek {' '.join(queued_jobs.END_THE_FIRST)}")
     host.run(f"edgek project restore ledger {point} --yes")
@@ -174,8 +159,7 @@ def test_the_wheel_upgrades_a_quickstart_with_no_restart_and_no_lost_request(
     agent = host.run("systemctl show --property InvocationID edgek")
 
     with traffic(host, f"{checkout}/.venv/bin/python") as bodies:
-        if commit == release.LAST:
-            fail_to_upgrade(host)
+        releases.fail_to_upgrade(host, "/root/v")
         host.run("/root/v/bin/edgek install")
         host.settle()
         host.run("edgek exec deploy/hello -- wget -qO- http://hello/")
@@ -184,13 +168,13 @@ def test_the_wheel_upgrades_a_quickstart_with_no_restart_and_no_lost_request(
     host.run("diff -r -x __pycache__ {/root/v,/opt/edgek/venv}/lib/python3*/site-packages/edgek")
     assert host.uids("nodes,deployments,replicasets,services") == uids
     assert host.workloads() == workloads
-    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == 1
+    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == LEVEL_MIN
     grants = json.loads(host.run("edgek host list -o json"))["grants"]
     assert [(g["type"], g["state"]) for g in grants] == [("privileged", "granted")] * has_grants
 
     host.run("edgek rollout restart deployment/hello && edgek rollout status deployment/hello")
     assert host.run(f"curl -fsS http://{host.service_address('hello')}/").strip() not in bodies
 
-    # 2026.12.0 kept no record of what it installed.
+    # 2026.12.0 kept no record of what it installed, so the upgrade has made one.
     host.run("edgek uninstall --purge --yes")
     assert host.run("find /etc /opt /var/lib -path '*/edgek*' ! -type d ! -name '*.whl'") == ""
