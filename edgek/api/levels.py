@@ -1,9 +1,10 @@
 """Feature levels: which kinds, fields and annotations an older agent does not understand.
 
-An agent of level N understands everything of level N and below. Level 1 is 2026.12.0, which knows
-nothing of levels. A kind states its level as `Kind.level`, and everything else in a table here.
-Each Member carries the level of its agent in an annotation, because every version keeps and
-replicates annotations. See docs/upgrading.md.
+An agent of level N understands everything of level N and below. It runs beside none below
+LEVEL_MIN, so only what is newer has a level, and the rest counts as level 1. A kind states its
+level as `Kind.level`, and everything else in a table here. Each Member carries the level of its
+agent in an annotation, because every version keeps and replicates annotations.
+See docs/dev/adding-a-kind.md.
 """
 
 from __future__ import annotations
@@ -16,12 +17,8 @@ from typing import Any
 import orjson
 
 from edgek.api.cluster import Member
-from edgek.api.kinds import hostports
-from edgek.api.kinds.ingress_annotations import RESTRICTING
-from edgek.api.kinds.service import ALIASES, NETWORKS, OWN_ADDRESS, SOURCE_RANGES
-from edgek.api.podspec import hooks, options, sysctls
+from edgek.api.podspec import options
 from edgek.api.registry import KINDS
-from edgek.api.stored.decisions import ACCEPT, EXTEND
 
 LEVEL = 8  # of this agent
 LEVEL_MIN = 7  # of the previous release, the oldest that this agent runs beside
@@ -33,98 +30,32 @@ LOCK_OUT = {"template": {"spec": {"results": f"This keeps out agents before {PRE
 
 # In a path, "*" stands for every entry of a list. A field counts unless it is null, false or an
 # empty list. With "=" and a JSON value, as in "hostUsers=false", only that value counts.
-# With "=relaxed", only a variable name that `_PLAIN_NAME` does not match counts.
-# With "=loopback", only a loopback address counts, and with "=qualified" only a name with "@".
 # With "=colon", only a path with ":" counts.
-_PLAIN_NAME = re.compile(r"[A-Za-z._-][A-Za-z0-9._-]*")
 
 # Paths in the spec of a pod or a pod template.
 POD_FIELDS: Mapping[str, int] = {
-    "runtimeClassName": 2,
-    "securityContext.sysctls": 2,
-    "volumes.*.persistentVolumeClaim": 2,
-    "volumes.*.ephemeral": 2,
-    "volumes.*.nfs": 3,
-    "volumes.*.projected.sources.*.serviceAccountToken": 2,
-    "serviceAccountName": 2,
-    "automountServiceAccountToken": 2,
-    "hostPID": 3,
-    "results": 7,
     "volumes.*.hostPath.path=colon": 8,
-    "containers.*.ports.*.hostIP=loopback": 4,
-    "initContainers.*.ports.*.hostIP=loopback": 4,
-    **{f'securityContext.sysctls.*.name="{name}"': 3 for name in sysctls.UNSAFE},
-    **{
-        f"{group}.*.{path}": 3
-        for group in ("containers", "initContainers", "ephemeralContainers")
-        for path in (
-            'volumeMounts.*.mountPropagation="HostToContainer"',
-            "env.*.name=relaxed",
-            "envFrom.*.prefix=relaxed",
-        )
-    },
     **{
         f"{group}.*.volumeMounts.*.mountPath=colon": 8
         for group in ("containers", "initContainers", "ephemeralContainers")
     },
 }
 # Paths that are newer in a pod template's spec than in a pod's.
-TEMPLATE_FIELDS: Mapping[str, int] = {"nodeName": 2}
+TEMPLATE_FIELDS: Mapping[str, int] = {}
 # Paths in an object of a kind that is older than the field.
 KIND_FIELDS: Mapping[str, Mapping[str, int]] = {
-    "Middleware": {"spec.errors": 4, "spec.chain.middlewares.*.name=qualified": 4},
-    "Gateway": {"spec.addresses": 4, "spec.infrastructure": 4, "spec.listeners.*.tls.options": 4},
-    "GatewayClass": {"spec.parametersRef": 4},
-    "Notifier": {"spec.email": 3, "spec.heartbeat": 3, "spec.namespaces": 3, "spec.remindEvery": 3},
     "PersistentVolume": {"spec.hostPath.path=colon": 8, "spec.local.path=colon": 8},
     "StorageClass": {"parameters.path=colon": 8},
-    "WorkloadPolicy": {
-        "spec.update": 2,
-        'spec.update.order="OldestFirst"': 5,
-        "spec.lan": 3,
-        "spec.rollback": 3,
-        "spec.restartOnChange": 3,
-        "spec.restartOnChange=false": 3,
-        "spec.rebalance": 3,
-        "spec.rebalance=false": 3,
-        "spec.unprotected": 4,
-        "spec.images": 4,
-        "spec.together": 4,
-        "spec.together=false": 4,
-        "spec.restorePoints": 5,
-    },
 }
 # By kind, the annotations that an older agent stores but does not honour. Those of "Pod" also count
-# in pod templates. A name that ends with "*" stands for all that begin so.
+# in pod templates.
 ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
-    "Autoscaler": {"autoscaling.keda.sh/paused": 3},
-    **{kind: {ACCEPT: 5, EXTEND: 5} for kind in ("DaemonSet", "Deployment", "StatefulSet")},
-    "GatewayClass": {"edgek.dev/serve": 4},
-    "HorizontalPodAutoscaler": {"autoscaling.keda.sh/paused": 3},
-    "Ingress": dict.fromkeys(RESTRICTING, 3),
-    "Member": {"edgek.dev/failover-*": 5, "edgek.dev/switched-off": 5},
-    "PersistentVolume": {
-        "edgek.dev/rewinding": 5,
-        "edgek.dev/rewound": 5,
-        "edgek.dev/with-project": 5,
-    },
-    "PersistentVolumeClaim": {"edgek.dev/folder": 4, "edgek.dev/inbox": 5},
     "Pod": {
-        **dict.fromkeys(options.FORMS, 3),
-        hostports.AS_DOCKER: 4,
-        options.HEALTHCHECK: 4,
-        options.RESTART: 4,
-        options.DOCKER_DEFAULTS: 4,
-        options.HOSTNAME: 4,
-        hooks.HOOKS: 5,
-        options.ONE_OFF: 5,
-        options.VOLUME_FEATURES: 5,
         options.EXISTING_PATHS: 8,
         options.NO_LOG: 8,
         options.OWN_DNS: 8,
         options.PROBE_VARIABLES: 8,
     },
-    "Service": dict.fromkeys((SOURCE_RANGES, ALIASES, NETWORKS), 3) | {OWN_ADDRESS: 6},
 }
 _TEMPLATES = ("spec.template", "spec.jobTemplate.spec.template")
 
@@ -136,8 +67,7 @@ def features(kind: str, doc: Mapping[str, Any]) -> Iterator[tuple[str, int]]:
     for place, owner in (("metadata.annotations", kind), *in_templates):
         for stated in _values(doc, place):
             for name, level in ANNOTATIONS.get(owner, {}).items():
-                is_prefix = name.endswith("*")
-                if any(k.startswith(name[:-1]) for k in stated) if is_prefix else name in stated:
+                if name in stated:
                     yield f"{place}[{name}]", level
 
 
@@ -215,14 +145,8 @@ def _values(root: Any, path: str) -> list[Any]:
             found = [value[step] for value in found if isinstance(value, dict) and step in value]
         if not found:
             return found
-    if wanted == "relaxed":
-        return [name for name in found if name and not _PLAIN_NAME.fullmatch(name)]
-    if wanted == "qualified":
-        return [name for name in found if "@" in name]
     if wanted == "colon":
         return [path for path in found if ":" in str(path)]
-    if wanted == "loopback":
-        return [address for address in found if hostports.is_loopback(str(address))]
     if wanted:
         return [value for value in found if value == orjson.loads(wanted)]
     return [value for value in found if value is not False and value not in (None, [], ())]

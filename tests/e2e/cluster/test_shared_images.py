@@ -81,7 +81,6 @@ def test_an_image_imported_on_one_host_runs_on_a_host_that_joins_later():
         until(lambda: listed(first, APP), first.seen, 120)
         until(lambda: "bad.tar" in first.edgek("why", f"node/{first.name}"), first.seen, 120)
         shutil.rmtree(first.state_dir / "images-import")
-        assert first.json("members")["featureLevelInUse"] == 1
 
         second.edgek("join", "-", input=first.edgek("token", "create").strip())
         until(

@@ -8,7 +8,6 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from edgek.api import levels
 from edgek.api.decoding.decode import admit
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Allocate, Create
@@ -143,10 +142,6 @@ def stored(old=None, **spec):
     return admit(doc, create=old is None, old=old)
 
 
-def test_manifests_that_the_release_accepted_stay_valid_at_level_1():
+def test_both_names_of_the_account_are_stored_as_one_and_the_default_as_none():
     assert stored(serviceAccountName="default", serviceAccount="default") == stored()
-    assert levels.needed("Pod", stored(automountServiceAccountToken=False)) == 1
-    assert levels.needed("Pod", stored(stored(), enableServiceLinks=True)) == 1
-    assert levels.needed("Pod", stored(automountServiceAccountToken=True)) == 2
     assert stored(serviceAccount="robot") == stored(serviceAccountName="robot")
-    assert levels.needed("Pod", stored(serviceAccount="robot")) == 2

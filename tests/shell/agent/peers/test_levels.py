@@ -149,6 +149,16 @@ def test_a_store_is_marked_by_the_commit_that_brings_a_newer_object():
         assert store.level == store_of(name, disk=store.disk).level == LEVEL
 
 
+async def test_another_members_lock_out_leaves_a_store_open_to_its_previous_version():
+    async with keeping() as (store, _, _):
+        origin = store.replica.origin
+        rows = store.replica.entries(origin, 0, count_max=100, bytes_max=1 << 20)
+    other = store_of("n2")
+    other.commit_now([Adopt(origin, tuple(rows))])
+    assert has_lock_out(other.get(member("n1")))
+    assert other.level == 1
+
+
 async def test_a_host_older_than_the_previous_release_never_joins(tmp_path, monkeypatch):
     n1, n2 = (make_host(tmp_path / name, name) for name in ("n1", "n2"))
     async with running(n1):

@@ -1,4 +1,4 @@
-"""The annotations for Docker's options and names are checked, and need feature level 3."""
+"""The annotations for Docker's options and names are checked."""
 
 import pytest
 
@@ -20,16 +20,12 @@ def marked(doc, key, value):
 def test_the_example_of_each_option_is_valid_and_needs_its_level(key):
     doc = pod(container(name="web"), volumes=[{"name": "data", "emptyDir": {}}])
     admit(marked(doc, key, FORMS[key][1]), create=True)
-    is_new = key.endswith(("/restart", "/healthcheck", "/docker-defaults", "/hostname"))
-    level = 5 if key == options.VOLUME_FEATURES else 4 if is_new else 3
-    if key in (options.EXISTING_PATHS, options.NO_LOG, options.OWN_DNS, options.PROBE_VARIABLES):
-        level = 8
-    assert levels.needed("Pod", doc) == level
+    newer = (options.EXISTING_PATHS, options.NO_LOG, options.OWN_DNS, options.PROBE_VARIABLES)
+    assert (levels.needed("Pod", doc) == 8) == (key in newer)
 
 
-def test_a_one_off_needs_level_5_and_may_not_restart():
-    admit(once := marked(pod(restartPolicy="Never"), options.ONE_OFF, "keep"), create=True)
-    assert levels.needed("Pod", once) == 5
+def test_a_one_off_may_not_restart():
+    admit(marked(pod(restartPolicy="Never"), options.ONE_OFF, "keep"), create=True)
     restarting = marked(pod(), options.ONE_OFF, "keep")
     one_refusal(restarting, f"metadata.annotations[{options.ONE_OFF}]", "restartPolicy Never")
 
@@ -54,8 +50,7 @@ def test_a_wrong_option_is_refused_in_a_pod_and_in_a_template(key, value, words)
 
 @pytest.mark.parametrize("key", ["edgek.dev/aliases", "edgek.dev/networks"])
 def test_the_names_of_a_service_are_checked(key):
-    admit(good := marked(service(), key, "my_db, Db.local"), create=True)
-    assert levels.needed("Service", good) == 3
+    admit(marked(service(), key, "my_db, Db.local"), create=True)
     one_refusal(marked(service(), key, "a/b"), f"metadata.annotations[{key}]", "'a/b'")
 
 

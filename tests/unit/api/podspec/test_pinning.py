@@ -1,9 +1,7 @@
 """nodeName in the pod template of each workload."""
 
 import pytest
-import yaml
 
-from edgek.api import levels
 from edgek.api.meta import get_condition
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from tests.support.benches.controllerkit import Bench
@@ -48,11 +46,6 @@ def test_pods_wait_for_a_missing_node(kind, count):
     assert [pod.spec.node_name for pod in pods] == [None] * count
     for pod in pods:
         assert "node affinity" in get_condition(pod.status.conditions, "PodScheduled").message
-
-
-def test_older_members_must_not_get_such_a_template():
-    assert levels.needed("Deployment", yaml.safe_load(workload("Deployment", "n1"))) == 2
-    assert levels.needed("Pod", {"spec": {"nodeName": "n1"}}) == 1
 
 
 @pytest.mark.parametrize("kind", OWN)

@@ -5,7 +5,6 @@ import re
 import pytest
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.core import ConfigMap, Secret, Service
 from edgek.api.decoding import unhonoured
 from edgek.api.decoding.validation import warnings
@@ -161,8 +160,7 @@ def test_what_other_controllers_need_is_accepted_and_named(cluster):
         (cluster.doc(GatewayClass, "web", ""), ["parametersRef"]),
         (cluster.doc(Gateway, "web"), ["addresses", "infrastructure", "tls.options"]),
     ):
-        newest = [path for path, level in levels.features(doc["kind"], doc) if level == 4]
-        for texts in (warnings(doc), newest, [reason.reason, "parametersRef"]):
+        for texts in (warnings(doc), [reason.reason, "parametersRef"]):
             assert re.search(".*".join(paths), " ".join(texts))
 
 

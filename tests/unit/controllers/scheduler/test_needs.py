@@ -4,7 +4,6 @@ import attrs
 import pytest
 import yaml
 
-from edgek.api import levels
 from edgek.api.core import Node
 from edgek.api.grant import Grant
 from edgek.api.kinds.hostports import ALLOWED
@@ -163,8 +162,6 @@ def test_a_monitoring_agent_goes_to_the_host_with_its_grant(bench, type, propaga
     mounts[0]["readOnly"] = True
     apply(bench, {"volumeMounts": mounts}, volumes=volumes, **spec)
     assert verdict(bench).remedy.endswith(f"`sudo edgek host {type}`")
-    asked = {"containers": [{"volumeMounts": mounts}], **spec}
-    assert levels.needed("Pod", {"spec": asked}) == 3
     grant(bench, "n3", Grant(type=type))
     assert bench.pods()[0].spec.node_name == "n3"
 

@@ -3,7 +3,6 @@
 import pytest
 import yaml
 
-from edgek.api import levels
 from edgek.api.codec import structure_lenient
 from edgek.api.decoding.decode import admit
 from edgek.api.kinds.controllerrevision import ControllerRevision
@@ -111,9 +110,7 @@ def test_immutable_fields(change):
         admit(document(**change), old=admit(document(), create=True), create=False)
 
 
-def test_the_update_order_needs_feature_level_2_and_a_stateful_set():
-    assert levels.needed("WorkloadPolicy", policy(onPartition="stop")) == 1
-    assert levels.needed("WorkloadPolicy", policy(update={"order": "Ordinal"})) == 2
+def test_the_update_order_needs_a_stateful_set():
     targets = {"kind": "Deployment", "selector": {}}
     for bad in ({"update": {}}, {"update": {"order": "Ordinal"}, "targets": targets}):
         with pytest.raises(Invalid, match=r"spec\.update"):
@@ -330,12 +327,6 @@ def test_a_stopped_pod_goes_before_the_oldest():
     bench.commit(PutStatus(pod(bench, 1).key, {"phase": "Running"}))
     bench.apply(manifest("img:2", **spec))
     assert steps(bench).startswith("-1")
-
-
-def test_oldest_first_needs_level_5():
-    for order, level in (("NewestFirst", 2), ("OldestFirst", 5)):
-        doc = admit(policy(update={"order": order}), create=True)
-        assert levels.needed_to_store("WorkloadPolicy", doc) == level
 
 
 @pytest.mark.parametrize("spec", [{}, PARALLEL])

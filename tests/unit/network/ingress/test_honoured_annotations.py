@@ -6,7 +6,6 @@ import re
 import pytest
 import yaml
 
-from edgek.api import levels
 from edgek.api.kinds.ingress_annotations import ENTRY_POINTS, MIDDLEWARES, TRAEFIK, read
 from edgek.api.kinds.middleware import KIND, Middleware
 from edgek.errors import Invalid
@@ -194,8 +193,6 @@ def test_pages_and_qualified_names_have_level_4_and_need_their_grant(bench, spec
     bench.apply(middleware("login", "auth", basicAuth={"secret": "users"}))
     assert route(bench, using("default-it")).filters == (CLOSED,)
     assert words in verdict(bench).reason
-    assert levels.needed("Middleware", json.loads(middleware(**spec))) == 4
-    assert levels.needed("Middleware", json.loads(chain("a", "b"))) == 3
 
 
 def test_a_stored_outside_login_server_waits_for_approval(bench):
@@ -249,12 +246,6 @@ def test_a_backend_may_name_a_target_port_unless_a_port_has_that_number(bench):
     for asked in (8080, 82):
         assert route(bench, {}, f"web.test/ Prefix two:{asked}").backends[0].port == 82
         assert state(bench) == [(80, None)]
-
-
-@pytest.mark.parametrize("given", [nginx(BASIC), nginx({"auth-url": "x"}), using("a-b")])
-def test_a_restriction_needs_level_3_but_does_not_raise_a_store(given):
-    doc = yaml.safe_load(annotated("site", given, ROOT))
-    assert (levels.needed("Ingress", doc), levels.needed_to_store("Ingress", doc)) == (3, 1)
 
 
 @pytest.mark.parametrize(

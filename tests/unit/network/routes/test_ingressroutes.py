@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from edgek.api import levels
 from edgek.api.core import Service
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.errors import Invalid
@@ -55,7 +54,7 @@ def test_the_older_group_and_harmless_fields_are_accepted():
     tls = {"certResolver": "le", "options": {}, "domains": [{"main": "web.test"}]}
     text = ingressroute(rule(to={"name": "noop@internal", "kind": "TraefikService"}), tls=tls)
     doc = admitted(text.replace("traefik.io", "traefik.containo.us"))
-    assert levels.needed("IngressRoute", doc) == 4
+    assert doc["apiVersion"] == "traefik.io/v1alpha1"
 
 
 def test_backends_have_their_weight_and_scheme():

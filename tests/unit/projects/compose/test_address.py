@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from edgek.api import levels
 from edgek.errors import Invalid
 from edgek.projects.compose.trust import Guard
 from tests.support.objects.compose import PORTS, web
@@ -19,7 +18,6 @@ def test_only_the_ports_on_all_addresses_answer_there_and_no_pod_changes():
     assert spec["loadBalancerIP"] == "192.0.2.50"
     found = [(port["port"], port["protocol"], port["targetPort"]) for port in spec["ports"]]
     assert found == [(8080, "TCP", 80), (53, "UDP", 5353)]
-    assert levels.needed("Service", result.docs["Service/web-address"]) == 6
     assert result.docs["Deployment/web"] == web(ports).docs["Deployment/web"]
 
 

@@ -2,7 +2,7 @@
 
 import json
 
-from edgek.api import levels, manifest
+from edgek.api import manifest
 from edgek.api.podspec import hooks, options
 from edgek.projects.compose import one_off
 from edgek.projects.compose.draft import SERVICE
@@ -44,7 +44,6 @@ def test_it_has_the_options_of_its_service_but_not_its_names_or_ports():
     assert annotations[options.INIT] == "web-run"
     assert annotations[options.DEPENDS_ON] == "web-run:db=started"
     assert list(hooks.parse(annotations)) == ["web-run/postStart"]
-    assert levels.needed("Pod", make("db").pod) == 5
 
 
 def test_variables_are_only_in_its_own_secret():

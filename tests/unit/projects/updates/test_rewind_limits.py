@@ -3,7 +3,6 @@
 import pytest
 from attrs import evolve
 
-from edgek.api import levels
 from edgek.api.codec import unstructure
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.stored import digests
@@ -229,7 +228,6 @@ def test_an_editor_does_not_decide_for_a_member_that_reaches_the_host(annotation
     site = Updated(before=lambda site: site.up(tools))
     with pytest.raises(Forbidden, match=r"tools.*hostPath"):
         decide(site, "web", annotation, value, rights_of(site, "edit"))
-    assert levels.needed("Deployment", {"metadata": {"annotations": {annotation: "1"}}}) == 5
 
 
 def test_a_workload_outside_a_group_is_extended_and_accepted():

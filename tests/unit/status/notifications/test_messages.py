@@ -5,7 +5,6 @@ from email.header import decode_header, make_header
 
 import pytest
 
-from edgek.api import levels
 from edgek.api.codec import structure_lenient
 from edgek.api.decoding.decode import admit
 from edgek.api.kinds.notifier import Notifier
@@ -86,13 +85,6 @@ def test_the_news_comes_first_and_only_it_has_details():
 
 def test_long_reasons_are_shortened_before_any_cause_is_left_out():
     assert rendered(notifier("ntfy"), *["🌱" * 900] * 20).body.count(b"- Pod shop/web") == 20
-
-
-def test_only_the_new_fields_need_level_3():
-    assert levels.needed("Notifier", admit(notifier(), create=True)) == 2
-    newer = ({"namespaces": ["a"]}, {"remindEvery": "0s"}, {"heartbeat": {"url": key("url")}})
-    for doc in (email(), *(notifier(spec=spec) for spec in newer)):
-        assert levels.needed("Notifier", admit(doc, create=True)) == 3
 
 
 def test_slack_gets_no_mentions_links_or_markup():
