@@ -14,9 +14,8 @@ from typing import Any
 from edgek.api.machinery.places import BOOLEAN_WORDS
 
 RANGE_MAX = 1000  # ports; each becomes an entry of the pod
+_DURATION = "a duration such as 30s or 1m30s"
 _NUMBER = r"([0-9]{1,18}(?:\.[0-9]{0,18})?|\.[0-9]{1,18})"
-_SECONDS = {"ns": 1e-9, "us": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600, "d": 86400}
-_PERIOD = f"{_NUMBER}({'|'.join(_SECONDS)})"
 _PIECE = re.compile(  # a gap, an escape, two kinds of quotes, plain text, or an error
     r"""([ \t\r\n]+|[;&]\s*\Z) | (\\.) | '([^']*)' | "((?:\\.|[^\\"])*)"
     | (\$\([^()]*\)|`[^`]*`|[^\\'";&|<>]) | .""",
@@ -78,8 +77,13 @@ def size(value: Any) -> int:
 
 def seconds(value: Any) -> float:
     """Parse a duration such as 1m30s into seconds."""
-    whole = _match(f"0|(?:{_PERIOD}){{1,7}}", value, "a duration such as 30s or 1m30s")[0]
-    return float(sum(float(count) * _SECONDS[unit] for count, unit in re.findall(_PERIOD, whole)))
+    import durationpy  # An agent without Compose projects does not need it.
+
+    written = _match("[0-9.].{0,60}", value, _DURATION)[0]
+    try:
+        return float(durationpy.from_str(written).total_seconds())
+    except durationpy.DurationError:
+        raise ValueError(f"expected {_DURATION}, got {written!r}") from None
 
 
 def address(value: Any) -> str:

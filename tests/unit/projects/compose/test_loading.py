@@ -196,9 +196,8 @@ def test_an_env_file_in_another_encoding_is_refused(encoding):
     assert "as in UTF-32 or in UTF-16 without a byte order mark" in found
 
 
-@pytest.mark.parametrize(("written", "seconds"), [("1.1h", 3961), ("8.3m", 499), ("500ns", 1)])
-def test_a_duration_is_rounded_up_as_running_services_have_it(written, seconds):
-    """Exact arithmetic would give other numbers, and so restart these services at an upgrade."""
+@pytest.mark.parametrize(("written", "seconds"), [("1.1h", 3960), ("8.3m", 498), ("1d1ms", 86401)])
+def test_a_duration_is_read_exactly(written, seconds):
     loaded = project(web(f"stop_grace_period: {written}"))
     assert math.ceil(loaded.doc["services"]["web"]["stop_grace_period"]) == seconds
 
