@@ -12,6 +12,7 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.manifests import locating, origin
 from edgek.projects.compose.names import dns_name, project_name
+from edgek.util.safe_text import ZERO_BYTES
 
 if TYPE_CHECKING:
     from edgek.procedures.manifests.one_project import Choice
@@ -79,6 +80,10 @@ class Context:
         if self.given_name == "":  # An unset shell variable must not choose another project.
             raise Failure("the name after -p is empty", locating.NAME_IT)
         name = self.given_name or self.setting("COMPOSE_PROJECT_NAME")
+        for file in () if name else self._env_files_in_use:
+            if "\0" in locating.text_of(file):  # It may name another project.
+                hint = f"save it as UTF-8, or {locating.NAME_IT}"
+                raise Failure(f"read {file}: it has {ZERO_BYTES}", hint)
         name = name or (self._name_by_files() if self.files else self._name_by_folder())
         if not project_name(name) or self.given_name not in (None, project_name(name)):
             hint = "give -p a name of lower-case letters and digits, with - or _ after the first"

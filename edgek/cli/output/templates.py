@@ -13,7 +13,7 @@ from edgek.client.failure import Failure
 from edgek.client.reading import content
 from edgek.util import jsonpath
 from edgek.util.humanize import padded_line
-from edgek.util.safe_text import decoded
+from edgek.util.safe_text import decoded, undecodable
 
 NONE = "<none>"
 _COLUMN = re.compile(r"""(?:[^,\["']|\[[^\]]*\]|"[^"]*"|'[^']*')+""")  # commas in brackets stay
@@ -108,4 +108,4 @@ def _read(file: str) -> str:
     try:
         return decoded(content(file))
     except UnicodeDecodeError as error:
-        raise Failure(f"read {file}: not UTF-8 text") from error
+        raise Failure(f"read {file}: {undecodable(error)}") from error

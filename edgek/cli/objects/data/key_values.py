@@ -13,6 +13,7 @@ from pathlib import Path
 
 from edgek.client import reading
 from edgek.client.failure import Failure
+from edgek.util.safe_text import decoded, undecodable
 
 _KEY = re.compile(r"[-._a-zA-Z0-9]+")
 
@@ -66,9 +67,9 @@ def _file(word: str) -> Iterator[tuple[str, bytes]]:
 
 def _lines(file: str) -> Iterator[tuple[str, bytes]]:
     try:
-        whole = content(file).decode("utf-8-sig")
+        whole = decoded(content(file), verbatim=True)
     except UnicodeDecodeError as error:
-        raise Failure(f"read {file}: not UTF-8 text", "add it with --from-file") from error
+        raise Failure(f"read {file}: {undecodable(error)}", "add it with --from-file") from error
     for line in whole.split("\n"):  # not splitlines, which takes other characters for ends, too
         text = line.removesuffix("\r").lstrip()
         if not text or text.startswith("#"):

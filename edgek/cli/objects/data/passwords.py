@@ -10,6 +10,7 @@ from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.client.reading import content, standard_input
 from edgek.network.routes.logins import password_file
+from edgek.util.safe_text import decoded, undecodable
 
 COST = 8  # of bcrypt
 BYTES_MAX = 72  # bcrypt ignores the rest of a password
@@ -43,10 +44,11 @@ def _passwords(names: tuple[str, ...], piped: bool) -> list[str]:
     if not names or sys.stdin.isatty():
         return [Terminal().prompt(f"Password of {name}", hidden=True, twice=True) for name in names]
     try:
-        lines = standard_input().rstrip(b"\r\n").splitlines() if piped else []
-        found = [line.decode("utf-8-sig") for line in lines]
-    except UnicodeDecodeError:
-        raise Failure("the passwords are not UTF-8 text", "save their file as UTF-8") from None
+        text = decoded(standard_input()).rstrip("\n") if piped else ""
+    except UnicodeDecodeError as error:
+        message = f"read the passwords: {undecodable(error)}"
+        raise Failure(message, "save their file as UTF-8") from None
+    found = text.split("\n") if text else []
     if len(found) != len(names):
         hint = "pipe in one line for each --user, with --password-stdin"
         raise Failure(f"expected {len(names)} passwords, got {len(found)}", hint)

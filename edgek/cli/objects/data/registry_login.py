@@ -10,6 +10,7 @@ from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.client.reading import content, standard_input
 from edgek.host.runtime.image_names import HUB_LOGIN
+from edgek.util.safe_text import decoded, undecodable
 
 KEY = ".dockerconfigjson"
 
@@ -26,9 +27,10 @@ def from_options(
         password = Terminal().prompt(f"Password of {username}", hidden=True)
     elif piped:
         try:
-            password = standard_input().decode("utf-8-sig").rstrip("\r\n")
-        except UnicodeDecodeError:
-            raise Failure("the password is not UTF-8 text", "save its file as UTF-8") from None
+            password = decoded(standard_input(), verbatim=True).rstrip("\r\n")
+        except UnicodeDecodeError as error:
+            message = f"read the password: {undecodable(error)}"
+            raise Failure(message, "save its file as UTF-8") from None
     if not password:
         raise Failure("the password is missing", "pipe it in, with --docker-password-stdin")
     pair = f"{username}:{password}".encode(errors="surrogateescape")
