@@ -28,7 +28,12 @@ class Entry(NamedTuple):
     source: str = ""
     is_deleted: bool = False  # its root has been removed from the file system
     upper: str = ""  # where an overlay keeps its changes, as it was named when it was mounted
-    has_stopped_writing: bool = False  # an ext4 after an error, since Linux 6.15
+    file_system_options: tuple[str, ...] = ()  # shared by all mounts of its file system
+
+    @property
+    def has_stopped_writing(self) -> bool:
+        """Whether it is an ext4 after an error, which says so since Linux 6.15."""
+        return "emergency_ro" in self.file_system_options
 
     @property
     def is_virtual(self) -> bool:
@@ -74,9 +79,8 @@ def parse(text: str) -> list[Entry]:
         entry = Entry(id, parent, device, Path(root), Path(point), flags, type_, source, is_deleted)
         if upper := re.search(r"[ ,]upperdir=([^,]*)", tail):
             entry = entry._replace(upper=unescaped(upper[1]))
-        if "emergency_ro" in tail.rpartition(" ")[2].split(","):
-            entry = entry._replace(has_stopped_writing=True)
-        found.append(entry)
+        shared = tail.rpartition(" ")[2].split(",")
+        found.append(entry._replace(file_system_options=tuple(shared)))
     return found
 
 

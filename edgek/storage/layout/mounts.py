@@ -14,7 +14,7 @@ from typing import NamedTuple
 from edgek.api import share
 from edgek.api.grant import Grant
 from edgek.api.volume import NFSVolumeSource
-from edgek.host.mounts.table import unescaped
+from edgek.util import mountinfo
 from edgek.util.classes import frozen
 
 UNIT = "unit"  # in place of the type of a mount that only a unit names
@@ -54,17 +54,10 @@ class _Candidate(NamedTuple):
 
 
 def parse_mountinfo(text: str) -> list[HostMount]:
-    mounts = []
-    for line in text.splitlines():
-        head, _, tail = line.partition(" - ")
-        first = head.split(" ")
-        last = tail.split(" ")
-        if len(first) >= 6 and len(last) >= 3:
-            point = unescaped(first[4])
-            source = unescaped(last[1])
-            options = last[2].split(",")
-            mounts.append(HostMount(point, last[0], source, tuple(options), first[2]))
-    return mounts
+    return [
+        HostMount(str(each.point), each.type, each.source, each.file_system_options, each.device)
+        for each in mountinfo.parse(text)
+    ]
 
 
 def parse_fstab(text: str) -> list[HostMount]:
@@ -79,8 +72,8 @@ def parse_fstab(text: str) -> list[HostMount]:
             continue
         is_manual = len(row) > 3 and "noauto" in row[3].split(",")
         options = ("noauto",) if is_manual else ()
-        point = str(PurePosixPath(unescaped(point)))
-        mounts.append(HostMount(point, type_, unescaped(source), options))
+        point = str(PurePosixPath(mountinfo.unescaped(point)))
+        mounts.append(HostMount(point, type_, mountinfo.unescaped(source), options))
     return mounts
 
 

@@ -6,8 +6,7 @@ from edgek.api.grant import Grant
 from edgek.api.volume import NFSVolumeSource
 from edgek.storage.layout import mounts
 
-MOUNTINFO = r"""
-25 1 179:2 / / rw,noatime shared:1 - ext4 /dev/root rw
+MOUNTINFO = r"""25 1 179:2 / / rw,noatime shared:1 - ext4 /dev/root rw
 40 25 0:51 / /mnt/nas rw shared:9 - nfs4 NAS.lan:/export rw,vers=4.2,addr=192.0.2.5
 41 25 0:51 / /mnt/my\040films rw - nfs4 nas.lan:/export/my\040films rw,addr=192.0.2.5
 42 25 0:52 / /mnt/six rw - nfs [2001:db8::5]:/ rw,addr=2001:db8::5
