@@ -115,7 +115,7 @@ def _keep_bound(
             return DONE  # The volume that it names may still arrive.
         return Result((Allocate(claim.key, {"spec.volumeName": name}, claim.metadata.uid),))
     marks = {BIND_COMPLETED: "yes", SELECTED_NODE: volume.node() or None}
-    marks |= switch.epoch_marks(claim, volume.epoch(), snapshot)
+    marks |= switch.epoch_marks(claim, volume.epoch())
     writes = edit(claim, with_annotations(claim, marks))
     size = claim.spec.resources.requests["storage"]
     if int(size) <= volume.capacity_bytes() or why_not_expanded(claim, volume, snapshot):

@@ -106,7 +106,7 @@ def end(volume: PersistentVolume, target: str, snapshot: Snapshot) -> tuple[Writ
     )
     return (
         *(edit(former, new, expected=True) if former else [create(new)]),
-        *edit(claim, with_annotations(claim, switch.epoch_marks(claim, epoch, snapshot))),
+        *edit(claim, with_annotations(claim, switch.epoch_marks(claim, epoch))),
         Allocate(claim.key, {"spec.volumeName": new.key.name}, claim.metadata.uid),
         delete(volume, expected=True),
     )

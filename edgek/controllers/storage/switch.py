@@ -171,9 +171,7 @@ def reinstate(volume: PersistentVolume, snapshot: Snapshot, gap: Gap) -> tuple[W
     return switch([with_annotations(volume, marks)], snapshot, keep=True, gap=gap)
 
 
-def epoch_marks(
-    claim: PersistentVolumeClaim, epoch: int, snapshot: Snapshot
-) -> dict[str, str | None]:
+def epoch_marks(claim: PersistentVolumeClaim, epoch: int) -> dict[str, str | None]:
     """Return the annotations that keep the claim from falling back below this epoch."""
     if epoch <= max(1, claim.recorded_epoch()):
         return {}
@@ -213,7 +211,7 @@ def _rebind(
         reported |= losses.marks(
             *(Loss(gap.cause, gap.since, gap.until, *at, reason=gap.reason) for at in places)
         )
-    epoch = epoch_marks(claim, new.epoch(), snapshot)
+    epoch = epoch_marks(claim, new.epoch())
     yield from edit(claim, with_annotations(claim, {**marks, **reported, **epoch}))
     yield Allocate(claim.key, {"spec.volumeName": new.metadata.name}, claim.metadata.uid)
 

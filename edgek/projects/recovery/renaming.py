@@ -132,7 +132,7 @@ def _repoint(
     if is_found:
         epoch = switch.next_epoch(volume, snapshot)
         moved = with_annotations(moved, {pv.EPOCH: str(epoch), pv.FOUND_AT: str(int(now))})
-        marks = marks | switch.epoch_marks(claim, epoch, snapshot)
+        marks = marks | switch.epoch_marks(claim, epoch)
     yield from edit(volume, moved, expected=True)
     yield from edit(claim, with_annotations(claim, marks))
 
