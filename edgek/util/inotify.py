@@ -1,4 +1,4 @@
-"""A small binding of Linux inotify(7), which reports changes of files without polling.
+"""Reports changes of files without polling, through inotify(7) and the library inotify_simple.
 
 The agent uses `Inotify` inside trio. The CLI uses `BlockingInotify`, and must not pay for importing
 trio, so trio is imported only where it is used.
@@ -9,36 +9,37 @@ it sends one with `IN_Q_OVERFLOW` and `wd` -1, and the caller must rescan all th
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import select
-import struct
-from functools import partial
 from typing import NamedTuple, Self
 
-IN_MODIFY = 0x2
-IN_ATTRIB = 0x4
-IN_CLOSE_WRITE = 0x8
-IN_MOVED_FROM = 0x40
-IN_MOVED_TO = 0x80
-IN_CREATE = 0x100
-IN_DELETE = 0x200
-IN_DELETE_SELF = 0x400
-IN_MOVE_SELF = 0x800
-IN_UNMOUNT = 0x2000
-IN_Q_OVERFLOW = 0x4000
-IN_IGNORED = 0x8000
-IN_ONLYDIR = 0x1000000
-IN_DONT_FOLLOW = 0x2000000
-IN_MASK_ADD = 0x20000000
-IN_ISDIR = 0x40000000
+import inotify_simple
+from inotify_simple import flags
+
+# What a child process that runs with -S needs in `sys.path` to import this module
+LIBRARY_FOLDER: str = os.path.dirname(inotify_simple.__file__)
+
+IN_MODIFY: int = flags.MODIFY.value
+IN_ATTRIB: int = flags.ATTRIB.value
+IN_CLOSE_WRITE: int = flags.CLOSE_WRITE.value
+IN_MOVED_FROM: int = flags.MOVED_FROM.value
+IN_MOVED_TO: int = flags.MOVED_TO.value
+IN_CREATE: int = flags.CREATE.value
+IN_DELETE: int = flags.DELETE.value
+IN_DELETE_SELF: int = flags.DELETE_SELF.value
+IN_MOVE_SELF: int = flags.MOVE_SELF.value
+IN_UNMOUNT: int = flags.UNMOUNT.value
+IN_Q_OVERFLOW: int = flags.Q_OVERFLOW.value
+IN_IGNORED: int = flags.IGNORED.value
+IN_ONLYDIR: int = flags.ONLYDIR.value
+IN_DONT_FOLLOW: int = flags.DONT_FOLLOW.value
+IN_MASK_ADD: int = flags.MASK_ADD.value
+IN_ISDIR: int = flags.ISDIR.value
 
 # One read. The largest single event is 16 + NAME_MAX + 1 = 272 bytes, so this takes at least 240
 # events and a burst costs few system calls; the memory is held only while a read runs.
 READ_BYTES_MAX = 64 << 10
-
-_HEADER = struct.Struct("iIII")  # wd, mask, cookie, len of the zero-padded name that follows
 
 
 class InotifyEvent(NamedTuple):
@@ -61,8 +62,8 @@ class BlockingInotify:
     """One inotify instance for a program without trio. Use it as a context manager."""
 
     def __init__(self) -> None:
-        self._libc = ctypes.CDLL(None, use_errno=True)
-        self._fd = self._call("inotify_init1", os.O_NONBLOCK | os.O_CLOEXEC)
+        self._file = inotify_simple.INotify(nonblocking=True)
+        self._is_closed = False
 
     def __enter__(self) -> Self:
         return self
@@ -71,9 +72,13 @@ class BlockingInotify:
         self.close()
 
     def close(self) -> None:
-        fd, self._fd = self._fd, -1
-        if fd >= 0:
-            os.close(fd)
+        self._is_closed = True
+        self._file.close()
+
+    def _opened(self) -> inotify_simple.INotify:
+        if self._is_closed:
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+        return self._file
 
     def add(self, path: str | bytes | os.PathLike[str], mask: int) -> int:
         """Watch `path` for the events in `mask` (IN_*); returns the watch descriptor. Adding a
@@ -82,39 +87,35 @@ class BlockingInotify:
         Raises OSError: FileNotFoundError, PermissionError, or ENOSPC when the user's
         fs.inotify.max_user_watches is used up.
         """
-        return self._call("inotify_add_watch", self._fd, os.fsencode(path), mask, path=path)
+        try:
+            return int(self._opened().add_watch(path, mask))
+        except OSError as error:
+            message = f"inotify_add_watch: {error.strerror}"
+            raise OSError(error.errno, message, os.fspath(path)) from None
 
     def rm(self, wd: int) -> None:
         """Stop a watch; one IN_IGNORED event for it still arrives. Removing a watch that the
         kernel already dropped (its target is gone) is no error."""
         try:
-            self._call("inotify_rm_watch", self._fd, wd)
+            self._opened().rm_watch(wd)
         except OSError as error:
             if error.errno != errno.EINVAL:  # EINVAL: no such watch any more
                 raise
 
     def wait(self, seconds: float) -> list[InotifyEvent]:
         """Block until there are events and return them, or return [] after `seconds`."""
-        select.select([self._fd], [], [], seconds)
+        select.select([self._file], [], [], seconds)
         return self.events_nowait()
 
     def events_nowait(self) -> list[InotifyEvent]:
         """Return the events that are ready, up to READ_BYTES_MAX of them. The kernel queues an
         event before the call that caused it returns, so earlier changes are always included."""
         try:
-            return parse(os.read(self._fd, READ_BYTES_MAX))
+            data = os.read(self._opened().fileno(), READ_BYTES_MAX)
         except BlockingIOError:
             return []
-
-    def _call(
-        self, name: str, *args: object, path: str | bytes | os.PathLike[str] | None = None
-    ) -> int:
-        result: int = getattr(self._libc, name)(*args)
-        if result < 0:
-            code = ctypes.get_errno()
-            where = (os.fspath(path),) if path is not None else ()
-            raise OSError(code, f"{name}: {os.strerror(code)}", *where)
-        return result
+        events = inotify_simple.parse_events(data)
+        return [InotifyEvent(wd, mask, name, cookie) for wd, mask, cookie, name in events]
 
 
 class Inotify(BlockingInotify):
@@ -124,11 +125,11 @@ class Inotify(BlockingInotify):
         """End all watches. A task in `events` gets trio.ClosedResourceError. Idempotent."""
         import trio
 
-        fd, self._fd = self._fd, -1
-        if fd >= 0:
-            trio.lowlevel.notify_closing(fd)
+        if not self._is_closed:
+            self._is_closed = True
+            trio.lowlevel.notify_closing(self._file)
             # Closing an inotify descriptor blocks for 8 to 30 ms, so a thread does it.
-            trio.lowlevel.start_thread_soon(partial(os.close, fd), lambda done: done.unwrap())
+            trio.lowlevel.start_thread_soon(self._file.close, lambda done: done.unwrap())
 
     async def events(self) -> list[InotifyEvent]:
         """Wait for at least one event. No other task runs between the read and the return, so an
@@ -137,25 +138,12 @@ class Inotify(BlockingInotify):
 
         await trio.lowlevel.checkpoint()
         while not (found := self.events_nowait()):
-            await trio.lowlevel.wait_readable(self._fd)
+            await trio.lowlevel.wait_readable(self._file)
         return found
 
     def events_nowait(self) -> list[InotifyEvent]:
-        if self._fd < 0:
+        if self._is_closed:
             import trio
 
             raise trio.ClosedResourceError("this Inotify is closed")
         return super().events_nowait()
-
-
-def parse(data: bytes) -> list[InotifyEvent]:
-    """Parse the bytes of one read. The kernel never splits an event between reads."""
-    events: list[InotifyEvent] = []
-    at = 0
-    while at + _HEADER.size <= len(data):
-        wd, mask, cookie, length = _HEADER.unpack_from(data, at)
-        at += _HEADER.size
-        name = os.fsdecode(data[at : at + length].rstrip(b"\0"))
-        events.append(InotifyEvent(wd, mask, name, cookie))
-        at += length
-    return events

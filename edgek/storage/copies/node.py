@@ -35,12 +35,13 @@ from edgek.storage.local import room
 from edgek.storage.local.directories import Directories, directory_of
 from edgek.storage.worker import wire
 from edgek.util.humanize import first_few
+from edgek.util.inotify import LIBRARY_FOLDER
 
 OFFER_TIMEOUT_S = 30.0
 STARTING_S = 30.0  # for which an offer waits for a host that has just booted
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}")
 _START = (
-    "import sys; sys.path.append(sys.argv.pop(1)); "
+    f"import sys; sys.path += [sys.argv.pop(1), {LIBRARY_FOLDER!a}]; "
     "from edgek.storage.worker.main import main; main()"
 )
 

@@ -22,13 +22,14 @@ from edgek.storage.offsite import layout, read_cache, stall
 from edgek.storage.programs import Send, Source, Start
 from edgek.util import outbound, progress
 from edgek.util.classes import asdict, field, frozen
+from edgek.util.inotify import LIBRARY_FOLDER
 
 CACHE = "restic-cache"  # in the state directory
 # A list of all stores goes on without a repository that has been silent for this long.
 OVERVIEW_STALL_S = 20.0
 _ERRORS_MAX = 1000
 _START = (
-    "import sys; sys.path.append(sys.argv.pop(1)); "
+    f"import sys; sys.path += [sys.argv.pop(1), {LIBRARY_FOLDER!a}]; "
     "from edgek.storage.offsite.worker import main; main()"
 )
 

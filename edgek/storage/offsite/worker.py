@@ -1,4 +1,6 @@
-"""The program that runs restic as root in Podman's user namespace, with only the standard library.
+"""The program that runs restic as root in Podman's user namespace.
+
+It uses only the standard library and inotify_simple.
 
 Its input begins with a job in JSON, whose length is its argument, so no credential is in a command
 line. restic reads the job's `text`, or else the rest of the input. A failure is said on stderr.

@@ -1,7 +1,7 @@
 """The program that works on copies, as root in Podman's user namespace.
 
-It and the modules that it imports use only the standard library. Its argument is a job in JSON.
-The receiver reports a failure on the wire, and the other jobs on stderr.
+It and the modules that it imports use only the standard library and inotify_simple. Its argument is
+a job in JSON. The receiver reports a failure on the wire, and the other jobs on stderr.
 """
 
 from __future__ import annotations

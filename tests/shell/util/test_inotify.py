@@ -143,8 +143,3 @@ async def test_an_overflow_is_an_event(tmp_path: Path):
         while not (seen and seen[-1].overflow):
             seen = await watch.events()
         assert seen[-1].wd == -1
-
-
-def test_a_cut_off_buffer_ends_without_an_error():
-    assert inotify.parse(b"") == []
-    assert inotify.parse(b"\0" * 15) == []

@@ -19,7 +19,7 @@ import dns.message
 import pytest
 
 from edgek.host.facts.ipv6 import ipv6_missing
-from edgek.util.inotify import IN_MOVED_TO, parse
+from edgek.util.inotify import IN_MOVED_TO
 from tests.support.isolation import free_port
 from tests.support.network.netns import family_of
 from tests.support.paths import ROOT
@@ -101,7 +101,7 @@ def wait_ready(directory: Path, not_pid: str = "") -> str:
                 pid = ""
             if pid and pid != not_pid:
                 return pid
-            parse(os.read(watch, 4096))
+            os.read(watch, 4096)
     finally:
         os.close(watch)
 
