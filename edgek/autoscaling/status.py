@@ -82,6 +82,8 @@ def warnings(about: Object, old: Sequence[Condition], new: Sequence[Condition]) 
 def _same(old: Condition, new: Condition) -> bool:
     if (old.status, old.reason) != (new.status, new.reason):
         return False
+    if new.facts and not old.facts:  # A release before 2026.12.4 has stored it.
+        return False
     if old.message == new.message or new.type != SCALING_ACTIVE:
         return old.message == new.message
     return _NUMBERS.sub("", old.message or "") == _NUMBERS.sub("", new.message or "")
