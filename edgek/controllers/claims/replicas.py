@@ -101,11 +101,6 @@ def why_unsupported(volume: PersistentVolume, snapshot: Snapshot) -> str:
     return f"volume {name} cannot have a replica: {problem}" if problem else ""
 
 
-def pass_together(_snapshot: Snapshot) -> bool:
-    """A project's replicas are always one restore point."""
-    return True
-
-
 def siblings(
     replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot
 ) -> list[tuple[VolumeReplica, PersistentVolume]]:

@@ -191,7 +191,7 @@ def _waiting(
     line = _copy_line(replica, snapshot, now)
     left_s = replica.spec.stale_after_s() - since_s
     hold = replica_holds.of(replica.key.namespace, snapshot)
-    if hold and replicas.pass_together(snapshot):
+    if hold:
         reason = f"{line}, and no pass is made until {hold.until}"
         left_s += replica_holds.PATIENCE_S
         if left_s > 0 and replica.status.copy:
