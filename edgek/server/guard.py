@@ -25,6 +25,7 @@ from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request, Stream
 from edgek.server.routes import Route
 from edgek.util import progress
+from edgek.util.nursery import tasks
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -122,27 +123,15 @@ async def _while_allowed(
     check: Callable[[], None], run: Callable[[T], Awaitable[R]], channel: T
 ) -> R:
     """Returns or raises what `run` does, or cancels it and raises what `check` raises."""
-    results: list[R] = []
-    failures: list[Exception] = []
 
-    async def watch() -> R:
+    async def watch() -> None:
         while True:
             await trio.sleep(RECHECK_S)
             check()
 
-    async def first_to_end(job: Callable[[], Awaitable[R]]) -> None:
-        try:
-            results.append(await job())
-        except Exception as error:  # It is raised below, without the nursery's ExceptionGroup.
-            failures.append(error)
-        nursery.cancel_scope.cancel()
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(first_to_end, watch)
-        await first_to_end(partial(run, channel))
-    if failures:
-        raise failures[0]
-    return results[0]
+    async with tasks() as nursery:
+        nursery.start_soon(watch)
+        return await run(channel)
 
 
 async def _session(
