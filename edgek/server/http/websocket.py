@@ -9,28 +9,25 @@ Source: RFC 6455.
 from __future__ import annotations
 
 import base64
-import hashlib
 from collections import deque
 from contextlib import suppress
 
 import trio
 from wsproto.connection import Connection, ConnectionState, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Event, Ping, Pong, TextMessage
-from wsproto.utilities import LocalProtocolError, RemoteProtocolError
+from wsproto.utilities import LocalProtocolError, RemoteProtocolError, generate_accept_token
 
 MESSAGE_BYTES_MAX = 1 << 20  # kubectl sends stdin in 32 kB pieces
 READ_BYTES = 65_536
 HEARTBEAT_S = 5.0  # while nobody reads; a client that left is noticed after one or two
-_GUID = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"
 
 
 def accept_headers(key: str, subprotocol: str) -> list[tuple[str, str]]:
     """Headers of the 101 answer to a client's Sec-WebSocket-Key."""
-    digest = hashlib.sha1(key.encode("latin-1") + _GUID, usedforsecurity=False).digest()
     return [
         ("upgrade", "websocket"),
         ("connection", "Upgrade"),
-        ("sec-websocket-accept", base64.b64encode(digest).decode("ascii")),
+        ("sec-websocket-accept", generate_accept_token(key.encode("latin-1")).decode("ascii")),
         *([("sec-websocket-protocol", subprotocol)] if subprotocol else []),
     ]
 
