@@ -17,7 +17,7 @@ from edgek.api.core import Node, Secret
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
 from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.api.pod import Pod, PodTemplateSpec
+from edgek.api.pod import Pod, PodSpec
 from edgek.api.stored import digests
 from edgek.cluster.accounts import pull_secret_names
 from edgek.cluster.cache.snapshot import Snapshot
@@ -95,15 +95,15 @@ def _needs(project: Project, point: RestorePoint, me: str) -> Iterator[_Need]:
         in_use = present[key].images if any(map(podstate.is_ready, pods)) else ()
         for image in version.images:
             if not history.is_among(image, in_use):
-                logins = _logins(project.name, version.template, image.image, snapshot)
+                logins = logins_for(project.name, version.template.spec, image.image, snapshot)
                 yield _Need(key, image, logins, any(map(groups.has_run, pods)))
 
 
-def _logins(
-    namespace: str, template: PodTemplateSpec, image: str, snapshot: Snapshot
+def logins_for(
+    namespace: str, spec: PodSpec, image: str, snapshot: Snapshot
 ) -> Sequence[Credentials]:
-    """Return the registry credentials that a pod of the template would have for the image."""
-    pod = Pod(metadata=ObjectMeta(namespace=namespace), spec=template.spec)
+    """Return the registry credentials that a pod with this spec would have for the image."""
+    pod = Pod(metadata=ObjectMeta(namespace=namespace), spec=spec)
     secrets = (snapshot.get(Secret, namespace, name) for name in pull_secret_names(pod, snapshot))
     return credentials_for(image, filter(None, secrets))
 

@@ -15,21 +15,21 @@ from functools import partial
 import orjson
 
 from edgek.api.apps import Deployment
-from edgek.api.core import Namespace, Node, Secret
+from edgek.api.core import Namespace, Node
 from edgek.api.document import Document
-from edgek.api.meta import ObjectKey, ObjectMeta
-from edgek.api.pod import Pod, PodSpec
-from edgek.cluster.accounts import pull_secret_names
+from edgek.api.meta import ObjectKey
+from edgek.api.pod import PodSpec
 from edgek.cluster.cache import hosts
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.host.runtime import image_names
-from edgek.host.runtime.credentials import Credentials, credentials_for
+from edgek.host.runtime.credentials import Credentials
 from edgek.projects.project import Project, compose_name
 from edgek.projects.updates.records import pulled
 from edgek.server.context import Context, caught_up, commit_edit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.image_updates import require_rollback_rights
+from edgek.server.native.missing_images import logins_for
 from edgek.server.native.projects import begin_history
 from edgek.server.routes import Route
 from edgek.server.streams import forward
@@ -130,10 +130,7 @@ def _logins(context: Context, service: ObjectKey, image: str) -> Sequence[Creden
     snapshot = context.cache.snapshot
     workload = snapshot.get(Deployment, service.namespace, service.name)
     spec = workload.template().spec if workload else PodSpec()
-    pod = Pod(metadata=ObjectMeta(namespace=service.namespace), spec=spec)
-    names = pull_secret_names(pod, snapshot)
-    secrets = (snapshot.get(Secret, service.namespace, name) for name in names)
-    return credentials_for(image, filter(None, secrets))
+    return logins_for(service.namespace, spec, image, snapshot)
 
 
 async def _record_what_runs(context: Context, project: str) -> None:
