@@ -63,7 +63,7 @@ async def get(context: Context, route: Route, request: Request) -> Reply:
     if want.shape == "Table":
         return Reply.json(as_row(context, kind, doc, want))
     if want.shape == "PartialObjectMetadata":
-        return Reply.json(as_metadata(doc))
+        return Reply.json(tables.as_metadata(doc))
     return Reply.json(doc)
 
 
@@ -197,7 +197,7 @@ async def list_(context: Context, route: Route, request: Request) -> Answer:
         body["rows"] = await in_turns(mapping(row, docs))
         return Reply.json(body, headers=headers)
     if want.shape.startswith("PartialObjectMetadata"):
-        items = [as_metadata(doc) for doc in docs]
+        items = [tables.as_metadata(doc) for doc in docs]
         return Reply.json(as_list("PartialObjectMetadata", "meta.k8s.io/v1", meta, items))
     return Reply.json(as_list(kind.name, kind.api_version, meta, docs), headers=headers)
 
@@ -321,11 +321,3 @@ def _named(context: Context, selection: Selection) -> Sequence[Document]:
         doc = context.store.get(ObjectKey(selection.kind, selection.namespace, selection.name))
         return () if doc is None else (doc,)
     return context.store.list(selection.kind).docs
-
-
-def as_metadata(doc: Document) -> dict[str, Any]:
-    return {
-        "kind": "PartialObjectMetadata",
-        "apiVersion": "meta.k8s.io/v1",
-        "metadata": doc["metadata"],
-    }

@@ -28,12 +28,13 @@ from edgek.server.http.messages import TEXT, Query, Request, Send, Stream
 from edgek.server.http.negotiate import Wanted, wanted
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.events.merge_events import EVENTS_MAX, SeenEvents, newest
-from edgek.server.rest.read import as_metadata, as_row, columns_of, select_all
+from edgek.server.rest.read import as_row, columns_of, select_all
 from edgek.server.rest.rollouts import answered
 from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers import tables
+from edgek.status.printers.tables import as_metadata
 from edgek.status.printers.texttable import Style, TextTable
 from edgek.util.classes import define, frozen
 from edgek.util.timeslice import TimeSlice

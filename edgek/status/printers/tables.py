@@ -65,12 +65,14 @@ def _object(doc: Document, include: str) -> dict[str, Any]:
         return {}
     if include == "Object":
         return {"object": doc}
+    return {"object": as_metadata(doc)}
+
+
+def as_metadata(doc: Document) -> dict[str, Any]:
     return {
-        "object": {
-            "kind": "PartialObjectMetadata",
-            "apiVersion": "meta.k8s.io/v1",
-            "metadata": doc["metadata"],
-        }
+        "kind": "PartialObjectMetadata",
+        "apiVersion": "meta.k8s.io/v1",
+        "metadata": doc["metadata"],
     }
 
 
