@@ -20,7 +20,7 @@ from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.node import BACKENDS_REACHED, PORT_IN_USE, ROUTE_REFUSED, ROUTES_SERVED
 from edgek.api.kinds.service import HEADLESS, ip_families
 from edgek.api.machinery.times import from_wire
-from edgek.api.meta import Condition, LabelSelector, ObjectKey, get_condition
+from edgek.api.meta import LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.api.selectors import selector_text
 from edgek.api.steps import Command, Step, edgek
@@ -79,26 +79,17 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
     return Settled(SETTLED)
 
 
-def _failure_of(reached: Condition, key: ObjectKey) -> dict[str, str]:
-    """Return `fault`, `remedy` and `since` if a node reports that the object's requests fail."""
-    if f"{key} fault" not in reached.facts:
-        return {}
-    return {name: reached.facts.get(f"{key} {name}", "") for name in ("fault", "remedy", "since")}
-
-
 def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled | None:
     """Return the fault if a host's proxy keeps failing to get answers for the routes of `key`."""
     for node in snapshot.list(Node):
         name, found = node.metadata.name, get_condition(node.status.conditions, BACKENDS_REACHED)
-        if found is not None and name not in snapshot.presence.away:
-            failure = _failure_of(found, key)
-            if failure:
-                fault, remedy = failure["fault"], failure["remedy"]
-                since_s = 0.0
-                with suppress(ValueError):
-                    since_s = seconds_since(from_wire(failure["since"]), now)
-                reason = f"its requests fail on host {name}: {fault}"
-                return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        if found is None or name in snapshot.presence.away or f"{key} fault" not in found.facts:
+            continue
+        since_s = 0.0
+        with suppress(ValueError):
+            since_s = seconds_since(from_wire(found.facts.get(f"{key} since", "")), now)
+        reason = f"its requests fail on host {name}: {found.facts[f'{key} fault']}"
+        return Settled(UNSETTLED, reason, since_s, remedy=found.facts.get(f"{key} remedy", ""))
     return None
 
 

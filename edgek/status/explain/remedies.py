@@ -64,11 +64,6 @@ _UNSCHEDULABLE = {
 _CHANGE_OF_SERVICE = {"Claim": "correct its volumes", "Requests": "reserve less for it"}
 
 
-def obstacles_of(scheduled: Condition) -> list[str]:
-    """Return the codes of the reasons for which the scheduler has rejected nodes."""
-    return scheduled.facts.get("obstacles", "").split()
-
-
 def port_holder(pod: Pod, obstacles: list[str], snapshot: Snapshot) -> str:
     """Return what the scheduler's message leaves out: the port, and what has it."""
     in_use = _port_in_use(pod, snapshot) if "Port" in obstacles else ""
@@ -150,7 +145,7 @@ def of_refusal(quota: str, key: ObjectKey) -> Step:
 
 def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled:
     """Return the verdict on a pod that the scheduler has found no node for."""
-    obstacles = obstacles_of(scheduled)
+    obstacles = scheduled.facts.get("obstacles", "").split()  # the codes of its refusals
     causes = tuple(_claims_in_the_way(pod, snapshot)) or tuple(_nodes_in_the_way(pod, snapshot))
     lacks_only_port = not causes and set(obstacles) - {"VolumeNode"} == {"Port"}
     in_use = taken_port(pod, snapshot) if lacks_only_port else None
