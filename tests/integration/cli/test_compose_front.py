@@ -119,6 +119,18 @@ async def test_the_name_is_that_of_the_parsed_project(edgek, folder, monkeypatch
         assert await trio.to_thread.run_sync(names) == {"shop"}, text
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_an_env_file_in_utf_16_needs_its_mark(tmp_path, monkeypatch, encoding):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "compose.yaml").write_text(BLOG)
+    (tmp_path / ".env").write_text("\ufeffCOMPOSE_PROJECT_NAME=shop", encoding)
+    assert Context({}).name == "shop"
+    (tmp_path / ".env").write_text("COMPOSE_PROJECT_NAME=shop", encoding)
+    with pytest.raises(Failure, match=r"\.env: it has zero bytes"):
+        _ = Context({}).name
+    assert Context({"project_name": "shop"}).name == "shop"
+
+
 @pytest.mark.parametrize("tail", [0, 1, 3])
 async def test_a_log_goes_on_after_a_restart_without_repeats(edgek, tail):
     pod = edgek.world.store.get(await edgek.world.put_pod())

@@ -27,3 +27,11 @@ def test_a_password_in_another_encoding_is_refused_not_changed(tmp_path):
 
 def test_a_literal_may_be_any_bytes():
     assert gather((os.fsdecode(b"a=\xff"),), (), ()) == {"a": b"\xff"}
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_an_env_file_in_utf_16_needs_its_mark(tmp_path, encoding):
+    text = "PASSWORD=sesame\r\n"
+    assert lines(tmp_path, f"\ufeff{text}".encode(encoding)) == {"PASSWORD": b"sesame"}
+    with pytest.raises(Failure, match=r"env: line 1 has zero bytes.*without a byte order mark"):
+        lines(tmp_path, text.encode(encoding))

@@ -52,3 +52,12 @@ def test_the_default_hash_of_htpasswd_is_refused_by_name(tmp_path):
     (tmp_path / "users").write_text(f"ada:{APR1}\n")
     failure = run(f"--from-file={tmp_path / 'users'}").exception
     assert "users: line 1 (user 'ada') has an apr1 hash" in str(failure)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_piped_passwords_in_utf_16_need_their_mark(encoding):
+    argv = ("--user=ada", "--password-stdin")
+    assert is_hash_of(users(*argv, stdin="\ufeffsesame\r\n".encode(encoding))["ada"], "sesame")
+    refused = run(*argv, stdin="sesame\r\n".encode(encoding))
+    assert str(refused.exception).startswith("read the passwords: line 1 has zero bytes")
+    assert refused.output == ""

@@ -12,12 +12,12 @@ from edgek.cli.objects.create import create
 from edgek.host.runtime.credentials import Credentials, credentials_for
 
 
-def run(*argv: str, stdin: str = ""):
+def run(*argv: str, stdin: str | bytes = ""):
     words = ["secret", "docker-registry", "login", "--dry-run", "-o", "json", *argv]
     return CliRunner().invoke(create, words, input=stdin)
 
 
-def logins(image: str, *argv: str, stdin: str = ""):
+def logins(image: str, *argv: str, stdin: str | bytes = ""):
     return credentials_for(image, [structure(json.loads(run(*argv, stdin=stdin).output))])
 
 
@@ -46,3 +46,13 @@ def test_the_file_of_docker_login(tmp_path):
 )
 def test_what_is_missing_is_named(argv, words):
     assert words in str(run(*argv.split()).exception)
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_a_piped_password_in_utf_16_needs_its_mark(encoding):
+    argv = ("--docker-username", "me", "--docker-password-stdin")
+    marked = "\ufeffsesame\r\n".encode(encoding)
+    assert logins("me/app", *argv, stdin=marked) == (Credentials("me", "sesame"),)
+    refused = run(*argv, stdin="sesame\r\n".encode(encoding))
+    assert str(refused.exception).startswith("read the password: line 1 has zero bytes")
+    assert refused.output == ""
