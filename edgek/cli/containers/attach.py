@@ -7,10 +7,16 @@ from functools import partial
 
 import click
 
+from edgek.api.document import Doc
 from edgek.cli import complete, options, pod_arguments
-from edgek.cli.containers.exec import has_terminal, open_in, pump, raw_terminal, resizes
+from edgek.cli.containers.exec import has_terminal, open_in, pump
+from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.watching import Deadline, until
+
+START_TIMEOUT_S = 300.0  # The image may have to be pulled over a slow link.
+_STATUS_LISTS = ("containerStatuses", "ephemeralContainerStatuses")
 
 
 @click.command(
@@ -52,8 +58,7 @@ def attach_to(
     query += [("stdin", "true")] if stdin else []
     query += [("replay", "true")] if replay else []
     socket = open_in(client, namespace, pod, container, "attach", query)
-    with raw_terminal(tty and stdin), resizes(tty) as resized:
-        return pump(socket, stdin=stdin, resized=resized)
+    return pump(socket, stdin=stdin, tty=tty)
 
 
 def attach_from_start(namespace: str, pod: str, container: str, *, stdin: bool, tty: bool) -> None:
@@ -65,3 +70,32 @@ def attach_from_start(namespace: str, pod: str, container: str, *, stdin: bool, 
         if failure.reason != "Forbidden":
             raise
         attach()  # This user may not read logs.
+
+
+def await_state(
+    client: Client,
+    namespace: str,
+    pod: str,
+    container: str,
+    wanted: tuple[str, ...] = ("running", "terminated"),
+    timeout_s: float = START_TIMEOUT_S,
+) -> Doc | None:
+    """Return the container's state once it is one of `wanted`, or None when the time is up.
+    Raises Failure if it cannot start."""
+    state: Doc = {}
+
+    def is_reached(doc: Doc | None) -> bool:
+        nonlocal state
+        if doc is None:
+            raise Failure(f"pod {pod} was deleted while waiting for it")
+        status = doc.get("status") or {}
+        every = (it for key in _STATUS_LISTS for it in status.get(key) or ())
+        state = next((it.get("state") or {} for it in every if it["name"] == container), {})
+        waiting = state.get("waiting") or {}
+        reason = str(waiting.get("reason") or "")
+        if reason.startswith("Err") or reason.endswith(("Error", "BackOff")):
+            raise Failure(f"start {container}: {reason}: {waiting.get('message', '')}")
+        return any(word in state for word in wanted)
+
+    is_in_time = until(client, kinds.find("pods"), namespace, pod, is_reached, Deadline(timeout_s))
+    return state if is_in_time else None

@@ -13,14 +13,12 @@ from typing import Any
 import click
 
 from edgek.cli import complete, options, pod_arguments
-from edgek.cli.containers.attach import attach_from_start
+from edgek.cli.containers.attach import attach_from_start, await_state
 from edgek.cli.output import formats as output
 from edgek.client import kinds, targets
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.watching import Deadline, timed_out, until
-
-START_TIMEOUT_S = 300.0  # The image may have to be pulled over a slow link.
+from edgek.client.watching import timed_out
 
 
 @click.command(
@@ -68,33 +66,13 @@ def debug(
     if not stdin and not tty:
         output.write(f"edgek logs -f {name} -c {container}{targets.namespace_flag(namespace)}\n")
         return
-    ended = _await_start(client, namespace, name, container)
+    state = await_state(client, namespace, name, container)
+    if state is None:
+        raise timed_out(f"{container} to start")
+    ended = state.get("terminated", {})
     if tty and not ended:
         sys.stderr.write("edgek: attached; if you do not see a prompt, press Enter\n")
     attach_from_start(namespace, name, container, stdin=stdin, tty=tty)
     if ended.get("exitCode"):
         cause = ended.get("message") or f"exit code {ended['exitCode']}"
         raise Failure(f"{container} has already exited ({ended.get('reason')}): {cause}")
-
-
-def _await_start(client: Client, namespace: str, pod: str, container: str) -> dict[str, Any]:
-    """Return how the container has ended, or nothing if it runs. Raises Failure when it cannot
-    start, or the time is up."""
-    ended: dict[str, Any] = {}
-
-    def runs(doc: dict[str, Any] | None) -> bool:
-        if doc is None:
-            raise Failure(f"pod {pod} was deleted while waiting for it")
-        statuses = (doc.get("status") or {}).get("ephemeralContainerStatuses") or ()
-        state = next((s.get("state") or {} for s in statuses if s["name"] == container), {})
-        waiting = state.get("waiting") or {}
-        reason = str(waiting.get("reason") or "")
-        if reason.startswith("Err") or reason.endswith(("Error", "BackOff")):
-            raise Failure(f"start {container}: {reason}: {waiting.get('message', '')}")
-        ended.update(state.get("terminated") or {})
-        return bool(ended) or state.get("running") is not None
-
-    pods = kinds.find("pods")
-    if not until(client, pods, namespace, pod, runs, Deadline(START_TIMEOUT_S)):
-        raise timed_out(f"{container} to start")
-    return ended

@@ -163,8 +163,7 @@ def run_program(client: Client, namespace: str, pod: str, container: str, progra
     if values := variables(program.env):
         entries = b"\0".join(os.fsencode(f"{name}={value}") for name, value in values.items())
         socket.post(bytes([VARIABLES]) + entries)
-    with raw_terminal(program.tty and program.stdin), resizes(program.tty) as resized:
-        code = pump(socket, stdin=program.stdin, resized=resized)
+    code = pump(socket, stdin=program.stdin, tty=program.tty)
     if code - 128 in _CRASHES:  # A program that crashes prints no message itself.
         name = signal.Signals(code - 128).name
         sys.stderr.write(f"edgek: {program.argv[0]} was ended by {name} (exit code {code})\n")
@@ -224,8 +223,13 @@ def write_output(messages: list[bytes]) -> int | None:
     return code
 
 
-def pump(socket: WebSocket, *, stdin: bool, resized: int) -> int:
+def pump(socket: WebSocket, *, stdin: bool, tty: bool) -> int:
     """Copy input and output until the program ends, and return its exit code."""
+    with raw_terminal(tty and stdin), resizes(tty) as resized:
+        return _copy(socket, stdin=stdin, resized=resized)
+
+
+def _copy(socket: WebSocket, *, stdin: bool, resized: int) -> int:
     code = write_output(socket.feed(socket.ahead))
     source = sys.stdin.fileno() if stdin else -1
     if resized >= 0:

@@ -9,15 +9,14 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli import options
-from edgek.cli.containers.attach import attach_from_start
+from edgek.cli.containers.attach import attach_from_start, await_state
 from edgek.cli.objects.create import creation_options, make, new_object
 from edgek.cli.output import formats as output
 from edgek.client import kinds
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
-from edgek.client.watching import Deadline, timed_out, until
+from edgek.client.watching import timed_out
 
-START_TIMEOUT_S = 300.0  # The image may have to be pulled over a slow link.
 END_TIMEOUT_S = 30.0  # How long the exit code may take to appear after the output ends.
 
 
@@ -106,32 +105,12 @@ def _remove(path: str, name: str) -> None:
 
 def _follow(client: Client, namespace: str, pod: str, *, tty: bool, ends: bool) -> int:
     """Attach until the program ends. Return its exit code, or 0 if the pod restarts it."""
-    _await(client, namespace, pod, ("running", "terminated"), START_TIMEOUT_S)
+    if await_state(client, namespace, pod, pod) is None:
+        raise timed_out(f"pod {pod} to be running or terminated")
     attach_from_start(namespace, pod, pod, stdin=True, tty=tty)
     if not ends:
         return 0
-    state = _await(client, namespace, pod, ("terminated",), END_TIMEOUT_S)
+    state = await_state(client, namespace, pod, pod, ("terminated",), END_TIMEOUT_S)
+    if state is None:
+        raise timed_out(f"pod {pod} to be terminated")
     return int(state["terminated"].get("exitCode") or 0)
-
-
-def _await(
-    client: Client, namespace: str, pod: str, wanted: tuple[str, ...], timeout_s: float
-) -> Doc:
-    """Wait until the container's state is one of `wanted`. Raises Failure if it cannot start."""
-    seen: Doc = {}
-
-    def look(doc: Doc | None) -> bool:
-        if doc is None:
-            raise Failure(f"pod {pod} was deleted while waiting for it")
-        statuses = (doc.get("status") or {}).get("containerStatuses") or [{}]
-        seen.clear()
-        seen.update(statuses[0].get("state") or {})
-        waiting = seen.get("waiting") or {}
-        reason = str(waiting.get("reason") or "")
-        if reason.startswith("Err") or reason.endswith(("Error", "BackOff")):
-            raise Failure(f"start {pod}: {reason}: {waiting.get('message', '')}")
-        return any(word in seen for word in wanted)
-
-    if not until(client, kinds.find("pods"), namespace, pod, look, Deadline(timeout_s)):
-        raise timed_out(f"pod {pod} to be {' or '.join(wanted)}")
-    return seen

@@ -14,12 +14,13 @@ from edgek.api.kinds.pod_state import AWAITS_CLIENT, AWAITS_POINT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import Context
 from edgek.cli.compose.waiting import CONFIRM_S, SLOW_S
-from edgek.cli.containers.exec import Program, open_in, pump, raw_terminal, resizes, write_output
+from edgek.cli.containers.exec import Program, open_in, pump, write_output
 from edgek.client import cluster, kinds, watching
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.websocket import WebSocket
 from edgek.projects.compose.one_off import OneOff
+from edgek.projects.stopping import has_ended
 
 REMOVAL_S = 30.0  # for the agent to remove a container that has ended
 
@@ -38,12 +39,8 @@ def run(context: Context, objects: OneOff, program: Program, *, remove: bool) ->
         click.echo(name)
         return 0
     try:
-        with (
-            _passing_interrupts(context, objects.pod),
-            raw_terminal(program.tty and program.stdin),
-            resizes(program.tty) as resized,
-        ):
-            code = pump(socket, stdin=program.stdin, resized=resized)
+        with _passing_interrupts(context, objects.pod):
+            code = pump(socket, stdin=program.stdin, tty=program.tty)
     except Failure as failure:
         if failure.reason == "Disconnected":
             failure.hint = f"it may still run: edgek logs -f -n {context.namespace} {name}"
@@ -91,7 +88,7 @@ def _await_creation(context: Context, name: str) -> None:
     def awaits_client(pod: Doc | None) -> bool:
         if pod is None:
             raise Failure(f"{name} was removed before its start")
-        if _has_ended(pod):
+        if has_ended(pod):
             raise Failure(f"{name} cannot start: {pod['status'].get('message', 'it was stopped')}")
         statuses = pod.get("status", {}).get("containerStatuses", ())
         waiting = statuses[0]["state"].get("waiting", {}) if statuses else {}
@@ -149,12 +146,8 @@ def _await_end(namespace: str, name: str, *, remove: bool) -> None:
     """Wait until the next command would see the pod as ended, or with `remove` not at all."""
 
     def is_done(pod: Doc | None) -> bool:
-        return pod is None or (_has_ended(pod) and not remove)
+        return pod is None or (has_ended(pod) and not remove)
 
     deadline = watching.Deadline(REMOVAL_S)
     with suppress(Failure):  # The program's result counts.
         watching.until(Client(), kinds.find("pods"), namespace, name, is_done, deadline)
-
-
-def _has_ended(pod: Doc) -> bool:
-    return pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
