@@ -177,7 +177,7 @@ class Gateway:
 
     async def _connect(self) -> trio.SocketStream:
         def connect() -> socket.socket:
-            return Client("" if self._client.remote else self._client.path).raw()[0]
+            return self._client.another().raw()[0]
 
         try:
             connected = await trio.to_thread.run_sync(connect, abandon_on_cancel=True)

@@ -102,18 +102,13 @@ def _show(response: dict[str, Any], form: str | None) -> None:
         output.write("".join(f"{line}\n" for line in _lines(row)))
     dropped = response.get("dropped", ())  # An agent of 2026.12.6 does not say.
     for row in dropped:
-        where = f" -n {row['namespace']}" if row["namespace"] else ""
-        about = f"{row['kind'].lower()}/{row['name']}{where}"
-        output.write(f"{about}  earlier lost edits that could not be kept: {row['count']}\n")
+        output.write(f"{_title(row)}  earlier lost edits that could not be kept: {row['count']}\n")
     for row in response["aside"]:
-        where = f" -n {row['namespace']}" if row["namespace"] else ""
-        output.write(
-            f"{row['kind'].lower()}/{row['name']}{where}  not merged: its object is missing\n"
-        )
+        output.write(f"{_title(row)}  not merged: its object is missing\n")
     homeless = response["homeless"]
     for row in homeless:
         output.write(
-            f"{row['kind'].lower()}/{row['name']} -n {row['namespace']}  its namespace was deleted "
+            f"{_title(row)}  its namespace was deleted "
             "on another host; it stays until you delete it or create the namespace again\n"
         )
     if response["more"]:
@@ -140,10 +135,14 @@ def _rows(response: dict[str, Any]) -> list[Any]:
     return [*response["items"], *response["deleted"]]
 
 
-def _lines(row: dict[str, Any]) -> Iterator[str]:
+def _title(row: dict[str, Any]) -> str:
     where = f" -n {row['namespace']}" if row["namespace"] else ""
+    return f"{row['kind'].lower()}/{row['name']}{where}"
+
+
+def _lines(row: dict[str, Any]) -> Iterator[str]:
     kept, is_secret, is_deleted = row["kept"], row["kind"] == "Secret", "uid" in row
-    yield f"{row['kind'].lower()}/{row['name']}{where}  {row['register']}"
+    yield f"{_title(row)}  {row['register']}"
     yield f"  {'deleted' if is_deleted else 'kept':7} by {kept['node']} at {kept['time']}"
     for number, lost in enumerate(row["lost"], 1):
         since = " (the object was edited since)" if lost.get("editedSince") else ""

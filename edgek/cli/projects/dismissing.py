@@ -54,7 +54,7 @@ def _carry_out(client: Client, project: str, inboxes: Sequence[str], query: str)
 
 
 def _plan(client: Client, project: str) -> Iterator[Step]:
-    causes = client.get(PATH).get("causes", ())
+    causes = client.get(PATH)["causes"]
     objects: list[Object] = []
     for cls in dismissal.READS:
         try:
@@ -82,7 +82,7 @@ def _path(key: ObjectKey) -> str:
 def _remaining(client: Client, project: str, done: Sequence[Step]) -> Iterator[Doc]:
     """Yield the project's problems, except of objects that the agent is about to judge anew."""
     patched = {step.key for step in done}
-    for cause in client.get(PATH).get("causes", ()):
+    for cause in client.get(PATH)["causes"]:
         is_problem = cause["namespace"] == project and cause["state"] == "Unsettled"
         if is_problem and patched.isdisjoint(map(dismissal.key_of, (cause, *cause["affects"]))):
             yield cause

@@ -26,6 +26,7 @@ from edgek.client.volumes import Place
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused
+from edgek.util.humanize import counted
 
 _container_option = click.option(
     "-c", "--container", metavar="NAME", default="", help="For pod/NAME.  [default: the first]"
@@ -231,7 +232,7 @@ def chown(target: str, owner: Owner, namespace: str) -> None:
     else:
         target = place.path if place.kind == "pod" else result["path"]
         count = _chown_as_root(target, result)
-    print(f"changed the owner of {count} {'file' if count == 1 else 'files'} in {escaped(target)}")
+    print(f"changed the owner of {counted(count, 'file')} in {escaped(target)}")
 
 
 def _chown_as_root(path: str, task: Record) -> int:

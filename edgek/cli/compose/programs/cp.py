@@ -207,7 +207,7 @@ def _copy_by_volume(context: Context, service: services.Service, copy: _Copy) ->
 def _in_claim(context: Context, service: services.Service, copy: _Copy) -> Place | None:
     """Return where the container's path is in a claim, or None if it is in none."""
     pod = service.workload["spec"]["template"]["spec"]
-    container = next(spec for spec in pod["containers"] if spec["name"] == service.container)
+    container = services.entry(pod["containers"], service.container)
     path = PurePosixPath(posixpath.normpath(copy.inside))
     above = [m for m in container.get("volumeMounts", ()) if path.is_relative_to(m["mountPath"])]
     if not above:

@@ -254,7 +254,7 @@ def _remove(
 
 def _image_of(service: Service) -> str:
     specs = service.workload["spec"]["template"]["spec"]["containers"]
-    return str(next(spec["image"] for spec in specs if spec["name"] == service.container))
+    return str(services.entry(specs, service.container)["image"])
 
 
 def _images_of_absent(
