@@ -13,6 +13,7 @@ from edgek.api.apps import EndpointSlice
 from edgek.api.cluster import Member
 from edgek.api.core import Namespace, Node, Service
 from edgek.api.kinds.addresspool import IPAddressPool, L2Advertisement
+from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.hostports import (
     ANY,
     HostPort,
@@ -38,7 +39,6 @@ from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.render import (
     PROTOCOLS,
-    SERVICE_LABEL,
     Place,
     Port,
     api_ports,
@@ -252,7 +252,7 @@ class ChangeTracker:
         if before is not None:
             found.add(before)
         slice_ = self._cache.snapshot.get(EndpointSlice, key.namespace, key.name)
-        name = slice_.metadata.labels.get(SERVICE_LABEL) if slice_ is not None else None
+        name = slice_.metadata.labels.get(SERVICE_NAME_LABEL) if slice_ is not None else None
         if name:
             self._service_of[key] = ObjectKey(Service.KIND, key.namespace, name)
             found.add(self._service_of[key])
@@ -269,7 +269,7 @@ class ChangeTracker:
             self.links_dirty = self._routes.note(key, ()) or self.links_dirty
             self._desired.put(key, ())
             return
-        selector = LabelSelector(match_labels={SERVICE_LABEL: key.name})
+        selector = LabelSelector(match_labels={SERVICE_NAME_LABEL: key.name})
         slices = snapshot.list(EndpointSlice, key.namespace, selector)
         view = self.view
         answers = view.answering.__contains__ if view is not None else None

@@ -23,6 +23,7 @@ import trio
 
 from edgek.api.apps import EndpointSlice
 from edgek.api.core import Node, Service
+from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.service import ALIASES, NETWORKS
 from edgek.api.machinery.dualstack import pair
 from edgek.api.meta import Object, ObjectKey
@@ -43,7 +44,7 @@ from edgek.network.dns.forward import (
     parse_upstreams,
 )
 from edgek.network.dns.responder import QUERY_BYTES_MAX, Address, Responder
-from edgek.network.dns.zone import SERVICE_NAME_LABEL, Zone
+from edgek.network.dns.zone import Zone
 from edgek.network.nftables.nfnl import SO_RCVBUFFORCE, grow_buffer
 from edgek.util.classes import frozen
 from edgek.util.systemd import FdStore

@@ -20,6 +20,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_add
 
 from edgek.api.apps import Endpoint, EndpointSlice
 from edgek.api.core import Namespace, Service
+from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.kinds.pod_state import has_docker_names, is_deleting, is_terminal
 from edgek.api.kinds.service import NETWORKS, ip_families
 from edgek.api.machinery.dualstack import IPV4, IPV6, ipv4_of, ipv6_of, pair
@@ -39,7 +40,6 @@ TTL_S = 5
 NEGATIVE_TTL_S = 5
 # What room a host, a Service and a namespace of 63 each leave under 255 bytes.
 DOMAIN_BYTES_MAX = 58
-SERVICE_NAME_LABEL = "kubernetes.io/service-name"
 SPECIFICATION = "1.1.0"
 _REVERSE = m.encode_name("in-addr.arpa")
 _FAMILIES = {m.A: IPV4, m.AAAA: IPV6}

@@ -39,8 +39,10 @@ def map_lines(name: str, endpoints: Sequence[tuple[str, int]], *, keep: bool) ->
     """Yield a server's endpoints and their count, which is there twice if connections are kept."""
     for number, (address, port) in enumerate(endpoints):
         yield f"{number}.{name} {address}:{port}"
-    for key in ("address", "kept")[: 1 + keep] if endpoints else ():
-        yield f"{key}.{name} {len(endpoints)}"
+    if endpoints:
+        yield f"address.{name} {len(endpoints)}"
+        if keep:
+            yield f"kept.{name} {len(endpoints)}"
 
 
 def rules(backends: Sequence[Backend], put: Put, *, keep: bool = False) -> Iterator[str]:

@@ -39,7 +39,6 @@ from edgek.network.nftables.nfnl import (
     Drifted,
     Message,
     Netfilter,
-    attr,
     attrs,
     elements_of,
     grow_buffer,
@@ -55,7 +54,6 @@ from edgek.util.classes import frozen
 READ_RETRIES_MAX = 10  # others' transactions between our dumps make us read again
 NFNLGRP_NFTABLES = 7
 EVENT_BUFFER_BYTES = 1 << 20  # overrun means "read all again", so it need not hold a storm
-ACCEPT = 1
 FAMILIES = (INET, IPV4)  # one table of ours stands; of another family: an earlier agent's
 _OUR_TABLES = [text_attr(1, name)[: 4 + len(name) + 1] for name in (TABLE, MULTICAST_TABLE)]
 _MAP_OF = {m.name: m for m in MAPS}
@@ -161,7 +159,7 @@ class KernelTable(Table):
         found = {}
         for family in FAMILIES:
             try:
-                table = self._netfilter.get(GETTABLE, attr(1, TABLE.encode() + b"\0"), family)
+                table = self._netfilter.get(GETTABLE, text_attr(1, TABLE), family)
             except Drifted:
                 continue
             found[family] = encoder.comment_of(bytes(dict(attrs(table.body)).get(6, b"")))
@@ -195,9 +193,9 @@ class KernelTable(Table):
         for message in self._dump(GETCHAIN, b""):
             parts = dict(attrs(message.body))
             if named(parts[1]) == TABLE:
-                policy = struct.unpack(">I", parts[5])[0] if 5 in parts else ACCEPT
-                found[named(parts[3])] = [] if policy == ACCEPT else ["policy drop"]
-        for message in self._dump(GETRULE, attr(1, TABLE.encode() + b"\0")):
+                policy = struct.unpack(">I", parts[5])[0] if 5 in parts else encoder.ACCEPT
+                found[named(parts[3])] = [] if policy == encoder.ACCEPT else ["policy drop"]
+        for message in self._dump(GETRULE, text_attr(1, TABLE)):
             parts = dict(attrs(message.body))
             if named(parts[1]) == TABLE:
                 why = encoder.comment_of(bytes(parts.get(7, b"")))

@@ -76,4 +76,4 @@ def _restore(f: Family, at: int) -> tuple[Step, ...]:
 
 
 def _set(f: Family, at: int) -> Rewrite:
-    return Rewrite(at - 12 * f.ipv6, 0, f.ipv6)
+    return Rewrite(at - 12 if f.ipv6 else at, 0, f.ipv6)

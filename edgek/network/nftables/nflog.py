@@ -21,6 +21,7 @@ from edgek.network.nftables.nfnl import (
     SO_RCVBUFFORCE,
     attr,
     attrs,
+    error_of,
     grow_buffer,
     messages,
 )
@@ -96,7 +97,7 @@ class PacketLog:
         while True:  # The reply is already queued, possibly behind packets.
             for type_, _, _, reply in messages(memoryview(self.socket.recv(READ_BYTES_MAX))):
                 if type_ == NLMSG_ERROR:
-                    if code := -struct.unpack_from("=i", reply)[0]:
+                    if code := error_of(reply):
                         raise OSError(code, os.strerror(code))
                     return
 

@@ -28,6 +28,7 @@ from edgek.api.core import Service, ServicePort, ServiceSpec
 from edgek.api.kinds.hostports import ANY, HostPort
 from edgek.api.kinds.service import (
     AFFINITY_S,
+    held_addresses,
     ip_families,
     own_address,
     source_ranges,
@@ -56,7 +57,6 @@ from edgek.util.classes import evolve, field, frozen
 
 ENDPOINTS_MAX = 1024  # of one port; each count in use costs a chain. More: the first 1,024 serve
 PROTOCOLS = {"TCP": TCP, "UDP": UDP}
-SERVICE_LABEL = "kubernetes.io/service-name"  # on an EndpointSlice: whose it is
 NODE_PORT_TYPES = ("NodePort", "LoadBalancer")
 DNS_PORT = 53
 TARGET_BYTES = 8
@@ -231,9 +231,7 @@ def sources_of(ranges: tuple[str, ...], address: bytes) -> bytes:
 
 def external_addresses(service: Service) -> tuple[str, ...]:
     """What the world outside connects to; () unless it is a LoadBalancer that has any."""
-    if service.spec.type != "LoadBalancer":
-        return ()
-    return tuple(i.ip for i in service.status.load_balancer.ingress if i.ip)
+    return held_addresses(service) if service.spec.type == "LoadBalancer" else ()
 
 
 def is_local(service: Service) -> bool:

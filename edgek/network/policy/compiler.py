@@ -17,6 +17,7 @@ from hashlib import blake2b
 from itertools import permutations
 
 from edgek.api.core import Namespace
+from edgek.api.kinds.namespace import NAMESPACE_LABEL
 from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.meta import LabelSelector, ObjectKey, StrMap
 from edgek.api.networkpolicy import IPBlock, NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort
@@ -58,7 +59,6 @@ from edgek.util.classes import define, field, frozen
 
 LABEL_SETS_MAX = 10_000  # remembered with the terms that match them; more: it begins anew
 DNS_NAMESPACE, DNS_LABELS = "kube-system", {"k8s-app": "kube-dns"}
-NAMESPACE_LABEL = "kubernetes.io/metadata.name"
 _UNREAD = b"\0\0\0\0"  # the first word of every map's data
 _ALL_IPV6 = "::/0 except "  # the term of that ipBlock
 _FAMILIES = {4: BLOCKS, 6: BLOCKS6}  # an address of one is never in a block of the other

@@ -15,11 +15,12 @@ import dns.rrset
 
 from edgek.api.apps import Endpoint, EndpointConditions, EndpointPort, EndpointSlice
 from edgek.api.core import Namespace, Service, ServicePort, ServiceSpec
+from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod, PodSpec, PodStatus
 from edgek.cluster.cache.index import Index
 from edgek.network.dns.answers import Answers
-from edgek.network.dns.zone import SERVICE_NAME_LABEL, Zone
+from edgek.network.dns.zone import Zone
 
 DOMAIN = "cluster.local"
 
