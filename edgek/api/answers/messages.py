@@ -1,7 +1,6 @@
 """What the agent says to a person about a cause: what happened, what is true now, what to do.
 
-A cause in a Compose project has it as `message`, and any other as `advice`. Older agents send no
-`advice`, and no `steps`.
+A cause in a Compose project has it as `message`, and any other as `advice`.
 """
 
 from typing import TypedDict

@@ -168,15 +168,6 @@ def parents(wire: bytes) -> list[bytes]:
     return names
 
 
-def to_text(wire: bytes) -> str:
-    """For logs: dots between labels, anything unprintable escaped as \\DDD, "." for the root."""
-
-    def label(raw: bytes) -> str:
-        return "".join(chr(b) if 0x20 < b < 0x7F and b != 0x2E else f"\\{b:03d}" for b in raw)
-
-    return ".".join(label(raw) for raw in split(wire)) or "."
-
-
 # --- reading -------------------------------------------------------------------------------
 
 
@@ -309,9 +300,9 @@ def query(ident: int, name: bytes, qtype: int, qclass: int, flags: int, edns: Ed
     return header + name + _PAIR.pack(qtype, qclass) + tail
 
 
-def srv(port: int, target: bytes, *, priority: int = 0, weight: int = 100) -> bytes:
-    """SRV rdata; the target is never compressed (RFC 2782)."""
-    return Struct(">HHH").pack(priority, weight, port) + target
+def srv(port: int, target: bytes) -> bytes:
+    """SRV rdata with priority 0 and weight 100; the target is never compressed (RFC 2782)."""
+    return Struct(">HHH").pack(0, 100, port) + target
 
 
 def soa(mname: bytes, rname: bytes, serial: int, minimum_s: int) -> bytes:

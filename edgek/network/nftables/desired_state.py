@@ -94,9 +94,6 @@ class DesiredState:
         else:
             self._keys.pop(owner, None)
 
-    def owners(self) -> frozenset[ObjectKey]:
-        return frozenset(self._keys)
-
     def contested(self) -> dict[ObjectKey, ObjectKey]:
         """Who waits for a port that another has: loser -> winner."""
         return {

@@ -3,6 +3,7 @@
 import dns.edns
 import dns.flags
 import dns.message
+import dns.name
 import dns.opcode
 import dns.rcode
 import dns.rdataclass
@@ -180,7 +181,7 @@ def test_reverse_names():
 def test_other_names_are_for_upstream(name):
     reply = server().respond(dns.message.make_query(name, "PTR").to_wire(), udp=True)
     assert isinstance(reply, Ask)
-    assert m.to_text(reply.query.name) == name.rstrip(".") or name == "."
+    assert reply.query.name == dns.name.from_text(name).to_wire()
 
 
 def test_other_names_are_refused_to_who_wants_no_recursion():

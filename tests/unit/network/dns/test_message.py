@@ -38,11 +38,6 @@ def test_names_that_cannot_be_encoded(text):
         m.encode_name(text)
 
 
-def test_text_form_escapes_what_is_not_printable():
-    assert m.to_text(b"\4a.b\xff\3com\0") == "a\\046b\\255.com"
-    assert m.to_text(m.ROOT) == "."
-
-
 @given(st.binary(max_size=600))
 def test_any_bytes_are_parsed_or_refused(data):
     for parse in (m.parse_query, m.parse_response):

@@ -276,7 +276,7 @@ class BookMachine(RuleBasedStateMachine):
             o for key in KEYS for o in sorted(o for o, c in self.claims.items() if key in c)[1:]
         }
         assert set(self.desired.contested()) == waiting
-        assert self.desired.owners() == {o for o, c in self.claims.items() if c}
+        assert self.desired._keys.keys() == {o for o, c in self.claims.items() if c}
 
 
 TestBook = BookMachine.TestCase
