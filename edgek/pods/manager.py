@@ -512,7 +512,7 @@ class _PodManager:
             self._has_skipped = True
             return
         ends = pod.metadata.deletion_timestamp is not None
-        if not ends and pod.status.phase in ("Succeeded", "Failed"):
+        if not ends and is_terminal(pod):
             return  # it has finished; any remaining containers were adopted
         refusal = None if ends else self._refusal(pod)
         if refusal is not None:

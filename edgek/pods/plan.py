@@ -139,7 +139,7 @@ def finished(pod: Pod, observed: ObservedPod) -> bool:
     """Return whether the pod has finished, so that none of its containers may start again."""
     if pod.status.phase in ("Succeeded", "Failed") or recorded_end(pod):
         return True
-    policy = pod.spec.restart_policy or "Always"
+    policy = _policy(pod)
     if policy == "Always" or not pod.spec.containers:
         return False
     once = [c for c in pod.spec.init_containers if not c.is_sidecar]

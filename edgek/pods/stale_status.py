@@ -17,6 +17,7 @@ from attrs import evolve
 from edgek.api.codec import unstructure_part
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, set_condition
+from edgek.api.parsed_texts import HOST_STARTED
 from edgek.api.pod import ContainerState, ContainerStateWaiting, ContainerStatus, Pod, PodStatus
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import PutStatus, Store
@@ -25,7 +26,6 @@ from edgek.errors import EdgekError
 log = logging.getLogger(__name__)
 
 REASON = "HostStarted"
-MESSAGE = "this host was started anew: its containers do not run yet"
 
 
 async def correct_stale_statuses(
@@ -74,7 +74,7 @@ def not_running(status: PodStatus, now: float) -> PodStatus:
     """Return the status with no container running, keeping restart counts and ids."""
     conditions = status.conditions
     for type_ in ("ContainersReady", "Ready"):
-        condition = Condition(type=type_, status="False", reason=REASON, message=MESSAGE)
+        condition = Condition(type=type_, status="False", reason=REASON, message=HOST_STARTED)
         conditions = set_condition(conditions, condition, times.from_epoch(now))
     every = tuple(_waits(c) for c in status.container_statuses)
     return evolve(status, conditions=conditions, container_statuses=every)
@@ -84,6 +84,6 @@ def _waits(c: ContainerStatus) -> ContainerStatus:
     if c.state.running is None:
         return c
     waits = ContainerStateWaiting(
-        reason="ContainerCreating", message=MESSAGE, facts={"cause": REASON}
+        reason="ContainerCreating", message=HOST_STARTED, facts={"cause": REASON}
     )
     return evolve(c, state=ContainerState(waiting=waits), ready=False, started=False)

@@ -14,6 +14,7 @@ import trio
 from edgek.api.cluster import Member
 from edgek.api.stored import failovers
 from edgek.cluster.cache.cache import Cache
+from edgek.cluster.cache.hosts import names_of
 from edgek.cluster.cache.node_liveness import LivenessTracker
 from edgek.cluster.membership import Membership
 from edgek.util import clock_jump
@@ -43,7 +44,7 @@ async def run(
         while True:
             changed = trio.Event()
             every = cache.snapshot.list(Member)
-            members = [m.metadata.name for m in every if m.metadata.deletion_timestamp is None]
+            members = names_of(every)
             view, off, mono = membership.view, failovers.off_among(every), trio.current_time()
             cache.present(tracker.look(view, members, wall=clock(), mono=mono, said_off=off))
             task_status.started()

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Set
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.stored.home import oldest
+from edgek.cluster.cache.hosts import names_of
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.cache.snapshot import Snapshot
 
@@ -29,7 +30,7 @@ def absent(snapshot: Snapshot) -> frozenset[str]:
 
 def pinning(members: Iterable[Member], part_time: Set[str], presence: NodeLiveness) -> Set[str]:
     """Return the full-time members if they are no majority, so that their homes are pinned."""
-    names = {m.metadata.name for m in members if m.metadata.deletion_timestamp is None}
+    names = names_of(members)
     full_time = names.difference(part_time, presence.off)
     return full_time if len(full_time) <= len(names.intersection(part_time)) else frozenset()
 
