@@ -6,11 +6,13 @@ Source: Kubernetes' component-helpers/scheduling/corev1/nodeaffinity.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import cast
 
 from edgek.api.affinity import NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm
 from edgek.api.core import Node
-from edgek.api.meta import StrMap
+from edgek.api.meta import LabelSelectorRequirement, StrMap
 from edgek.api.pod import Pod
+from edgek.api.selectors import requirement_holds
 
 
 def admits(pod: Pod, node: Node) -> bool:
@@ -48,28 +50,5 @@ def _holds(term: NodeSelectorTerm, node: Node) -> bool:
 
 
 def _all(requirements: Iterable[NodeSelectorRequirement], labels: StrMap) -> bool:
-    return all(_requirement_holds(r, labels) for r in requirements)
-
-
-def _requirement_holds(r: NodeSelectorRequirement, labels: StrMap) -> bool:
-    value = labels.get(r.key)
-    match r.operator:
-        case "In":
-            return value in r.values
-        case "NotIn":
-            return value not in r.values
-        case "Exists":
-            return value is not None
-        case "DoesNotExist":
-            return value is None
-        case "Gt" | "Lt":
-            return _compares(r, value)
-    return False
-
-
-def _compares(r: NodeSelectorRequirement, value: str | None) -> bool:
-    try:
-        have, bound = int(value or ""), int(r.values[0])
-    except (ValueError, IndexError):
-        return False
-    return have > bound if r.operator == "Gt" else have < bound
+    # The requirements of node selectors and of label selectors have the same fields.
+    return all(requirement_holds(cast("LabelSelectorRequirement", r), labels) for r in requirements)
