@@ -339,6 +339,12 @@ class Room:
         return _refusal(request, (limit_range, resource_quota))
 
 
+def refusal_of_next_pod(workload: Workload, view: View) -> Refusal | None:
+    """Why admission or a quota would reject one more pod of the workload, or None."""
+    pod = sample_pod(workload)
+    return refusal(pod, view) or Room(view).take(pod)
+
+
 def _refusal(request: Request, steps: Iterable[Step]) -> Refusal | None:
     try:
         run(request, steps)

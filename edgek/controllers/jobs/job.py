@@ -156,8 +156,7 @@ def rejections(pods: Sequence[Pod], now: float) -> tuple[float, int]:
 
 def refusal(job: Job, snapshot: Snapshot) -> chain.Refusal | None:
     """Return why admission would reject another pod of the Job, or None."""
-    pod = chain.sample_pod(job)
-    return chain.refusal(pod, snapshot) or chain.Room(snapshot).take(pod)
+    return chain.refusal_of_next_pod(job, snapshot)
 
 
 class _Pass:

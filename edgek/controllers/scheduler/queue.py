@@ -166,9 +166,7 @@ class Queue:
         for workload, missing in _between_pods(self._snapshot):
             pod = chain.sample_pod(workload)
             if missing > 0 and takes_room(pod):
-                is_refused = chain.refusal(pod, self._snapshot) or chain.Room(self._snapshot).take(
-                    pod
-                )
+                is_refused = chain.refusal_of_next_pod(workload, self._snapshot)
                 found += [] if is_refused else [pod] * missing
         return found
 

@@ -26,6 +26,7 @@ from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.cache.node_liveness import away_since, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers import disruption
+from edgek.controllers.admission import chain
 from edgek.controllers.policies import is_lost
 from edgek.controllers.scheduler.needs import needs
 from edgek.controllers.scheduler.placement import place, room_of
@@ -142,7 +143,7 @@ def _held_by_budget(pod: Pod, snapshot: Snapshot) -> Decision | None:
 
 
 def _held_by_admission(owner: Workload, snapshot: Snapshot) -> Decision | None:
-    refusal = moves.refusal_of_extra_pod(owner, snapshot)
+    refusal = chain.refusal_of_next_pod(owner, snapshot)
     if refusal is None:
         return None
     reason = f"no second pod is allowed ({refusal.message})"

@@ -120,15 +120,10 @@ def obstacle(owner: Workload, pod: Pod, snapshot: Snapshot, now: float) -> Obsta
         if counts.healthy < counts.desired or len(budgets) > 1:
             reason = f"the disruption budget {budget.metadata.name} allows no move"
             return Obstacle(reason, "give the pods one budget, which their replicas can meet")
-    if refusal := refusal_of_extra_pod(owner, snapshot):
+    if refusal := chain.refusal_of_next_pod(owner, snapshot):
         reason = f"a move needs one more pod for a moment ({refusal.message})"
         return Obstacle(reason, f"allow that pod, or {by_hand(pod, snapshot)}")
     return None
-
-
-def refusal_of_extra_pod(owner: Workload, snapshot: Snapshot) -> chain.Refusal | None:
-    new = chain.sample_pod(owner)
-    return chain.refusal(new, snapshot) or chain.Room(snapshot).take(new)
 
 
 def may_run_twice(owner: Workload, pod: Pod, snapshot: Snapshot) -> bool:
