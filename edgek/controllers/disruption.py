@@ -32,7 +32,8 @@ from edgek.api.registry import KINDS
 from edgek.api.selectors import matches
 from edgek.api.workload import Workload
 from edgek.cluster.cache import hosts
-from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache.snapshot import Snapshot
+from edgek.controllers.findings import top_workload
 from edgek.controllers.runtime.types import DONE, Controller, Result, in_namespace, through_pods
 from edgek.controllers.runtime.writes import put_status
 from edgek.util.classes import frozen
@@ -145,11 +146,10 @@ def _expected(pods: list[Pod], snapshot: Snapshot) -> int:
     """Return how many pods their top-level workloads ask for. A pod without one counts as 1."""
     asked: dict[ObjectKey, int] = {}
     for pod in pods:
-        owner = workload_of(pod, snapshot)
+        owner = top_workload(pod, snapshot)
         if owner is None:
             asked[pod.key] = 1
         else:
-            owner = workload_of(owner, snapshot) or owner
             asked[owner.key] = owner.desired()
     return sum(asked.values())
 

@@ -9,6 +9,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.workload import Workload
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.util.humanize import counted
@@ -44,7 +45,7 @@ def lines(findings: tuple[Finding, ...], key: ObjectKey) -> Iterator[str]:
         )
 
 
-def top_workload(pod: Pod, snapshot: Snapshot) -> Object | None:
+def top_workload(pod: Pod, snapshot: Snapshot) -> Workload | None:
     """Return the pod's workload, or the Deployment of its ReplicaSet."""
     owner = workload_of(pod, snapshot)
     return None if owner is None else workload_of(owner, snapshot) or owner

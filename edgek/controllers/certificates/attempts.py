@@ -92,7 +92,8 @@ class Record:
 
     def issued(self, life_s: float, now: float) -> Record:
         soon = now - self.issued_at < min(self.life_s / 3, 7 * DAY_S)
-        return self.cleared(at=now, issued_at=now, life_s=life_s, early=soon * (self.early + 1))
+        early = self.early + 1 if soon else 0
+        return self.cleared(at=now, issued_at=now, life_s=life_s, early=early)
 
     def cleared(self, **changes: Any) -> Record:
         blank = evolve(self, open=False, failures=0, error="", hint="", retry_after_s=0)

@@ -59,8 +59,8 @@ from edgek.controllers.jobs.records import (
     Verdict,
 )
 from edgek.controllers.partition import home
-from edgek.controllers.partition.lease_slots import FENCED
-from edgek.controllers.policies import is_lost, lost_in_s, needs_lease
+from edgek.controllers.partition.lease_slots import unmark
+from edgek.controllers.policies import is_lost, lost_in_s
 from edgek.controllers.runtime.adoption import claim
 from edgek.controllers.runtime.disruptions import TRACKING
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, in_namespace
@@ -364,8 +364,8 @@ class _Pass:
         for pod in list(filterfalse(is_copying, self.active)):
             if self.spec.suspend or not free >> slot_of(pod) & 1:
                 self._delete(pod)
-            elif FENCED in pod.metadata.annotations and not needs_lease(pod, self.snapshot):
-                self.writes += edit(pod, with_annotations(pod, {FENCED: None}))
+            else:
+                self.writes += unmark([pod], self.snapshot)
         holders = sorted(filterfalse(is_copying, self._holders()), key=_progress)
         if any(self._may_be_stale(pod) for pod in holders):
             self.waits.append(BACK_S)

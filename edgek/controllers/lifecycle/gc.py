@@ -34,7 +34,7 @@ from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZ
 from edgek.controllers.lifecycle.namespace import awaits_pods
 from edgek.controllers.partition.home import may_be_stale
 from edgek.controllers.runtime.types import DONE, Controller, Result
-from edgek.controllers.runtime.writes import delete, edit
+from edgek.controllers.runtime.writes import delete, edit, without_owners
 
 FOREGROUND, ORPHAN = "foregroundDeletion", "orphan"
 KUBERNETES_DOMAINS = (".kubernetes.io", ".k8s.io")  # reserved for its own components
@@ -129,7 +129,7 @@ def _collect(obj: Object, snapshot: Snapshot) -> Result:
     if not leaving:
         return DONE
     if any(ref.uid not in leaving for ref in refs):
-        return Result(edit(obj, _without(obj, leaving), expected=True))
+        return Result(edit(obj, without_owners(obj, leaving), expected=True))
     if _may_have_new_owners(obj, snapshot):
         return Result(requeue_after_s=BACK_S)
     is_awaited = any(_waiting_owner(ref, obj, snapshot) for ref in refs)
@@ -198,7 +198,7 @@ def _orphan(obj: Object, snapshot: Snapshot) -> Result:
     for child in children[:DEPENDENTS_MAX]:
         # An owner that was deleted at about the same time must not remain as the only one.
         dropped = {uid, *_leaving_owners(child, snapshot)}
-        writes += edit(child, _without(child, dropped), expected=True)
+        writes += edit(child, without_owners(child, dropped), expected=True)
     if len(children) <= DEPENDENTS_MAX:
         writes += edit(obj, _finished(obj, ORPHAN))
     return Result(tuple(writes), requeue_after_s=0.0 if len(children) > DEPENDENTS_MAX else None)
@@ -215,11 +215,6 @@ def _foreground(obj: Object, snapshot: Snapshot) -> Result:
         tuple(writes[:DEPENDENTS_MAX]),
         requeue_after_s=0.0 if len(writes) > DEPENDENTS_MAX else again_s,
     )
-
-
-def _without(obj: Any, uids: set[str]) -> Any:
-    refs = tuple(ref for ref in obj.metadata.owner_references if ref.uid not in uids)
-    return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))
 
 
 def _finished(obj: Any, *finalizers: str) -> Any:

@@ -86,11 +86,11 @@ def _ensure(name: str) -> Result:
 def _terminate(namespace: Namespace, snapshot: Snapshot, now: float) -> Result:
     inside = [obj for cls in content_kinds() for obj in snapshot.list(cls, namespace.metadata.name)]
     if not inside:
-        left = tuple(f for f in namespace.metadata.finalizers if f != FINALIZER)
-        meta = attrs.evolve(namespace.metadata, finalizers=left)
+        released = with_finalizer(namespace, FINALIZER, present=False)
+        left = released.metadata.finalizers
         held = put_status(namespace, NamespaceStatus(phase="Terminating")) if left else ()
-        writes = [*held, *edit(namespace, attrs.evolve(namespace, metadata=meta))]
-        if record := snapshot.find(project_record.key_of(meta.name)):
+        writes = [*held, *edit(namespace, released)]
+        if record := snapshot.find(project_record.key_of(namespace.key.name)):
             writes.append(delete(record))  # It has the passwords of the namespace's project.
         return Result(tuple(writes))
     wait_s = _stays_s(namespace, now)

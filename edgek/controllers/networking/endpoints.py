@@ -32,7 +32,7 @@ from edgek.api.core import Node, Service
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.service import ip_families
 from edgek.api.machinery import dualstack, times
-from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta, ObjectReference, StrMap
+from edgek.api.meta import LabelSelector, Object, ObjectKey, ObjectMeta, ObjectReference, StrMap
 from edgek.api.pod import Pod
 from edgek.cluster.cache import hosts
 from edgek.cluster.cache.index import SERVICE_NAME_LABEL
@@ -65,8 +65,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
 
 
 def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    namespace = pod.metadata.namespace or ""
-    for service in snapshot.selecting(Service, namespace, pod.metadata.labels):
+    for service in _services_of(pod, snapshot):
         yield service.key
 
 
@@ -109,11 +108,12 @@ def slice_writes(service: Service, snapshot: Snapshot) -> Iterator[Write]:
         yield delete(surplus)
 
 
-def owned_slices(service: Service, snapshot: Snapshot) -> list[EndpointSlice]:
-    name = LabelSelector(match_labels={SERVICE_NAME_LABEL: service.metadata.name})
-    found = snapshot.list(EndpointSlice, service.metadata.namespace or "", name)
+def owned_slices(owner: Object, snapshot: Snapshot) -> list[EndpointSlice]:
+    """Return the slices that a Service or an Endpoints object controls."""
+    name = LabelSelector(match_labels={SERVICE_NAME_LABEL: owner.metadata.name})
+    found = snapshot.list(EndpointSlice, owner.metadata.namespace or "", name)
     refs = ((s, s.metadata.controller_ref()) for s in found)
-    return [s for s, ref in refs if ref is not None and ref.uid == service.metadata.uid]
+    return [s for s, ref in refs if ref is not None and ref.uid == owner.metadata.uid]
 
 
 def is_listed(pod: Pod, snapshot: Snapshot) -> bool:

@@ -18,10 +18,10 @@ from edgek.api.kinds.endpointslice import (
     EndpointSlice,
 )
 from edgek.api.kinds.service import Service
-from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta
+from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
-from edgek.controllers.networking.endpoints import MANAGED_BY_LABEL
+from edgek.controllers.networking.endpoints import MANAGED_BY_LABEL, owned_slices
 from edgek.controllers.runtime.naming import child_name
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
@@ -35,12 +35,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float) -> Result:
     if endpoints is None or endpoints.metadata.deletion_timestamp is not None:
         return DONE  # The garbage collector deletes the slices.
     service = snapshot.get(Service, key.namespace, key.name)
-    labelled = LabelSelector(match_labels={SERVICE_NAME_LABEL: key.name})
-    have = {
-        s.metadata.name: s
-        for s in snapshot.list(EndpointSlice, key.namespace, labelled)
-        if (owner := s.metadata.controller_ref()) and owner.uid == endpoints.metadata.uid
-    }
+    have = {s.metadata.name: s for s in owned_slices(endpoints, snapshot)}
     skipped = endpoints.metadata.labels.get(SKIP_LABEL) == "true"
     used = service is not None and not service.spec.selector and not skipped
     writes: list[Write] = []

@@ -17,7 +17,7 @@ from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.selectors import matches
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
-from edgek.controllers.runtime.writes import controller_of, edit, with_finalizer
+from edgek.controllers.runtime.writes import controller_of, edit, with_finalizer, without_owners
 
 T = TypeVar("T", bound=Object)
 
@@ -46,7 +46,7 @@ def claim(
             if fits or deleting:
                 mine.append(obj)
             else:
-                writes += edit(obj, _released(obj, ref.uid), expected=True)
+                writes += edit(obj, without_owners(obj, {ref.uid}), expected=True)
         elif fits and not deleting and obj.metadata.deletion_timestamp is None:
             adopted = _adopted(obj, owner, finalizer)
             mine.append(adopted)
@@ -69,8 +69,3 @@ def _adopted(obj: T, owner: Object, finalizer: str) -> T:
     refs = (*obj.metadata.owner_references, controller_of(owner))
     adopted = attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))
     return with_finalizer(adopted, finalizer) if finalizer else adopted
-
-
-def _released(obj: T, owner_uid: str) -> T:
-    refs = tuple(r for r in obj.metadata.owner_references if r.uid != owner_uid)
-    return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))

@@ -6,7 +6,7 @@ so a user's concurrent change to other registers is kept.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any, TypeVar
 
 import attrs
@@ -109,3 +109,8 @@ def with_finalizer(obj: T, name: str, *, present: bool = True) -> T:
         return obj
     want = (*have, name) if present else tuple(f for f in have if f != name)
     return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, finalizers=want))
+
+
+def without_owners(obj: T, uids: Container[str]) -> T:
+    refs = tuple(ref for ref in obj.metadata.owner_references if ref.uid not in uids)
+    return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))

@@ -12,8 +12,9 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.api.volume import Volume
-from edgek.cluster.cache.snapshot import Snapshot, workload_of
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import matching
+from edgek.controllers.findings import top_workload
 from edgek.controllers.scheduling.need import Need
 from edgek.host.mounts.folders import (
     APPLY_AGAIN,
@@ -30,8 +31,7 @@ _DIRECTORIES = (None, "", "Directory", "DirectoryOrCreate")
 
 def needs(pod: Pod, snapshot: Snapshot) -> Iterator[Need]:
     paths = {volume.name: _directory(volume, pod, snapshot) for volume in pod.spec.volumes}
-    owner = workload_of(pod, snapshot)
-    workload = owner and (workload_of(owner, snapshot) or owner)
+    workload = top_workload(pod, snapshot)
     for container in (*pod.spec.init_containers, *pod.spec.containers):
         contexts = (container.security_context, pod.spec.security_context)
         user = next((c.run_as_user for c in contexts if c and c.run_as_user is not None), None)

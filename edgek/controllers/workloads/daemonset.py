@@ -20,7 +20,6 @@ Source: Kubernetes' pkg/controller/daemon.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Container, Sequence
 from functools import partial
 from itertools import count
@@ -31,7 +30,7 @@ from edgek.api.kinds.controllerrevision import REVISION_HASH
 from edgek.api.kinds.daemonset import ROLLING_UPDATE, DaemonSet, DaemonSetStatus
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
-from edgek.api.meta import IntOrString, LabelSelector, ObjectKey, ObjectMeta
+from edgek.api.meta import LabelSelector, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod, PodStatus
 from edgek.api.stored.update_record import as_run
 from edgek.cluster.cache.node_liveness import BACK_S
@@ -45,6 +44,7 @@ from edgek.controllers.runtime.writes import controller_of, create, delete, put_
 from edgek.controllers.workloads import history
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
 from edgek.controllers.workloads.replicaset import FAILURES, failures, pod_notices, replacement_in_s
+from edgek.controllers.workloads.rollout import resolve
 
 BURST_PODS = 250  # pods created, and pods deleted, in one transaction, as in Kubernetes
 
@@ -115,13 +115,9 @@ def limits(ds: DaemonSet, desired: int) -> tuple[int, int]:
     strategy = ds.spec.update_strategy
     if strategy.type != ROLLING_UPDATE or strategy.rolling_update is None:
         return 0, 0
-
-    def nodes(value: IntOrString | None) -> int:
-        if isinstance(value, str):
-            return math.ceil(int(value[:-1]) * max(desired, 1) / 100)
-        return value or 0
-
-    return nodes(strategy.rolling_update.max_surge), nodes(strategy.rolling_update.max_unavailable)
+    rolling, nodes = strategy.rolling_update, max(desired, 1)
+    surge = resolve(rolling.max_surge or 0, nodes, up=True)
+    return surge, resolve(rolling.max_unavailable or 0, nodes, up=True)
 
 
 def refusal(ds: DaemonSet, snapshot: Snapshot, *, another: bool = False) -> chain.Refusal | None:

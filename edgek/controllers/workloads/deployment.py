@@ -58,7 +58,6 @@ from edgek.controllers.runtime.writes import (
 from edgek.controllers.workloads import progress, rollout, surplus
 from edgek.controllers.workloads.rollout import Sized
 
-HASH_LABEL = TEMPLATE_HASH
 REVISION = "deployment.kubernetes.io/revision"
 REVISION_HISTORY = "deployment.kubernetes.io/revision-history"
 DESIRED = "deployment.kubernetes.io/desired-replicas"
@@ -460,7 +459,7 @@ def same_template(a: PodTemplateSpec, b: PodTemplateSpec) -> bool:
 
 
 def _plain(meta: ObjectMeta) -> ObjectMeta:
-    labels = {k: v for k, v in meta.labels.items() if k != HASH_LABEL}
+    labels = {k: v for k, v in meta.labels.items() if k != TEMPLATE_HASH}
     return attrs.evolve(meta, labels=labels)
 
 
@@ -476,7 +475,7 @@ def new_set(d: Deployment, snapshot: Snapshot) -> ReplicaSet:
         if snapshot.get(ReplicaSet, namespace, name) is None:
             break
     selector = d.spec.selector or LabelSelector()
-    labels: StrMap = {**d.spec.template.metadata.labels, HASH_LABEL: digest}
+    labels: StrMap = {**d.spec.template.metadata.labels, TEMPLATE_HASH: digest}
     template = attrs.evolve(
         d.spec.template, metadata=attrs.evolve(d.spec.template.metadata, labels=labels)
     )
@@ -488,7 +487,7 @@ def new_set(d: Deployment, snapshot: Snapshot) -> ReplicaSet:
             replicas=0,
             min_ready_seconds=d.spec.min_ready_seconds,
             selector=attrs.evolve(
-                selector, match_labels={**selector.match_labels, HASH_LABEL: digest}
+                selector, match_labels={**selector.match_labels, TEMPLATE_HASH: digest}
             ),
             template=template,
         ),

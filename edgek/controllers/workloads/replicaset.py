@@ -28,6 +28,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
+from itertools import count, islice
 from typing import TYPE_CHECKING
 
 import attrs
@@ -224,7 +225,7 @@ def _create(
     unreplaced = _unreplaced(active, lost)
     room = chain.Room(snapshot)
     ended = [pod for pod in mine if not podstate.is_active(pod)]  # Only these are in free slots.
-    for slot in _free_slots(taken, missing):
+    for slot in islice(_free_slots(taken), missing):
         failed = dead.get(slot)
         wait_s = replacement_in_s(failed, now) if failed is not None else 0.0
         if wait_s > 0:
@@ -316,7 +317,7 @@ def moved_pod(
 ) -> Pod:
     """Build a move's new pod. It has its node, so it never waits for room or preempts another."""
     mine = snapshot.owned(Pod, rs.metadata.uid or "")
-    slot = next(_free_slots({slot_of(pod) for pod in mine}, 1))
+    slot = next(_free_slots({slot_of(pod) for pod in mine}))
     marks = {**marks, SLOT: str(slot), ATTEMPT: str(_attempt(rs, slot, mine, now))}
     pod = _new_pod(rs, {**marks, MOVED_FROM: move.pod.metadata.uid or ""}, node_name, snapshot)
     return attrs.evolve(pod, spec=attrs.evolve(pod.spec, node_name=move.node))
@@ -336,13 +337,8 @@ def slot_of(pod: Pod) -> int | None:
     return number_in(pod, SLOT)
 
 
-def _free_slots(taken: set[int | None], count: int) -> Iterator[int]:
-    slot = 0
-    while count:
-        if slot not in taken:
-            count -= 1
-            yield slot
-        slot += 1
+def _free_slots(taken: set[int | None]) -> Iterator[int]:
+    return (slot for slot in count() if slot not in taken)
 
 
 def _attempt(rs: Workload, slot: int, mine: Sequence[Pod], now: float) -> int:

@@ -4,13 +4,12 @@ from pathlib import Path
 
 import pytest
 
-from edgek.api.apps import Deployment, ReplicaSet
+from edgek.api.apps import TEMPLATE_HASH, Deployment, ReplicaSet
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.pod import Pod
 from edgek.cluster.store.api import Apply, Create, PutStatus
 from edgek.controllers.workloads.deployment import (
     DESIRED,
-    HASH_LABEL,
     MAX,
     REVISION,
     REVISION_HISTORY,
@@ -36,11 +35,11 @@ def test_the_first_set_is_made_with_hash_owner_and_revision(bench):
     bench.apply(deployment_yaml(replicas=3))
     bench.settle()
     (rs,) = bench.sets()
-    digest = rs.metadata.labels[HASH_LABEL]
+    digest = rs.metadata.labels[TEMPLATE_HASH]
     assert rs.metadata.name == f"web-{digest}"
     assert len(digest) == 10
-    assert rs.spec.selector.match_labels == {"app": "web", HASH_LABEL: digest}
-    assert rs.spec.template.metadata.labels == {"app": "web", HASH_LABEL: digest}
+    assert rs.spec.selector.match_labels == {"app": "web", TEMPLATE_HASH: digest}
+    assert rs.spec.template.metadata.labels == {"app": "web", TEMPLATE_HASH: digest}
     ref = rs.metadata.controller_ref()
     assert (ref.kind, ref.name, ref.uid) == ("Deployment", "web", bench.deployment().metadata.uid)
     marks = rs.metadata.annotations
