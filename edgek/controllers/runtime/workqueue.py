@@ -131,9 +131,6 @@ class WorkQueue(Generic[K]):
         """Reset the key's backoff after a success."""
         self._failures.pop(key, None)
 
-    def failures(self, key: K) -> int:
-        return self._failures.get(key, 0)
-
     def next_due(self, now: float) -> float | None:
         """When `take` will next have a key (`now`, if it has one already); None if never."""
         self._promote(now)

@@ -230,7 +230,7 @@ async def test_inputs_from_outside_wake_a_controller(store, nursery, autojump_cl
     await settled(1)
     wakers[0](key("second"))
     await settled(1)
-    handle.poke("test", key("third"))
+    handle.runners["test"].poke(key("third"))
     await settled(1)
     assert seen == ["first", "second", "third"]
     nursery.cancel_scope.cancel()

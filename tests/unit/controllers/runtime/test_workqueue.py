@@ -70,7 +70,7 @@ def test_failures_double_the_delay_up_to_the_cap_and_success_forgets():
         now += delays[-1]
     assert delays == [1, 2, 4, 8, 8, 8]
     queue.forget("a")
-    assert queue.failures("a") == 0
+    assert queue.statistics().failing == 0
     assert queue.take(now) == "a"
     assert queue.fail("a", now, base_s=1, max_s=8) == 1
 
