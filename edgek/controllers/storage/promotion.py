@@ -52,33 +52,6 @@ def fenced_in_s(
     return max(0.0, lease_s - away.for_s(now))
 
 
-def choose(
-    claim: PersistentVolumeClaim, volume: PersistentVolume | None, node: str, snapshot: Snapshot
-) -> tuple[VolumeReplica, str]:
-    """Return the replica with the newest reachable copy, and its node. `node` may restrict that.
-
-    `volume` is None if the claim has none or several. Raises Conflict if there is no copy.
-    """
-    name, every = claim.metadata.name, replicas.replicas_of(claim.key, snapshot)
-    advice = known_copies.advice(claim, snapshot)
-    intact = volume if volume is not None and replicas.is_intact(volume, snapshot) else None
-    if not every:
-        hint = "see `edgek help data`" if intact else advice
-        raise Conflict(f"the claim {name} has no VolumeReplica", hint=hint)
-    # The node of a first pass may have a copy that the status does not show yet.
-    found = [(c.epoch, c.time.timestamp(), c.node, r) for r in every if (c := r.status.copy)]
-    found += [(0, 0.0, r.status.node, r) for r in every if r.status.node]
-    found = [f for f in found if node in ("", f[2]) and (volume is None or f[2] != volume.node())]
-    if intact and all(replicas.is_lost(each[2], snapshot) for each in found):
-        raise usable(claim, intact.node(), "NODE")
-    if not found:
-        where = f" on node {node}" if node else ""
-        raise Conflict(f"no replica of the claim {name} has a copy{where}", hint=advice)
-    sound = [f for f in found if not replicas.disk_problem(f[3], f[2], snapshot)]
-    best = max(found, key=lambda f: (not replicas.is_lost(f[2], snapshot), f in sound, *f[:3]))
-    return best[3], best[2]
-
-
 def plan(
     replica: VolumeReplica,
     copy: ReplicaCopy,
@@ -164,7 +137,7 @@ def _risk(
             return f"node {node} cannot use the volume, but has not stopped its pods yet"
         if len(claims.volumes_of(claim, snapshot)) > 1:
             return f"node {node} can use the volume {volume.metadata.name}, which may be newer"
-        raise usable(claim, node, copy.node)
+        raise _usable(claim, node, copy.node)
     left_s = fenced_in_s(claim, node, snapshot, now, lease_s)
     if left_s:
         return f"the leases of the pods on node {node} last for another {left_s + 0.5:.0f}s"
@@ -187,7 +160,7 @@ def removal_warning(replaced: Iterable[PersistentVolume], snapshot: Snapshot) ->
     )
 
 
-def usable(claim: PersistentVolumeClaim, node: str, other: str) -> Conflict:
+def _usable(claim: PersistentVolumeClaim, node: str, other: str) -> Conflict:
     """Return the refusal for a volume whose node is reachable and can use it."""
     name = f"{claim.metadata.namespace}/{claim.metadata.name}"
     return Conflict(

@@ -52,13 +52,9 @@ def trusted(volume: PersistentVolume, snapshot: Snapshot) -> Stop | None:
     return of(volume) if is_sure or volume.node() in reachable else None
 
 
-def ask(volume: PersistentVolume) -> tuple[Write, ...]:
-    """Ask the volume's node to check it at once, and to stop its pods if it is unusable."""
-    return edit(volume, with_annotations(volume, {pv.STOP_ASKED: "true"}))
-
-
 def tell(volume: PersistentVolume, stop: Stop | None) -> tuple[Write, ...]:
-    """Return the commit that states or ends a stop. It also answers `ask`."""
+    """Return the commit that states or ends a stop. It also answers STOP_ASKED, with which a
+    member of 2026.12.6 asks the node to check the volume before a promotion."""
     text = json.dumps({"volume": volume.metadata.name, **asdict(stop)}) if stop else None
     marked = with_annotations(volume, {pv.STOPPED: text, pv.STOP_ASKED: None})
     return edit(volume, marked, expected=True)

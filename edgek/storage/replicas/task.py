@@ -13,7 +13,7 @@ import trio
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.api.kinds.persistentvolume import STOP_ASKED, PersistentVolume
+from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
@@ -25,7 +25,7 @@ from edgek.api.stored.failovers import Order
 from edgek.cluster.cache import claims
 from edgek.controllers.claims import known_copies, replicas
 from edgek.controllers.partition.lease_slots import identity
-from edgek.controllers.storage import promotion, stops, switch
+from edgek.controllers.storage import promotion, switch
 from edgek.errors import Conflict, EdgekError
 from edgek.status.printers.ages import human
 from edgek.storage.context import Context
@@ -43,8 +43,7 @@ log = logging.getLogger(__name__)
 KINDS = (VolumeReplica, PersistentVolume, PersistentVolumeClaim, Node, Member, WorkloadPolicy)
 RETRY_S = 10.0  # after a disk or the store refused
 DAMAGED_RETRY_S = 600.0  # Each try lists all files of the copy.
-# A forwarded request has 30 s for these two, and for putting the copy in place.
-STOP_WAIT_S, ACKNOWLEDGE_WAIT_S = 15.0, 3.0
+ACKNOWLEDGE_WAIT_S = 3.0
 
 
 def _age_phrase(age_s: float) -> str:
@@ -109,7 +108,6 @@ class Replicas:
     async def promote(self, replica: VolumeReplica, *, force: bool) -> dict[str, Any]:
         """Switch the replica's claim to this node's copy. Raises Conflict if that is refused."""
         await self._started.wait()
-        await self._ask_to_stop(replica)
         async with self._lock:
             await self._keeper.list()
             local_copy = self._keeper.copies.get(
@@ -149,37 +147,11 @@ class Replicas:
             new = switch.successor(model, me, snapshot, from_copy=name)
             await self._volumes.copies.require_room(name, new)
 
-    async def _ask_to_stop(self, replica: VolumeReplica) -> None:
-        """Ask the volume's node, if it is reachable, to check the volume and stop using it. Raises
-        Conflict if that node can still use the volume."""
-        context, snapshot = self._context, self._context.snapshot
-        claim = replicas.claim_of(replica, snapshot)
-        volume = replicas.volume_of(replica, snapshot)
-        if claim is None or volume is None or replicas.is_lost(volume.node(), snapshot):
-            return
-        if promotion.is_given_up(volume, snapshot):
-            return
-        if writes := stops.ask(volume):
-            await context.store.commit(writes)
-            await context.cache.wait_revision(context.store.revision())
-        with trio.move_on_after(STOP_WAIT_S), context.cache.changes(KINDS) as changes:
-            while True:
-                latest = replicas.volume_of(replica, snapshot)
-                if latest is None or latest.key != volume.key:
-                    break
-                node = latest.node()
-                if promotion.is_given_up(latest, snapshot) or replicas.is_lost(node, snapshot):
-                    return
-                if STOP_ASKED not in latest.metadata.annotations:
-                    raise promotion.usable(claim, node, context.config.node_name)
-                await changes.wait()
-            raise Conflict(f"the claim {claim.key.name} has been given another volume meanwhile")
-
     async def _promote(
         self, replica: VolumeReplica, copy: ReplicaCopy, lease_s: float | None, *, force: bool
     ) -> dict[str, Any]:
-        """Commit the claim's switch to the copy, and describe the outcome. Raises Conflict if there
-        is a risk and no `force`."""
+        """Commit the claim's switch to the copy, and return its `risk` and whether the copy was
+        `final`. Raises Conflict if there is a risk and no `force`."""
         context = self._context
         snapshot = self._context.snapshot
         now = time.time()
@@ -198,25 +170,13 @@ class Replicas:
         if risk and not force:
             hint = self._hint_to_force(claim, nodes)
             raise Conflict(f"{about_copy}, and it was not promoted: {risk}", hint=hint)
-        kept = [v for v in replaced if not promotion.is_given_up(v, snapshot)]
-        later = [] if final else [f"pv/{v.key.name} on node {v.node()}" for v in kept]
         removed = "" if final else promotion.removal_warning(replaced, snapshot)
         await context.store.commit(writes)
         self._release(replica.metadata.uid or "")
         log.warning("replicas.promoted replica=%s from=%s taken=%s", replica.key, old.node(), taken)
         message = f"Replaced node {old.node()}: {about_copy}"
         unsafe = await self._announce_promotion(replica, message, nodes, final=final)
-        return {
-            "node": copy.node,
-            "time": taken,
-            "ageSeconds": round(age_s),
-            "message": about_copy,
-            "risk": "; ".join(filter(None, (risk, removed, unsafe))),
-            "oldNode": old.node(),
-            "oldVolume": old.metadata.name,
-            "final": final,
-            "laterWrites": later,
-        }
+        return {"risk": "; ".join(filter(None, (risk, removed, unsafe))), "final": final}
 
     def _hint_to_force(self, claim: PersistentVolumeClaim, old_nodes: set[str]) -> str:
         """Return the advice for a user whose promotion was refused because of a risk."""

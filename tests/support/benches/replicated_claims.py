@@ -41,6 +41,11 @@ def copied(bench, node="n3", age_s=10, name="spare", epoch=1):
     return copy
 
 
+def ask_to_stop(volume):
+    """Return the writes by which a member of 2026.12.6 has the volume's node check it."""
+    return edit(volume, with_annotations(volume, {pv.STOP_ASKED: "true"}))
+
+
 def running(workload="deployment", *, fenced=False, **spec):
     """The pod runs on n2, and the claim has the replica `spare`."""
     bench = three_nodes(n2=500)

@@ -22,6 +22,7 @@ from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict, Unavailable
 from edgek.storage.copies.node import Located
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
+from tests.support.benches.replicated_claims import ask_to_stop
 from tests.support.objects.memberkit import member
 from tests.support.objects.memberkit import node as other_node
 from tests.support.objects.storagekit import storage
@@ -82,7 +83,7 @@ async def test_a_disk_that_is_not_mounted_gets_time(node, autojump_clock, automa
         assert (stops.of(rig.volume()), runs(rig)) == (None, True)
         await trio.sleep(60)
         assert runs(rig) != automatic
-        rig.store.commit_now(stops.ask(rig.volume()))
+        rig.store.commit_now(ask_to_stop(rig.volume()))
         await rig.until(lambda: stops.of(rig.volume()))
         assert not runs(rig)
 
@@ -91,7 +92,7 @@ async def test_a_node_that_can_use_its_volume_declines_to_stop(node, autojump_cl
     async with node() as rig:
         await in_use(rig)
         rig.root.free = 0
-        rig.store.commit_now(stops.ask(rig.volume()))
+        rig.store.commit_now(ask_to_stop(rig.volume()))
         await rig.until(lambda: pv.STOP_ASKED not in rig.volume().metadata.annotations)
         assert (stops.of(rig.volume()), runs(rig)) == (None, True)
 
@@ -155,22 +156,20 @@ async def heir(rig, fake):
     return lambda force=False: task.promote(replica, force=force)
 
 
-@pytest.mark.parametrize("answer", [None, Stop(problem="gone")])
-async def test_a_reachable_source_is_asked_first(node, autojump_clock, fake, answer):
-    async def source():
-        await rig.until(lambda: pv.STOP_ASKED in rig.volume().metadata.annotations)
-        rig.store.commit_now(stops.tell(rig.volume(), answer))
-
+@pytest.mark.parametrize("stop", [None, Stop(problem="gone")])
+async def test_a_source_that_is_back_is_replaced_only_if_it_has_given_up(
+    node, autojump_clock, fake, stop
+):
     async with node() as rig:
         promote = await heir(rig, fake)
-        rig.nursery.start_soon(source)
-        if answer is None:
+        if stop is None:
             with pytest.raises(Conflict, match="which is reachable"):
                 await promote(force=True)
         else:
-            done = await promote()
-            assert (done["risk"], done["final"], done["laterWrites"]) == ("", False, [])
-        assert len(losses.of(rig.cache.snapshot.find(CLAIM))) == (answer is not None)
+            rig.store.commit_now(stops.tell(rig.volume(), stop))
+            await rig.cache.wait_revision(rig.store.revision())
+            assert await promote() == {"risk": "", "final": False}
+        assert len(losses.of(rig.cache.snapshot.find(CLAIM))) == (stop is not None)
 
 
 @pytest.mark.parametrize("acknowledged", [False, True])
@@ -187,7 +186,8 @@ async def test_a_promotion_that_no_majority_acknowledges_says_so(
         )
         done = await promote(force=True)
         assert ("only 1 of 3 members know" in done["risk"]) != acknowledged
-        assert done["laterWrites"] == ["pv/pvc-data on node other"]
+        (loss,) = losses.of(rig.cache.snapshot.find(CLAIM))
+        assert (loss.copy, loss.node) == ("pvc-data", "other")
 
 
 async def test_an_automatic_promotion_begins_when_the_leases_are_held(node, autojump_clock, fake):

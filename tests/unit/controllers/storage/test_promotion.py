@@ -19,6 +19,7 @@ from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict
 from tests.support.benches.replicated_claims import (
     LEASE_S,
+    ask_to_stop,
     copied,
     current,
     promote,
@@ -83,7 +84,7 @@ def test_pods_on_a_disk_that_may_come_up_are_stopped_only_for_a_promotion():
     manual, automatic = running(), running(**AUTOMATIC)
     copied(manual), copied(automatic)
     assert (left_s(manual), left_s(manual, is_gone=True)) == (None, 0)
-    manual.commit(*stops.ask(current(manual)))
+    manual.commit(*ask_to_stop(current(manual)))
     assert (left_s(manual), left_s(automatic)) == (0, 85)
     automatic.apply(LOST_AFTER)
     assert left_s(automatic) == 15
@@ -129,7 +130,6 @@ def test_a_claim_without_a_volume_is_promoted_from_the_copys_record():
     copy, old = copied(bench), current(bench)
     bench.commit(*edit(old, with_finalizer(old, pv.PROTECTION, present=False)), Delete(old.key))
     assert claims.volumes_of(claim(bench), bench.snapshot) == ()
-    assert promotion.choose(claim(bench), None, "", bench.snapshot)[1] == "n3"
     with pytest.raises(Conflict, match="no record"):
         risk(bench, copy)
     found, writes = promotion.plan(replica(bench), copy, bench.snapshot, bench.now, None, old)

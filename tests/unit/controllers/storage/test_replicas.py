@@ -167,20 +167,6 @@ def test_a_copy_from_before_a_rewind_needs_force(epoch, is_risky):
     assert ("before the project went back to monday" in promote(bench, copy)) == is_risky
 
 
-def test_the_newest_reachable_copy_is_chosen():
-    bench = running()
-    bench.apply(replica_yaml("third"))
-    copied(bench, "n1", age_s=50), copied(bench, "n3", name="third")
-
-    def chosen(node=""):
-        return promotion.choose(claim(bench), current(bench), node, bench.snapshot)[1]
-
-    bench.away("n2")
-    assert (chosen(), chosen("n1")) == ("n3", "n1")
-    bench.away("n2", "n3")
-    assert chosen() == "n1"
-
-
 @pytest.fixture(scope="module")
 def benches():
     policy = {"autoPromote": {"maxAge": "10m"}}
