@@ -332,12 +332,7 @@ class Directories:
     def record(self, volume: PersistentVolume, before: Any = None) -> Mapping[str, Any]:
         """Return the description of the volume and its claim that is stored beside the data. If the
         claim is gone, it is taken from the earlier record `before`."""
-        ref = volume.spec.claim_ref
-        claim = None
-        if ref is not None:
-            snapshot = self._context.snapshot
-            claim = snapshot.get(PersistentVolumeClaim, ref.namespace or "", ref.name or "")
-            claim = claim if claim is not None and claim.metadata.uid == ref.uid else None
+        claim = claims.claim_named_by(volume, self._context.snapshot)
         return records.record(volume, claim or records.claim_in(before))
 
     def is_in_use(self, volume: PersistentVolume) -> bool:
