@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -27,7 +27,7 @@ from edgek.storage.operations import new_claims, trash
 from edgek.storage.operations.context import Context, Items, Others, gather
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.util.classes import field, frozen
+from edgek.util.classes import frozen
 
 FREEZE_S, FREEZE_S_MAX = 30, 3600
 ARCHIVE = (*programs.PYTHON, archive.__file__)
@@ -68,7 +68,7 @@ async def _own_items(context: Context, namespace: str, name: str) -> Items:
 
 def _described(name: str, copy: Copy) -> Document:
     """Return a snapshot as an item of the API's answer."""
-    taken_at = times.from_epoch(copy.taken_at).strftime("%Y-%m-%dT%H:%M:%SZ")
+    taken_at = times.epoch_to_wire(copy.taken_at)
     about: dict[str, object] = {"name": name, "node": copy.node, "takenAt": taken_at}
     if copy.left_out:
         about["leftOut"] = list(copy.left_out)
@@ -97,18 +97,16 @@ def replaced(context: Context, volume: PersistentVolume) -> Document:
     return {**answer, "note": note} if note else answer
 
 
-class Reporter:
-    """Receives the progress of an operation. A subclass shows it."""
+class Reporter(Protocol):
+    """Shows the progress of an operation to its client."""
 
-    progress: Progress | None = None
+    progress: Progress | None
 
     async def working(self, phase: str, work: Callable[[], Awaitable[T]]) -> T:
-        """Run `work` and return its result. A subclass shows the phase meanwhile."""
-        return await work()
+        """Run `work` and return its result, and show the phase meanwhile."""
 
     async def say(self, op: str, **fields: object) -> None:
-        """Tell the client a fact, such as which snapshot an export reads. By default, do
-        nothing."""
+        """Tell the client a fact, such as which snapshot an export reads."""
 
 
 @frozen
@@ -119,9 +117,9 @@ class Snapshot:
     context: Context
     volumes: NodeVolumes
     volume: PersistentVolume
-    name: str = ""
-    freeze_s: int | None = None
-    reporter: Reporter = field(factory=Reporter)
+    name: str
+    freeze_s: int | None
+    reporter: Reporter
 
     async def take(self) -> Document:
         """Take the snapshot and describe it. Its default name is the time."""
