@@ -405,7 +405,7 @@ class NodeCopies:
                 await relay.confirm(sender)
                 return
             if "switch" in offer:
-                await self._switch(offer["switch"], offer["point"], offer.get("unchanged", {}))
+                await self._switch(offer["switch"], offer["point"], offer["unchanged"])
                 await relay.confirm(sender)
                 return
             if "check" in offer:
@@ -494,7 +494,7 @@ class NodeCopies:
                     source=source,
                     pauses=offer["pauses"],
                     verify=offer["verify"],
-                    moved=offer.get("moved", ""),
+                    moved=offer["moved"],
                     guarded=is_replica,
                     basis=basis,
                     is_inbox=emptied.is_inbox(claim),
