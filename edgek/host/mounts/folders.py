@@ -27,8 +27,9 @@ from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, COMPOSE_UNGRANTED
 from edgek.api.steps import Step, sudo_edgek
 from edgek.host.mounts.model import Mount, PathRefused
-from edgek.host.mounts.table import Table, entries
+from edgek.host.mounts.table import Table
 from edgek.util.classes import evolve, frozen
+from edgek.util.mountinfo import entries
 
 FOLDER = "folder"
 VIEWS = Path("/var/lib/edgek-folders")

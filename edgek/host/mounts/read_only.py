@@ -18,7 +18,8 @@ import sys
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from edgek.host.mounts.table import Table, entries
+from edgek.host.mounts.table import Table
+from edgek.util.mountinfo import entries
 
 SYS_MOUNT_SETATTR = 442  # the same on every architecture
 AT_FDCWD, AT_NO_AUTOMOUNT, AT_RECURSIVE = -100, 0x800, 0x8000

@@ -10,7 +10,8 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from edgek.host.mounts.table import Entry, Table, entries
+from edgek.host.mounts.table import Table
+from edgek.util.mountinfo import Entry, entries
 
 _IN_MEMORY = ("tmpfs", "ramfs", "devtmpfs", "rootfs")
 REMEDY = (

@@ -29,7 +29,7 @@ from edgek.client.watching import Deadline
 from edgek.host.install import sample
 from edgek.host.install.system import TEST
 from edgek.host.mounts.folders import is_personal
-from edgek.host.mounts.table import Table, entries
+from edgek.host.mounts.table import Table
 from edgek.procedures.adopt.checks import processes
 from edgek.procedures.adopt.checks.processes import User
 from edgek.procedures.adopt.common import cluster
@@ -39,6 +39,7 @@ from edgek.procedures.adopt.project.plan import ProjectPlan
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import TOKEN
 from edgek.procedures.manifests.compose import local_node
+from edgek.util.mountinfo import entries
 
 NAMESPACE = "edgek-adopt"
 IMAGE = "localhost/edgek-adopt-trial:1"

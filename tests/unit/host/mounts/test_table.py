@@ -10,6 +10,7 @@ from edgek.host.mounts.folders import VIEWS, Folder
 from edgek.host.mounts.seen_disks import SeenDisks
 from edgek.storage.layout import mounts
 from edgek.storage.local.host_disks import expected
+from edgek.util import mountinfo
 
 FIXTURES = Path(__file__).parents[4] / "fixtures"
 APP = Folder(Path("/srv/app"), 0, (0,), (0,), "/", keeps_owners=True)
@@ -19,7 +20,7 @@ DATA = "3 1 8:17 / /srv/app/data rw - ext4 /dev/sdb1 rw"
 
 
 def read(*lines):
-    return table.Table(table.parse("".join(f"{line}\n" for line in (ROOT, *lines))))
+    return table.Table(mountinfo.parse("".join(f"{line}\n" for line in (ROOT, *lines))))
 
 
 def test_a_directory_on_itself_and_an_automount_are_no_disks():

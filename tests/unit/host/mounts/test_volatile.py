@@ -4,8 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from edgek.host.mounts.table import Table, parse
+from edgek.host.mounts.table import Table
 from edgek.host.mounts.volatile import medium_of
+from edgek.util.mountinfo import parse
 
 STATE = Path("/var/lib/edgek")
 DISK = "/ ext4 /dev/sda2 rw"

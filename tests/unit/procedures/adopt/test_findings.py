@@ -9,9 +9,9 @@ import pytest
 
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
-from edgek.host.mounts import table
 from edgek.procedures.adopt.checks import findings
 from edgek.procedures.adopt.needs import grants, trial
+from edgek.util import mountinfo
 from tests.unit.procedures.adopt.docker_project import site  # noqa: F401
 
 
@@ -88,7 +88,7 @@ def test_the_trial_writes_to_each_mount_below_a_folder(monkeypatch, tmp_path):
         (tmp_path / name).mkdir(parents=True)
         root, kind = about.split()
         rows.append(f"{id} 1 9:{id} {root} {tmp_path / name} rw - {kind} a rw")
-    monkeypatch.setattr(trial, "entries", lambda: table.parse("\n".join([*rows, ""])))
+    monkeypatch.setattr(trial, "entries", lambda: mountinfo.parse("\n".join([*rows, ""])))
     monkeypatch.setattr(trial, "is_personal", bool)
     monkeypatch.setattr(trial, "_may_use", lambda *_: True)
     monkeypatch.setattr(trial.processes, "users", lambda _: ["root"])
