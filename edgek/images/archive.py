@@ -165,8 +165,9 @@ def _table(
     for entry in index.get("manifests") or ():
         marks = entry.get("annotations") or {}
         own = marks.get(_CONTAINERD_NAME) or marks.get(_OCI_NAME, "")
-        is_name = ":" in own or "/" in own  # a bare word is only a tag
-        tags.setdefault(entry["digest"], []).extend([own] * is_name)
+        tagged = tags.setdefault(entry["digest"], [])
+        if ":" in own or "/" in own:  # a bare word is only a tag
+            tagged.append(own)
     builds = {digest: _builds(digest, notes) for digest in tags}
     images = [{**image, "RepoTags": tags[d]} for d in tags for image in builds[d].values()]
     if _DOCKER in contents:  # Docker writes both, and lists only one architecture in its own.
