@@ -32,6 +32,7 @@ import trio
 
 from edgek.config import Config
 from edgek.errors import RuntimeFailed, RuntimeUnavailable, first_of
+from edgek.host.facts.usage import read_number
 from edgek.host.runtime import image_names
 from edgek.host.runtime.breaker import Breaker
 from edgek.host.runtime.credentials import Credentials
@@ -749,10 +750,7 @@ def _digests(image: Any) -> tuple[str, ...]:
 
 def _read_pid(path: Path) -> int:
     """Return 0 if the file is gone, which means that the container has already exited."""
-    try:
-        return int(path.read_text())
-    except (OSError, ValueError):
-        return 0
+    return read_number(path) or 0
 
 
 def _cause(error: BaseException) -> str:

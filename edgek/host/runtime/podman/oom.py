@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from pathlib import Path
 
+from edgek.host.facts.usage import read_text
+
 CGROUPS = Path("/sys/fs/cgroup")
 
 
@@ -39,10 +41,7 @@ class OomKills:
 
 def cgroup_of(pid: int, id: str) -> Path | None:
     """The cgroup of the pod or container `id` that this process is in; None if it has none."""
-    try:
-        lines = Path(f"/proc/{pid}/cgroup").read_text().splitlines()
-    except OSError:
-        return None
+    lines = read_text(Path(f"/proc/{pid}/cgroup")).splitlines()
     own = next((line.removeprefix("0::/") for line in lines if line.startswith("0::/")), "")
     groups = (CGROUPS / own, *(CGROUPS / own).parents)
     return next((group for group in groups if id in group.name), None)
@@ -50,8 +49,5 @@ def cgroup_of(pid: int, id: str) -> Path | None:
 
 def _kills(cgroup: Path) -> int:
     """0 if the cgroup is gone or has no memory controller."""
-    try:
-        lines = (cgroup / "memory.events").read_text().splitlines()
-    except OSError:
-        return 0
+    lines = read_text(cgroup / "memory.events").splitlines()
     return next((int(line.split()[1]) for line in lines if line.startswith("oom_kill ")), 0)
