@@ -15,7 +15,7 @@ from functools import partial
 from itertools import chain
 from typing import Any
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.client import backups, kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
@@ -152,12 +152,12 @@ def _wait_if_replaced(client: Client, name: str) -> bool:
 
     read = partial(client.get, kinds.find("PersistentVolume").path("", name))
     try:
-        meta = read()["metadata"]
-        marks = meta.get("annotations", {})
+        volume = read()
+        marks = annotations_of(volume)
         if FROM_COPY not in marks:
-            return DISCARD in marks or "deletionTimestamp" in meta
-        later = (volume["metadata"] for volume in poll(read, Deadline(ARRIVAL_S)))
-        return any(FROM_COPY not in each.get("annotations", {}) for each in later)
+            return DISCARD in marks or "deletionTimestamp" in volume["metadata"]
+        later = poll(read, Deadline(ARRIVAL_S))
+        return any(FROM_COPY not in annotations_of(each) for each in later)
     except Failure as failure:
         return failure.reason == "NotFound"
 

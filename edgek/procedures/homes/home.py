@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.client import cluster, following, kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
@@ -247,7 +247,7 @@ def data_path(doc: Doc) -> str:
     from edgek.api.kinds.persistentvolume import ONLY
     from edgek.api.kinds.persistentvolumeclaim import FOLDER
 
-    marks = doc["metadata"].get("annotations") or {}
+    marks = annotations_of(doc)
     return _joined(marks[FOLDER], marks.get(ONLY, "")) if FOLDER in marks else ""
 
 

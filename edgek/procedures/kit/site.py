@@ -9,7 +9,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.api.kinds.replicapolicy import PART_TIME_HOSTS
 from edgek.client import cluster, kinds
@@ -93,7 +93,7 @@ def slot(client: Client, address: str) -> Slot:
 
 
 def _repository_of(secret: Doc) -> str:
-    return str(secret["metadata"].get("annotations", {}).get(KIT_REPOSITORY, ""))
+    return annotations_of(secret).get(KIT_REPOSITORY, "")
 
 
 def _is_leftover(secret: Doc) -> bool:

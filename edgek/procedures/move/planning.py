@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.answers.moves import Destination, MovePlan
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.client import moves, projects, volume_moves
 from edgek.client.console import Console
 from edgek.client.failure import Failure
@@ -154,16 +154,14 @@ def _refuse_links(answer: MovePlan, root: home.Plan) -> None:
 
 def _link_notes(answer: MovePlan, docs: list[Doc]) -> Iterator[str]:
     """Name the links through which the Compose file reaches its data, since they stay behind."""
-    from edgek.api.kinds.persistentvolume import ONLY
-    from edgek.api.kinds.persistentvolumeclaim import FOLDER
     from edgek.projects.compose.host import SOURCE
 
     former = answer["formerPath"]
-    for marks in (doc["metadata"].get("annotations") or {} for doc in docs):
-        source = marks.get(SOURCE, "")
-        if FOLDER not in marks or source.split("/")[0] in ("", ".", ".."):
+    for doc in docs:
+        folder = home.data_path(doc)
+        source = annotations_of(doc).get(SOURCE, "")
+        if not folder or source.split("/")[0] in ("", ".", ".."):
             continue
-        folder = posixpath.normpath(posixpath.join(marks[FOLDER], marks.get(ONLY, "")))
         if folder != posixpath.join(former, source):
             real = home.relocated(folder, former, answer["path"])
             command = shlex.join(("ln", "-sT", real, posixpath.join(answer["path"], source)))

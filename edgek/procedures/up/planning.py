@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from edgek.api import records
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.client.failure import Failure
 from edgek.procedures.manifests import apply_request, one_project, projects
 from edgek.procedures.manifests.loaded import Loaded
@@ -283,5 +283,5 @@ def _takes_image(preview: Doc) -> bool:
 
 def _records(workload: Doc) -> dict[str, str]:
     """Return the annotations that the agent keeps on a workload."""
-    annotations = workload["metadata"].get("annotations") or {}
+    annotations = annotations_of(workload)
     return {key: text for key, text in annotations.items() if key.startswith(records.PREFIX)}

@@ -50,11 +50,9 @@ def ports(container: Container) -> dict[tuple[str, int], int]:
 
 def declared_names(container: Container) -> set[str]:
     """Return the host names in a container's labels and variables."""
-    config = container.doc["Config"]
-    variables = (entry.partition("=")[::2] for entry in config.get("Env") or ())
-    labels = (config["Labels"] or {}).items()
+    labels = container.doc["Config"]["Labels"] or {}
     names = set()
-    for key, value in (*variables, *labels):
+    for key, value in (*container.variables.items(), *labels.items()):
         if _LISTING_KEYS.fullmatch(key):
             names |= _names(re.split(r"[\s,]+", value))
         elif key.startswith("traefik."):

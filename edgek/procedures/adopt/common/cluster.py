@@ -8,13 +8,13 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.client import kinds
 from edgek.client.cluster import BASE
 from edgek.client.console import Console
-from edgek.client.failure import Failure
+from edgek.client.failure import Failure, tolerating
 from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
@@ -88,19 +88,15 @@ def delete(docs: Sequence[Doc]) -> None:
             meta = doc["metadata"]
             kind = kinds.find(doc["kind"])
             body = {"propagationPolicy": "Foreground"} if kind.name in ("Deployment", "Job") else {}
-            try:
-                path = kind.path(meta.get("namespace", ""), meta["name"])
+            path = kind.path(meta.get("namespace", ""), meta["name"])
+            with tolerating("NotFound"):
                 client.request("DELETE", path, json.dumps(body).encode()).body()
-            except Failure as failure:
-                if failure.reason != "NotFound":
-                    raise
 
 
 def _annotate(record: Record, key: str, value: str | None) -> None:
-    patch = json.dumps({"metadata": {"annotations": {key: value}}}).encode()
     with closing(Client()) as client:
         path = f"/api/v1/namespaces/{record.namespace}"
-        client.request("PATCH", path, patch, kind="application/merge-patch+json").body()
+        client.patch(path, {"metadata": {"annotations": {key: value}}})
 
 
 @contextmanager
@@ -146,7 +142,7 @@ def show_state(record: Record, console: Console) -> None:
 def was_applied(record: Record) -> bool:
     """Return whether the objects of this very take-over have reached the cluster."""
     namespace = every("Namespace").get(record.namespace, {"metadata": {}})
-    return bool((namespace["metadata"].get("annotations") or {}).get(TOKEN) == record.token)
+    return annotations_of(namespace).get(TOKEN) == record.token
 
 
 def wait(is_done: Callable[[], object], timeout_s: float, failure: Failure) -> None:

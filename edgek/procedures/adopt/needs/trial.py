@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
@@ -273,7 +273,7 @@ def _log(name: str) -> list[str]:
 def _remove() -> None:
     """Delete the trials' namespace with its pods."""
     if found := cluster.every("Namespace").get(NAMESPACE):
-        if (found["metadata"].get("annotations") or {}).get(TOKEN) != "trial":
+        if annotations_of(found).get(TOKEN) != "trial":
             raise Failure(f"the trials need the namespace {NAMESPACE}, which is in other use")
         cluster.delete([found])
 

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 from functools import cache
 from pathlib import Path
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.client import file_sessions
 from edgek.client.console import Console
@@ -33,9 +33,7 @@ def find(plan: ProjectPlan, docs: Sequence[Doc]) -> None:
     """Match each of Docker's volumes with the claim that is mounted at the same path."""
     names = (mount.name for mount in plan.mounts)
     volumes = {volume["Name"]: volume for volume in docker.inspect("volume", names)}
-    in_place = {
-        d["metadata"]["name"] for d in docs if FOLDER in d["metadata"].get("annotations", ())
-    }
+    in_place = {d["metadata"]["name"] for d in docs if FOLDER in annotations_of(d)}
     mounted: dict[str, dict[str, Doc]] = {}
     for container, pod in cluster.containers_of(docs):
         sources = {v["name"]: v for v in pod.get("volumes", ())}

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import cast
 
 from edgek.api.codec import structure_lenient
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.persistentvolume import NODE
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_CLASS
@@ -79,7 +79,7 @@ def doubts(record: Record) -> Iterator[str]:
     yield from _doubts_about_points(record.namespace)
     workloads = cluster.workloads(record.namespace)
     for workload in workloads:
-        annotations = workload["metadata"].get("annotations") or {}
+        annotations = annotations_of(workload)
         if CREATOR in annotations:
             hint = "take it out of that repository first"
             raise Failure(f"the GitSource {annotations[CREATOR]} would start it again", hint)
@@ -149,7 +149,7 @@ def _doubts_about_claims(record: Record, containers: Sequence[Container]) -> Ite
     for name in sorted(record.claims.keys() - claims.keys()):
         yield f"The claim {name} is gone, so Docker gets its data of the day of the take-over."
     for name, claim in claims.items():
-        if name not in record.claims and FOLDER not in (claim["metadata"].get("annotations") or {}):
+        if name not in record.claims and FOLDER not in annotations_of(claim):
             yield f"The claim {name} has no volume in Docker, so its data stays in edgek."
     if record.claims:
         report = cluster.get(f"{BASE}/status?namespace={record.namespace}")["items"]
@@ -230,7 +230,7 @@ def _check_hosts(namespace: str) -> None:
     away = _absent_nodes() - {local_node()}
     for name, claim in cluster.every("PersistentVolumeClaim", namespace).items():
         volume = volumes.get(claim["spec"].get("volumeName"), {"metadata": {}})
-        node = (volume["metadata"].get("annotations") or {}).get(NODE)
+        node = annotations_of(volume).get(NODE)
         if node in away:
             hint = f"bring it back, or go on from a copy: edgek volume recover {namespace}/{name}"
             raise Failure(f"the claim {name} is on node {node}, which does not answer", hint)

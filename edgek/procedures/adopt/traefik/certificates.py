@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from attrs import Factory, define
 
-from edgek.api.document import Doc
+from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.certificate import ISSUED_FOR
 from edgek.api.kinds.issuer import DEFAULT, GROUP
 from edgek.network.routes.certificates import Validity, pair, validity
@@ -48,7 +48,7 @@ def carry(
     outcome = Outcome()
     unread: list[str] = []
     held = [*_of_resolvers(traefik, unread), *_of_files(traefik, unread)]
-    default = next((each for each in issuers if _is_default(each)), None)
+    default = next((each for each in issuers if annotations_of(each).get(DEFAULT) == "true"), None)
     is_acme = default is not None and "acme" in default["spec"]
     lacking = []
     for host in sorted(hosts):
@@ -84,10 +84,6 @@ def carry(
             outcome.notes.append(text)
     outcome.reminders = outcome.reminders[:1]
     return outcome
-
-
-def _is_default(issuer: Doc) -> bool:
-    return bool((issuer["metadata"].get("annotations") or {}).get(DEFAULT) == "true")
 
 
 def _resolvers(traefik: Traefik) -> dict[str, Settings]:

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import json
-from types import SimpleNamespace
-
 import pytest
 
 from edgek.api.stored.project_record import MOVING, MOVING_UNTIL
@@ -32,13 +29,12 @@ class DockerProject:
         self.until = {}  # likewise, the one that a running command renews
         self.were_under_way = []  # for each move that was shown
 
-    def request(self, _method, path, patch, **_):
-        ((key, value),) = json.loads(patch)["metadata"]["annotations"].items()
+    def patch(self, path, changes):
+        ((key, value),) = changes["metadata"]["annotations"].items()
         namespace = path.rpartition("/")[2]
         {MOVING: self.moving, MOVING_UNTIL: self.until}[key][namespace] = value
         if key == MOVING and value:
             self.were_under_way.append(bool(self.until.get(namespace)))
-        return SimpleNamespace(body=bytes)
 
     def close(self):
         pass
