@@ -45,11 +45,7 @@ def host(
         volumes_of(image, may_pull)  # It pulls the image.
         return cast("list[int] | None", _image_fact(client, "ports", image))
 
-    def readable_docs(kind: str, namespace: str) -> list[Doc]:
-        with tolerating("Forbidden", "NotFound"):
-            return list(client.get(kinds.find(kind).path(namespace))["items"])
-        return []
-
+    readable_docs = partial(readable, client)
     status = client.get("/apis/edgek.dev/v1/status?limits=true")
     # An editor may be unable to list the claims of other projects.
     claims = readable_docs(pruning.CLAIM, "") or readable_docs(pruning.CLAIM, project)
@@ -62,6 +58,13 @@ def host(
         has_check=cache(partial(_image_fact, client, "hasCheck")),
         limits=status["containerLimits"],
     )
+
+
+def readable(client: Client, kind: str, namespace: str) -> list[Doc]:
+    """List the objects of a kind, or none if the list is missing or forbidden."""
+    with tolerating("Forbidden", "NotFound"):
+        return list(client.get(kinds.find(kind).path(namespace))["items"])
+    return []
 
 
 def _gives_grants() -> bool:

@@ -182,8 +182,8 @@ def before_start(
     for namespace in sorted(set(map(compose_project, workloads)) - {""}):
         host = survey.host(client, compose.local_node(), namespace, pulls=None)
         docs = [doc for doc in workloads if compose_project(doc) == namespace]
-        policies = origin.get_if_allowed(client, kinds.find("WorkloadPolicy").path(namespace))
-        docs += ({**doc, "kind": "WorkloadPolicy"} for doc in policies.get("items", ()))
+        policies = survey.readable(client, "WorkloadPolicy", namespace)
+        docs += ({**doc, "kind": "WorkloadPolicy"} for doc in policies)
         plan = MountPlan(client, namespace, host, docs)
         if question := plan.question((), follows_links=False):
             decide(console, question, yes=False, dry_run=dry_run)

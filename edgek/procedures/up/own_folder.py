@@ -6,11 +6,11 @@ It comes before the translation, since a build in the copy would replace the pro
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 
-from edgek.api.document import Doc
-from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.procedures.manifests import compose, origin
+from edgek.procedures.manifests.survey import readable
 from edgek.procedures.up import disk
 from edgek.procedures.up.command import Command
 from edgek.projects.compose import mount_lists, mounts, survey
@@ -48,11 +48,7 @@ def _with_same_files(up: Command, texts: Sequence[str]) -> Iterator[str]:
 
 def _moved(up: Command, name: str, project: Project) -> list[Finding]:
     """Return the mounts that the project `name` would serve from another folder of this host."""
-
-    def docs(kind: str, namespace: str) -> list[Doc]:
-        path = kinds.find(kind).path(namespace)
-        return list(origin.get_if_allowed(up.client, path).get("items", ()))
-
+    docs = partial(readable, up.client)
     host = Host(folders=survey.folder_claims(docs, docs("PersistentVolumeClaim", name)))
     claims = mount_lists.folders(host)
     written = mount_lists.of_files(project, up.real_directory, host)

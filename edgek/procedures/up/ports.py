@@ -6,10 +6,9 @@ from collections.abc import Iterator, Sequence
 
 from edgek.api.document import Doc
 from edgek.api.kinds.hostports import ANY, AS_DOCKER, HostPort
-from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.procedures.manifests import origin
+from edgek.procedures.manifests import origin, survey
 from edgek.projects.compose.needs import pod_of
 from edgek.projects.membership import service_of
 
@@ -20,7 +19,7 @@ def require_free(client: Client, project: str, previews: Sequence[Doc]) -> None:
     added = [(it["after"], port) for it in edited for port in _added(it["before"], it["after"])]
     if not added:
         return
-    every = origin.get_if_allowed(client, kinds.find("Pod").path("")).get("items", ())
+    every = survey.readable(client, "Pod", "")
     pods = [pod for pod in every if pod.get("status", {}).get("phase") == "Running"]
     pods = [pod for pod in pods if "deletionTimestamp" not in pod["metadata"]]
     own = [pod for pod in pods if pod["metadata"]["namespace"] == project]
