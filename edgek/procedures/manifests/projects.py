@@ -16,8 +16,8 @@ from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.manifests.pruning import Leftover, key_of, listed
 from edgek.projects import stopping
 from edgek.projects.compose import changes
-from edgek.projects.compose.draft import PROJECT, SERVICE
-from edgek.projects.membership import ONE_OFF, USED_BY_PODS
+from edgek.projects.compose.draft import PROJECT
+from edgek.projects.membership import ONE_OFF, USED_BY_PODS, service_of
 
 # In the order of deletion: nothing is left reachable without its login or its policy.
 REMOVABLE = ("Ingress", "HTTPRoute", "Deployment", "Job", *USED_BY_PODS)
@@ -82,17 +82,17 @@ def leftovers(
     """As in Docker, a service loses at once what it no longer has, such as a route or its former
     Job. A service that is absent may be in another profile, so it waits for `prune`."""
     applied = {key_of(it["after"]): it["after"] for it in previews if it["namespace"] == project}
-    services = set(map(_service, applied.values())) - {""}
+    services = set(map(service_of, applied.values())) - {""}
     old = [doc for doc in present(client, project) if key_of(doc) not in applied]
     old = [doc for doc in old if not doc["metadata"].get("deletionTimestamp")]
     created = [it["after"] for it in previews if not it["before"]]
     if danger := changes.second_writer(old, created):
         raise Failure(*danger)
     warn_of_other_sources(client, console, project, previews)
-    if not prune and (absent := set(map(_service, old)) - services - {""}):
+    if not prune and (absent := set(map(service_of, old)) - services - {""}):
         names = ", ".join(sorted(absent))
         console.note(f"Warning: {project} also has {names}, which --prune would delete")
-        old = [doc for doc in old if _service(doc) in services]
+        old = [doc for doc in old if service_of(doc) in services]
     return [Leftover(doc, frozenset()) for doc in old]
 
 
@@ -115,10 +115,6 @@ def warn_of_other_sources(
                 f"{project}, and removing it there deletes its workloads, but not its claims "
                 "(hint: after removing it, run `edgek wait --settled` and apply again)"
             )
-
-
-def _service(doc: Doc) -> str:
-    return str((doc["metadata"].get("labels") or {}).get(SERVICE, ""))
 
 
 def check_hosts(project: str, previews: Sequence[Doc]) -> None:
