@@ -37,7 +37,6 @@ def read_facts(
     *,
     pods_max: int,
     memory_reserved: int = 0,
-    runtime_version: str = "",
     root: Path = Path("/"),
     uid: int | None = None,
     state_dir: Path | None = None,
@@ -62,7 +61,6 @@ def read_facts(
         info=NodeSystemInfo(
             architecture=ARCHITECTURES.get(uname.machine, uname.machine),
             boot_id=read_text(root / "proc/sys/kernel/random/boot_id"),
-            container_runtime_version=runtime_version,
             kernel_version=uname.release,
             kube_proxy_version=f"edgek-{__version__}",
             kubelet_version=f"edgek-{__version__}",

@@ -35,7 +35,5 @@ class Breaker:
         self._wait_s = next_backoff_s(self._wait_s, RETRY_S_MIN, RETRY_S_MAX)
         self.retry_at = now + self._wait_s
 
-    def succeeded(self) -> bool:
-        """Record a response, and return whether this closed the breaker."""
-        was, self.open = self.open, False
-        return was
+    def succeeded(self) -> None:
+        self.open = False

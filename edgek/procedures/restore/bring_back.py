@@ -148,7 +148,7 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> repor
         say_lines(console, _result_lines(plan.answer))
     if not plan.trashed:
         return result
-    newer_data.recover(client, plan.answer["project"], plan.trashed)
+    newer_data.recover(plan.answer["project"], plan.trashed)
     say_lines(console, (f"{each.claim} now has the data of {each.id}." for each in plan.trashed))
     say_lines(console, _replaced_lines(plan.answer["project"]))
     return _make_home(client, plan, console, Deadline(timeout_s))

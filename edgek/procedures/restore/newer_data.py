@@ -69,7 +69,7 @@ def _keeping(plan: BringBackPlan, options: RestoreOptions) -> str:
     return options.with_point(plan["point"]["name"], "--surviving", KEEP)
 
 
-def recover(client: Client, project: str, found: Sequence[Trashed]) -> None:
+def recover(project: str, found: Sequence[Trashed]) -> None:
     """Give the restored claims the data of these entries. Raises Failure."""
     for each in found:
         place = volumes.Place("claim", project, each.claim, "")

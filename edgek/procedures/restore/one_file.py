@@ -142,9 +142,7 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
     """Find a path in the point, and check that it can be written. For a time, that is the newest
     good point which has the path. Raises Failure."""
     if options.at is None:
-        return plan_from(
-            client, planning.point_name(client, options, console), path, options, console
-        )
+        return plan_from(client, planning.point_name(client, options), path, options, console)
     fitting = planning.points_up_to(client, options.project, options.at, console)
     flawed = [point for point in fitting if not chooser.is_good(point)]
     good = filter(chooser.is_good, fitting)

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 RETRY_S = 3600.0  # The backup that follows a restore from a replica begins within this time.
 
 
-def point_name(client: Client, options: RestoreOptions, console: Console) -> str:
+def point_name(client: Client, options: RestoreOptions) -> str:
     """Return the name of the point that the options mean, unless they name a time."""
     if options.point.startswith(("replica-", "backup-")):  # The agent looks for it.
         return options.point
@@ -145,7 +145,7 @@ def plan(
     If an earlier command was interrupted after the data was back, only its move is left."""
     project = options.project
     if options.at is None:
-        answer = _plan_to(client, options, point_name(client, options, console))
+        answer = _plan_to(client, options, point_name(client, options))
     else:
         answer = _plan_at(client, options, options.at, console)
     if options.surviving == "keep" and not answer.get("isDeleted"):

@@ -113,8 +113,8 @@ def test_the_breaker_opens_once_and_waits_longer_each_time():
     assert waits[0] == 2 * RETRY_S_MIN
     assert waits == sorted(waits)
     assert waits[-1] == RETRY_S_MAX
-    assert breaker.succeeded()
-    assert not breaker.succeeded()
+    breaker.succeeded()
+    assert not breaker.open
     assert breaker.failed(50.0)
     assert breaker.retry_at == 50.0 + RETRY_S_MIN
 

@@ -30,13 +30,12 @@ def amounts(resources):
 
 
 def test_a_machine_without_limits(host, tmp_path):
-    facts = read(tmp_path, runtime_version="podman://4.3.1")
+    facts = read(tmp_path)
     whole = {"cpu": "2", "memory": "2048000Ki", "pods": "110"}
     assert amounts(facts.capacity) == amounts(facts.allocatable) == whole
     info = facts.info
     assert (info.boot_id, info.machine_id) == ("b-o-o-t", "m")
     assert info.os_image == "Debian GNU/Linux 12 (bookworm)"
-    assert info.container_runtime_version == "podman://4.3.1"
 
 
 def test_the_limit_of_the_container_we_run_in(host, tmp_path):
