@@ -137,8 +137,10 @@ def _upgrade(
         environment.go_back(record)
         try:
             ledger.put_back(before.grants)
+            if has_systemd():
+                units.withdraw(path for path in contents if path not in before.units)
         except (InstallError, OSError) as problem:  # Its agent must start all the same.
-            report(f"The grants were not put back. Run that version's `install` later: {problem}")
+            report(f"Not all units were put back. Run that version's `install` later: {problem}")
         if again := _attempt(record, before.units, report, ready):
             environment.go_forward(record)  # Only it may be able to open the store by now.
             ledger.repair(report)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import pwd
 import time
+from collections.abc import Iterable
 from pathlib import Path
 
 from edgek.host.install.record import Record
@@ -98,16 +99,20 @@ def start(record: Record) -> None:
             raise InstallError(f"{unit} did not start. The end of its log:\n{log_end(began, unit)}")
 
 
+def withdraw(paths: Iterable[Path]) -> None:
+    """Stop these units and remove their files, for a rollback. `start` then reloads systemd."""
+    for path in paths:
+        if path.parent == _SYSTEM:
+            run("systemctl", "disable", "--now", path.name, check=False)
+        with as_user() if path.is_relative_to(STATE) else contextlib.nullcontext():
+            path.unlink(missing_ok=True)
+
+
 def set_up_watch(contents: dict[Path, bytes]) -> None:
-    """Enable the unit that watches Docker, or remove it if a version without it was put back."""
-    unit = _SYSTEM / _DOCKER_WATCH
-    if unit in contents:
+    """Enable the unit that watches Docker, unless a version without it was put back."""
+    if _SYSTEM / _DOCKER_WATCH in contents:
         run("systemctl", "enable", _DOCKER_WATCH)
         watch_docker()
-    elif unit.exists():
-        run("systemctl", "disable", "--now", _DOCKER_WATCH)
-        unit.unlink()
-        run("systemctl", "daemon-reload")
 
 
 def watch_docker() -> None:

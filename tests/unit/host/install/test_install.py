@@ -88,11 +88,15 @@ def test_a_failed_build_leaves_the_installed_program(tmp_path, monkeypatch):
     assert not Record(tmp_path).restart_needed
 
 
+OLD, NEW = {"agent": "old"}, {"agent": "new", "added": "new"}  # units
+
+
 class Machine:
     """Builds that hold only a name, and agents that work unless that name is in `broken`."""
 
     def __init__(self, root, monkeypatch):
         self.record, self.broken, self.starts = Record(root), {}, []
+        self.withdrawn = []
         monkeypatch.setattr(environment, "_interpreter", lambda: (Path("python"), "3"))
         monkeypatch.setattr(environment, "_build", self.fill)
         monkeypatch.setattr(ledger, "FILE", root / "grants.json")
@@ -102,6 +106,7 @@ class Machine:
         monkeypatch.setattr(host, "STEADY_S", 0)
         monkeypatch.setattr(host, "has_systemd", lambda: True)
         monkeypatch.setattr(units, "log_end", lambda since: "it crashes")
+        monkeypatch.setattr(units, "withdraw", self.withdrawn.extend)
         monkeypatch.setattr(units, "agent_pid", lambda: object() if self.does("crashes") else 7)
         self.build("1")
         self.record.need_restart(False)
@@ -131,11 +136,11 @@ class Machine:
     def upgrade(self, version):
         ready = partial(self.fail, "is not ready")
         host._doubt_unchecked(self.record, print, ready)
-        before = host.Before("old", ledger.programs())
+        before = host.Before(OLD, ledger.programs())
         self.build(version)
         ledger.repair(print)
         try:
-            host._upgrade(self.record, "new", before, print, ready)
+            host._upgrade(self.record, NEW, before, print, ready)
         except InstallError as error:
             return str(error)
         finally:
@@ -149,7 +154,8 @@ def test_a_failed_upgrade_puts_the_previous_program_and_units_back(tmp_path, mon
     machine.broken["2"] = fault
     message = machine.upgrade("2")
     assert f"it {fault}\nThe upgrade was undone" in message
-    assert machine.starts == [("2", "new"), ("1", "old")]
+    assert machine.starts == [("2", NEW), ("1", OLD)]
+    assert machine.withdrawn == ["added"]
     assert (machine.upgrade("3"), machine.installed()) == ("", "3")
 
 
@@ -157,7 +163,7 @@ def test_the_new_version_stays_if_the_previous_one_fails_too(tmp_path, monkeypat
     machine = Machine(tmp_path, monkeypatch)
     machine.broken = {"1": "does not start", "2": "crashes"}
     assert "the new one stays installed. it does not start" in machine.upgrade("2")
-    assert machine.starts == [("2", "new"), ("1", "old"), ("2", "new")]
+    assert machine.starts == [("2", NEW), ("1", OLD), ("2", NEW)]
 
 
 @pytest.mark.parametrize(
