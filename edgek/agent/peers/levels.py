@@ -177,9 +177,9 @@ def _report(store: Store, membership: Membership, health: HealthRegistry) -> Non
 
 
 class GuardedStream(trio.abc.Stream):
-    """A replication stream that breaks before it sends anything to an agent that is too old.
+    """A replication stream that breaks before anything passes to or from an agent that is too old.
 
-    The check is made at every send, because the store's level can rise while the stream is open.
+    The check is made each time, because the store's level can rise while the stream is open.
     """
 
     def __init__(
@@ -190,20 +190,25 @@ class GuardedStream(trio.abc.Stream):
         self._store = store
         self._membership = membership
 
-    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+    def _check(self) -> None:
         peer = self._membership.view.peers.get(self._name)
         level = required(self._store)
         if peer is None or peer.level < level:
             raise trio.BrokenResourceError(
                 f"{self._name} is not known to have feature level {level}"
             )
+
+    async def send_all(self, data: bytes | bytearray | memoryview) -> None:
+        self._check()
         await self._stream.send_all(data)
 
     async def wait_send_all_might_not_block(self) -> None:
         await self._stream.wait_send_all_might_not_block()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
-        return await self._stream.receive_some(max_bytes)
+        data = await self._stream.receive_some(max_bytes)
+        self._check()
+        return data
 
     async def aclose(self) -> None:
         await self._stream.aclose()

@@ -103,12 +103,16 @@ async def test_a_downgrade_is_recorded_by_whoever_sees_it(autojump_clock):
 
 
 @pytest.mark.parametrize("is_accepted", [False, True])
-async def test_a_member_older_than_the_previous_release_gets_nothing_and_is_reported(is_accepted):
+async def test_a_member_older_than_the_previous_release_is_cut_off_and_reported(is_accepted):
     async with keeping(lambda: is_accepted) as (store, members, health):
         members.show(Peer(name="n2", node_id="2", level=LEVEL_MIN - 1))
-        stream = levels.GuardedStream(trio.testing.memory_stream_pair()[0], "n2", store, members)
+        ours, theirs = trio.testing.memory_stream_pair()
+        stream = levels.GuardedStream(ours, "n2", store, members)
         with pytest.raises(trio.BrokenResourceError, match="n2 is not known to have"):
             await stream.send_all(b"a")
+        await theirs.send_all(b"b")
+        with pytest.raises(trio.BrokenResourceError, match="n2 is not known to have"):
+            await stream.receive_some()
         await trio.testing.wait_all_tasks_blocked()
         assert "Upgrade edgek on n2" in health.parts[levels.PART].message
 
