@@ -7,7 +7,7 @@ import json
 import pytest
 
 from edgek import __version__
-from edgek.api.levels import LEVEL_MIN, PREVIOUS_RELEASE, has_lock_out
+from edgek.api.levels import LEVEL, LEVEL_MIN, PREVIOUS_RELEASE, has_lock_out
 from edgek.host.install import environment
 from edgek.host.install.system import VENV
 from tests.installed import cache, environments, releases
@@ -46,6 +46,19 @@ spec:
           command: [sh, -c, "echo started >> /data/rows; exec sleep 9999"]
           volumeMounts: [{name: data, mountPath: /data}]
       volumes: [{name: data, persistentVolumeClaim: {claimName: NAME}}]
+"""
+# A path with a colon has the level of this version.
+NEWER = """
+apiVersion: v1
+kind: ReplicationController
+metadata: {name: newer}
+spec:
+  replicas: 0
+  template:
+    metadata: {labels: {app: newer}}
+    spec:
+      containers: [{name: app, image: "localhost/edgek-hello:1"}]
+      volumes: [{name: stick, hostPath: {path: "/dev/0:1"}}]
 """
 NAMES = ("desk", "attic", "cellar")
 STORED = "nodes,members,deployments,replicasets,pods,services,pvc,pv"
@@ -124,9 +137,11 @@ def test_a_rolling_upgrade_loses_no_request_and_a_failed_one_is_undone(three):
     before = level_in_use(desk)
     assert before < LEVEL_MIN
 
+    # An agent that crashes announces no restart, so the others take its host for away meanwhile.
+    releases.fail_to_upgrade(attic)
+    assert [level_in_use(host) for host in hosts] == [before] * 3
+    desk.settle()
     with traffic(desk, f"{VENV}/bin/python"):
-        releases.fail_to_upgrade(attic)
-        assert [level_in_use(host) for host in hosts] == [before] * 3
         attic.run(INSTALL)
         until_equal(lambda: [level_in_use(host) for host in hosts], [LEVEL_MIN] * 3)
         # The release keeps the lock-out through an edit, and finds no fault with it.
@@ -136,9 +151,16 @@ def test_a_rolling_upgrade_loses_no_request_and_a_failed_one_is_undone(three):
         assert desk.status()["causes"] == []
         assert "attic" not in desk.run("edgek conflicts")
         cellar.run(INSTALL)
-        releases.fail_to_upgrade(desk)
+
+    # If this were applied while the last host's new agent runs, its release could not come back.
+    attic.run("cat > /etc/edgek/newer.yaml", NEWER)
+    until(lambda: "upgrade edgek on desk" in attic.run("edgek events -A"), "the refusal")
+    releases.fail_to_upgrade(desk)
+    assert [level_in_use(host) for host in hosts] == [LEVEL_MIN] * 3
+    with traffic(desk, f"{VENV}/bin/python"):
         desk.run(INSTALL)
         await_whole_cluster(hosts)
+    until_equal(lambda: [level_in_use(host) for host in hosts], [LEVEL] * 3)
     assert desk.uids(STORED) == uids
     assert [attic.workloads(), cellar.workloads()] == workloads
 
