@@ -33,7 +33,8 @@ services:
     volumes: ["./data:/data"]
     entrypoint: [sleep, "9999"]
 """
-MOUNT = "mount --bind /var/usb /mnt/usb"
+FSTAB = "/var/usb /mnt/usb none bind,noauto 0 0\n"
+MOUNT = "mount /mnt/usb"
 IN_APP = "cd /home/pi/radio; edgek compose exec -T app"
 STORED = "/etc/systemd /etc/udev /var/lib/edgek/.config /opt/edgek/venv/bin/edgek*"
 
@@ -74,6 +75,7 @@ def test_a_device_and_a_disk_that_are_away_at_an_upgrade_work_later(boot, commit
     host.run("edgek delete deployment/hello service/hello")
     host.run("mkdir -p /home/pi/radio/data; cat > /home/pi/radio/compose.yaml", COMPOSE)
     host.run(f"{PLUG_IN}; edgek host device {STICK}")
+    host.run("cat >> /etc/fstab; systemctl daemon-reload", FSTAB)
     host.run(f"mkdir -p /var/usb/photos /mnt/usb; touch /var/usb/photos/cat; {MOUNT}")
     for folder in ("/home/pi/radio", "/mnt/usb/photos"):
         host.run(f"edgek host folder {folder} --keep-owners --trust-edgek")
@@ -87,6 +89,7 @@ def test_a_device_and_a_disk_that_are_away_at_an_upgrade_work_later(boot, commit
     assert_stored_modules_load(host)
     assert host.workloads() == workloads
     assert works(host, "undone")
+    assert has_photos(host)
 
     # The rig has no udev, so the test runs the program of the rule.
     host.run(f"rm {STICK}; ACTION=remove MAJOR=1 MINOR=5 {program}; systemctl stop /mnt/usb")
