@@ -30,7 +30,8 @@ def upgrade_stopped(*hosts: Host) -> None:
 def fail_to_upgrade(host: Host, venv: str = "/root/new") -> None:
     """Install a version whose agent opens the store and adopts the pods, and then crashes."""
     daemon = f"{venv}/lib/python3*/site-packages/edgek/agent/daemon.py"
-    files = "cat /opt/edgek/venv/.edgek-source /etc/systemd/system/edgek*.service; ls /opt/edgek"
+    # The link /opt/edgek/share, which 2026.12.0 lacked, leads into whichever version is installed.
+    files = f"cat {VENV}/.edgek-source /etc/systemd/system/edgek*.service; ls -I share /opt/edgek"
     before = host.run(files)
     host.run(f"sed -i 's/agent.announce_ready(/planted_bug(/' {daemon}")
     done = host.attempt(f"{venv}/bin/python {venv}/bin/edgek install")
