@@ -134,7 +134,6 @@ KINDS = (
     Kind(
         IPAddressPool,
         namespaced=False,
-        level=3,
         default=lambda pool: evolve(pool, spec=fill(pool.spec, auto_assign=True)),
         validate=_validate_pool,
         upgrade=_cluster_wide,
@@ -142,7 +141,6 @@ KINDS = (
     Kind(
         L2Advertisement,
         namespaced=False,
-        level=3,
         validate=_validate_advertisement,
         upgrade=_cluster_wide,
         warnings=_warnings,

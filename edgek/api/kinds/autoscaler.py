@@ -138,7 +138,6 @@ KIND = Kind(
     Autoscaler,
     short=("as",),
     categories=("all",),
-    level=2,
     validate=_validate,
     warnings=warnings,
     indexes={"target": scaled_target},

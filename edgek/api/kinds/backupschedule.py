@@ -24,9 +24,7 @@ from edgek.util.classes import evolve, field, frozen
 RUN = "edgek.dev/run"  # A new value starts a run.
 RUN_NOW = Expanded(f"{RUN}=$(date +%s)")
 REHEARSE = "edgek.dev/rehearse"  # A new value has all files of the newest backup rehearsed.
-REHEARSAL_LEVEL = 7  # the feature level from which agents rehearse
 FOLDERS = "edgek.dev/folders"  # If "true", it saves folders and static volumes like other claims.
-FOLDERS_LEVEL = 4  # the feature level from which agents back up a static volume
 # On a Secret: the repository of its recovery kit, whose schedule may not exist yet.
 KIT_REPOSITORY = "edgek.dev/repository"
 RUNNING, SUCCEEDED, FAILED = "Running", "Succeeded", "Failed"
@@ -232,7 +230,6 @@ def _validate(found: rules.Findings, schedule: BackupSchedule) -> None:
 KIND = Kind(
     BackupSchedule,
     namespaced=False,
-    level=3,
     home=True,
     default=_default,
     validate=_validate,

@@ -206,7 +206,6 @@ def _validate_names(found: Findings, spec: CertificateSpec) -> None:
 KIND = Kind(
     Certificate,
     short=("cert", "certs"),
-    level=3,
     home=True,
     validate=_validate,
     indexes={"secret": lambda cert: (f"{cert.key.namespace}/{cert.spec.secret_name}",)},

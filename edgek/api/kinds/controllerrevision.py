@@ -51,7 +51,6 @@ def _validate_update(found: Findings, old: ControllerRevision, new: ControllerRe
 
 KIND = Kind(
     ControllerRevision,
-    level=2,
     validate=_validate,
     validate_update=_validate_update,
 )

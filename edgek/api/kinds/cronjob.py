@@ -107,7 +107,6 @@ KIND = Kind(
     CronJob,
     short=("cj",),
     categories=("all",),
-    level=2,
     home=True,
     template="spec.job_template.spec.template",
     default=_default,

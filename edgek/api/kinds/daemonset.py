@@ -110,7 +110,6 @@ KIND = Kind(
     DaemonSet,
     short=("ds",),
     categories=("all",),
-    level=2,
     default=_default,
     validate=_validate,
     validate_update=replicated.validate_update,

@@ -97,7 +97,6 @@ KIND = Kind(
     Endpoints,
     plural="endpoints",
     short=("ep",),
-    level=2,
     default=_default,
     validate=_validate,
 )

@@ -343,7 +343,7 @@ def to_v1(doc: dict[str, Any]) -> dict[str, Any]:
     return {**doc, "apiVersion": f"{GROUP}/v1"} if is_older else doc
 
 
-gateway_kind = partial(Kind, level=3, upgrade=to_v1, categories=("gateway-api",))
+gateway_kind = partial(Kind, upgrade=to_v1, categories=("gateway-api",))
 KINDS = (
     gateway_kind(
         GatewayClass,

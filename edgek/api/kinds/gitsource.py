@@ -103,7 +103,6 @@ def _validate(found: rules.Findings, source: GitSource) -> None:
 KIND = Kind(
     GitSource,
     namespaced=False,
-    level=3,
     home=True,
     default=_default,
     validate=_validate,

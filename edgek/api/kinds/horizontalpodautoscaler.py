@@ -211,7 +211,6 @@ KIND = Kind(
     HorizontalPodAutoscaler,
     short=("hpa",),
     categories=("all",),
-    level=2,
     upgrade=from_v1,
     default=_default,
     validate=_validate,

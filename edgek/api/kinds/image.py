@@ -69,7 +69,6 @@ KIND = Kind(
     plural="clusterimages",
     short=("images",),
     namespaced=False,
-    level=2,
     validate=_validate,
     indexes={"reference": _references},
 )

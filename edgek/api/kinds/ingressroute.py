@@ -176,7 +176,6 @@ def _validate_service(found: Findings, at: str, ref: IngressRouteService) -> Non
 
 KIND = Kind(
     IngressRoute,
-    level=4,
     validate=_validate,
     upgrade=from_older_group,
     indexes={

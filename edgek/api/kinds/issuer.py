@@ -294,7 +294,7 @@ def _validate_dns(found: Findings, at: str, dns: DNS01Solver) -> None:
         found.check(f"{at}.lexicon.provider", "expected a provider's name, such as hetzner", name)
 
 
-_BOTH: dict[str, Any] = {"level": 3, "home": True, "validate": _validate}
+_BOTH: dict[str, Any] = {"home": True, "validate": _validate}
 KINDS = (
     Kind(Issuer, short=("iss",), **_BOTH),
     Kind(ClusterIssuer, short=("ciss",), namespaced=False, **_BOTH),

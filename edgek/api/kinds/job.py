@@ -328,7 +328,6 @@ def _with_placement(old: PodTemplateSpec, new: PodTemplateSpec) -> PodTemplateSp
 KIND = Kind(
     Job,
     categories=("all",),
-    level=2,
     home=True,
     indexes={"selector": selector_pair},
     default=with_defaults,

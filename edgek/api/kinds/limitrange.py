@@ -91,7 +91,6 @@ def _validate_item(found: Findings, at: str, item: LimitRangeItem) -> None:
 KIND = Kind(
     LimitRange,
     short=("limits",),
-    level=2,
     default=_default,
     validate=_validate,
 )

@@ -380,7 +380,6 @@ def from_older_group(doc: dict[str, Any]) -> dict[str, Any]:
 
 KIND = Kind(
     Middleware,
-    level=3,
     validate=_validate,
     upgrade=from_older_group,
     warnings=_warnings,

@@ -179,4 +179,4 @@ def _validate_email(found: Findings, email: EmailReceiver) -> None:
         found.forbidden("spec.email.tls", problem, "use StartTLS or Implicit, or remove the login")
 
 
-KIND = Kind(Notifier, level=2, validate=_validate)
+KIND = Kind(Notifier, validate=_validate)

@@ -272,7 +272,6 @@ KIND = Kind(
     short=("pv",),
     namespaced=False,
     allocation=("spec.claimRef",),
-    level=2,
     home=True,
     default=_default,
     validate=_validate,

@@ -135,7 +135,6 @@ KIND = Kind(
     PersistentVolumeClaim,
     short=("pvc",),
     allocation=("spec.volumeName",),
-    level=2,
     home=True,
     default=_default,
     validate=_validate,

@@ -146,7 +146,7 @@ def _keep_role(found: Findings, old: Binding, new: Binding) -> None:
     found.unchanged("roleRef", old.role_ref, new.role_ref, "delete the binding and create it again")
 
 
-_kind = partial(Kind, level=2, name_problem=_name_problem)
+_kind = partial(Kind, name_problem=_name_problem)
 _binding_kind = partial(
     _kind, default=_default_binding, validate=_validate_binding, validate_update=_keep_role
 )

@@ -9,7 +9,6 @@ from edgek.api.machinery import rules
 from edgek.api.meta import Object
 from edgek.util.classes import evolve, field, frozen
 
-LEVEL = 5
 PART_TIME_HOSTS = "edgek.dev/part-time-hosts"  # an annotation: "true" lets them keep the copies
 
 
@@ -49,7 +48,6 @@ KIND = Kind(
     ReplicaPolicy,
     plural="replicapolicies",
     namespaced=False,
-    level=LEVEL,
     default=_default,
     validate=_validate,
 )

@@ -62,7 +62,6 @@ KIND = Kind(
     ReplicationController,
     short=("rc",),
     categories=("all",),
-    level=2,
     default=_default,
     validate=replicated.validate,
     prepare_update=_prepare_update,

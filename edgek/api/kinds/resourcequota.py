@@ -117,7 +117,6 @@ def _validate_update(found: Findings, old: ResourceQuota, new: ResourceQuota) ->
 KIND = Kind(
     ResourceQuota,
     short=("quota",),
-    level=2,
     validate=_validate,
     validate_update=_validate_update,
 )

@@ -12,7 +12,6 @@ from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.util.classes import field, frozen
 
-LEVEL = 5
 HISTORY = "history"  # the name of each project's ProjectHistory
 BEFORE_UPDATE = "BeforeUpdate"
 BEFORE_RESTORE = "BeforeRestore"
@@ -100,6 +99,6 @@ class ProjectHistory(Object):
 
 
 KINDS = (
-    Kind(RestorePoint, level=LEVEL),
-    Kind(ProjectHistory, plural="projecthistories", level=LEVEL),
+    Kind(RestorePoint),
+    Kind(ProjectHistory, plural="projecthistories"),
 )

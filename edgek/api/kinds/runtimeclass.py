@@ -46,7 +46,6 @@ KIND = Kind(
     RuntimeClass,
     plural="runtimeclasses",
     namespaced=False,
-    level=2,
     validate=_validate,
     validate_update=_validate_update,
 )

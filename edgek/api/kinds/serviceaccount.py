@@ -25,6 +25,5 @@ def _validate(found: Findings, account: ServiceAccount) -> None:
 KIND = Kind(
     ServiceAccount,
     short=("sa",),
-    level=2,
     validate=_validate,
 )

@@ -217,7 +217,6 @@ KIND = Kind(
     StatefulSet,
     short=("sts",),
     categories=("all",),
-    level=2,
     home=True,
     default=_default,
     name_problem=_name_problem,

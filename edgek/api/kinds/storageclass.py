@@ -138,7 +138,6 @@ KIND = Kind(
     plural="storageclasses",
     short=("sc",),
     namespaced=False,
-    level=2,
     default=_default,
     validate=_validate,
     validate_update=_validate_update,

@@ -63,7 +63,6 @@ def _validate_update(found: Findings, old: User, new: User) -> None:
 KIND = Kind(
     User,
     namespaced=False,
-    level=2,
     name_problem=name_problem,
     validate=_validate,
     validate_update=_validate_update,

@@ -140,7 +140,6 @@ def _validate_update(found: Findings, old: VolumeReplica, new: VolumeReplica) ->
 KIND = Kind(
     VolumeReplica,
     short=("vr",),
-    level=2,
     default=_default,
     validate=_validate,
     validate_update=_validate_update,

@@ -16,7 +16,6 @@ import orjson
 from edgek.api.cluster import Member
 from edgek.util.classes import asdict, frozen
 
-LEVEL = 5
 SWITCHED_OFF = "edgek.dev/switched-off"  # the host's node id
 ORDER_PREFIX = "edgek.dev/failover-"
 # With a node's name, the ConfigMap in kube-system that exists until that node has been replaced.

@@ -31,7 +31,6 @@ LEFT_OUT = "edgek.dev/restoring-without"
 # Beside MOVING: the Unix time until which the command counts as running. The command renews it.
 MOVING_UNTIL = "edgek.dev/moving-until"
 VERSION = 1
-LEVEL = 5  # No record is written until every member has this feature level.
 NAMESPACE = "kube-system"
 NO_PROFILE = "none chosen"  # As the option "profile", it only overrides COMPOSE_PROFILES.
 NAME_PREFIX = "edgek-project-files-"
