@@ -66,7 +66,8 @@ class Disks:
             return {}
         # An idle agent does not need their memory.
         from edgek.host.mounts.folders import Folder
-        from edgek.host.mounts.table import Table, entries
+        from edgek.host.mounts.table import Table
+        from edgek.util.mountinfo import entries
 
         table, ways = Table(entries()), dict[Path, Path]()
         for folder in map(Folder.of, granted):

@@ -16,6 +16,7 @@ from edgek.host.install.grants.refusals import settings
 from edgek.host.install.system import STATE, USER, VENV, exclusive, run
 from edgek.host.mounts import seen_disks, table
 from edgek.host.mounts.folders import Folders
+from edgek.util import mountinfo
 
 
 @click.command("forget-disk", epilog=options.examples("sudo edgek host forget-disk /mnt/usb"))
@@ -34,7 +35,7 @@ def forget_disk(mount_point: Path) -> None:
     point = Path(os.path.realpath(mount_point))
     with common.as_failure(), exclusive():
         state = Path(settings().get("state_dir", STATE))
-        if table.Table(table.entries()).has_disk_at(point):
+        if table.Table(mountinfo.entries()).has_disk_at(point):
             if not seen_disks.SeenDisks(state).is_in_pool(point):
                 raise Failure(f"A disk is mounted at {point}.", "unmount it first")
             _record("leave-pools", state, point)

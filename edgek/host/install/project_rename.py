@@ -20,7 +20,8 @@ from edgek.host.install.grants.views import opened_exactly
 from edgek.host.install.project_home import Request
 from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import FOLDER
-from edgek.host.mounts.table import Table, entries
+from edgek.host.mounts.table import Table
+from edgek.util.mountinfo import entries
 
 FILE_BYTES_MAX = 1 << 20
 

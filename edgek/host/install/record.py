@@ -14,8 +14,7 @@ import shutil
 from pathlib import Path
 
 from edgek.host.install.system import InstallError
-from edgek.host.mounts import table
-from edgek.util import atomic
+from edgek.util import atomic, mountinfo
 
 FILE = Path("/var/lib/edgek-install/record.json")
 
@@ -131,4 +130,4 @@ def refuse_mounts_below(path: Path) -> None:
 
 
 def _mount_points() -> list[Path]:
-    return [entry.point for entry in table.entries()]
+    return [entry.point for entry in mountinfo.entries()]

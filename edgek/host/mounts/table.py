@@ -8,9 +8,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 
-from edgek.util.mountinfo import Entry, entries, parse, unescaped
-
-__all__ = ["Entry", "Table", "entries", "parse", "unescaped"]
+from edgek.util.mountinfo import Entry
 
 
 class Table:

@@ -14,8 +14,8 @@ from edgek.api.container import Container
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.host.mounts.table import entries
 from edgek.pods.host.unwritable import is_unmappable
+from edgek.util.mountinfo import entries
 
 
 class FolderWatch:

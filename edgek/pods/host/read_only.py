@@ -16,9 +16,10 @@ import trio
 
 from edgek.errors import RuntimeFailed, Unavailable
 from edgek.host.mounts import read_only, rootwork
-from edgek.host.mounts.table import Table, entries
+from edgek.host.mounts.table import Table
 from edgek.host.runtime.exec.oci import conmon_of
 from edgek.pods.dependencies import Dependencies
+from edgek.util.mountinfo import entries
 
 
 async def before_start(id: str, places: Sequence[str], deps: Dependencies) -> None:

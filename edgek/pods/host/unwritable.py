@@ -23,9 +23,10 @@ from edgek.errors import Unavailable
 from edgek.host.mounts import folders
 from edgek.host.mounts.folders import Folders
 from edgek.host.mounts.model import Mount
-from edgek.host.mounts.table import Entry, Table, entries
+from edgek.host.mounts.table import Table
 from edgek.host.runtime.podman.security_context import User
 from edgek.pods.dependencies import Dependencies
+from edgek.util.mountinfo import Entry, entries
 
 NOBODY = 65534  # It stands in for a user whom only the image knows, and who owns no file there.
 PROBE_S = 5.0

@@ -17,7 +17,8 @@ from edgek.host.facts.disk import FOLDER_S, FULL, Lack, Room, exhausted, read_ro
 from edgek.host.facts.findings import ERROR, Finding
 from edgek.host.install import storage_driver
 from edgek.host.mounts.folders import FOLDER
-from edgek.host.mounts.table import Table, entries
+from edgek.host.mounts.table import Table
+from edgek.util.mountinfo import entries
 
 
 def read(config: Config) -> tuple[Lack, ...]:

@@ -27,7 +27,7 @@ from edgek.host.mounts.rootwork import RootWork, TimedOut
 from edgek.host.mounts.usage import parse_du
 from edgek.storage.layout import mounts, on_disk
 from edgek.storage.layout.checks import Inspection
-from edgek.util import progress
+from edgek.util import mountinfo, progress
 from edgek.util.backoff import next_backoff_s
 
 T = TypeVar("T")
@@ -189,7 +189,7 @@ def host_table() -> table.Table:
 @lru_cache(maxsize=1)
 def _table_of(text: str) -> table.Table:
     """Parse a mount table. Each volume's check reads it, and it seldom changes between them."""
-    return table.Table(table.parse(text))
+    return table.Table(mountinfo.parse(text))
 
 
 def named_mounts() -> list[mounts.HostMount]:

@@ -29,6 +29,7 @@ from edgek.storage.offsite.states import (
     PASSWORD,
     UNUSABLE,
 )
+from edgek.util import mountinfo
 
 if TYPE_CHECKING:
     from edgek.api.answers.backups import Disk
@@ -117,7 +118,7 @@ def _disk(path: str, volumes: Sequence[str]) -> Disk:
     disk = os.statvfs(path)
     status = os.stat(path)
     device = status.st_dev
-    mount = table.Table(table.entries()).disk(Path(os.path.realpath(path)))
+    mount = table.Table(mountinfo.entries()).disk(Path(os.path.realpath(path)))
     return {
         "nearest": path,
         "mode": status.st_mode & 0o777,

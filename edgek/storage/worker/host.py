@@ -11,6 +11,7 @@ from pathlib import Path
 
 from edgek.host.mounts import table
 from edgek.storage.worker.wire import CHUNK_BYTES, Failed
+from edgek.util import mountinfo
 
 SCRATCH = "/tmp"  # `confine` mounts a private tmpfs here.
 PLACE = f"{SCRATCH}/copy"  # where the receiver has the directory of its copy
@@ -85,7 +86,7 @@ def confine(**trees: str) -> None:
 def mounts_below(path: str) -> list[str]:
     """Return the mount points below a directory, parents first. Unlike device numbers, this also
     shows the bind mounts of its own file system."""
-    below = table.Table(table.entries()).below(Path(os.path.realpath(path)))
+    below = table.Table(mountinfo.entries()).below(Path(os.path.realpath(path)))
     return [str(mount.point) for mount in below]
 
 

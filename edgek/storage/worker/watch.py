@@ -29,7 +29,7 @@ from typing import Self
 from edgek.host.mounts import table
 from edgek.storage.worker import listing
 from edgek.storage.worker.listing import ROOT, Changes, Entry, Walker, path_key
-from edgek.util import inotify
+from edgek.util import inotify, mountinfo
 
 CHANGES_MAX = 50_000  # With more, a walk is hardly slower.
 _DRAIN_S = 0.01
@@ -236,7 +236,7 @@ def _topmost(paths: Collection[bytes]) -> Iterator[bytes]:
 
 def _obstacle(root: bytes) -> str:
     """Return why a tree can change without an event, or "" if it is on one local disk."""
-    mounts = table.Table(table.entries())
+    mounts = table.Table(mountinfo.entries())
     path = Path(os.fsdecode(os.path.realpath(root)))
     if (kind := mounts.holding(path).type) not in _LOCAL:
         return f"their file system ({kind}) does not report every change"

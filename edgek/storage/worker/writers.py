@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.host.mounts import table
+from edgek.util import mountinfo
 
 IDLE_NS = 60 * 10**9
 # These set the ctime at each first store to a clean page, which tmpfs and ZFS do not promise.
@@ -91,7 +92,7 @@ class Writers:
         if status.st_dev not in self._is_exact:
             real = Path(os.fsdecode(os.path.realpath(path)))
             self._is_exact[status.st_dev] = (
-                table.Table(table.entries()).holding(real).type in _EXACT
+                table.Table(mountinfo.entries()).holding(real).type in _EXACT
             )
         if not self._is_exact[status.st_dev]:
             return False

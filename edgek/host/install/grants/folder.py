@@ -42,7 +42,8 @@ from edgek.host.mounts.folders import (
     Folders,
     command,
 )
-from edgek.host.mounts.table import Entry, Table, entries, unescaped
+from edgek.host.mounts.table import Table
+from edgek.util.mountinfo import Entry, entries, unescaped
 from edgek.util.safe_text import shown
 
 UID_MAX, USUAL_UID = 65535, 1000

@@ -13,7 +13,7 @@ from typing import Any
 from edgek.host.install import record
 from edgek.host.install.grants.text import plain
 from edgek.host.install.system import MANIFESTS, PREFIX, RUN, STATE, InstallError
-from edgek.host.mounts import table
+from edgek.util import mountinfo
 from edgek.util.safe_text import decoded
 
 _SYSTEM = (
@@ -87,7 +87,7 @@ def system_disks() -> set[str]:
 
 def _mounted() -> Iterator[str]:
     """Yield the devices of the file systems that are mounted at, above or in a refused folder."""
-    for mount in table.entries():
+    for mount in mountinfo.entries():
         if why_not_granted(mount.point):
             # btrfs has a number that is no device's.
             yield from filter(None, (mount.device, _number(mount.source)))

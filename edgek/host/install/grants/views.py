@@ -16,16 +16,17 @@ from pathlib import Path
 from edgek.host.install.grants import bindfs, idmap
 from edgek.host.install.grants.idmap import Extent, opened
 from edgek.host.install.system import InstallError, run
-from edgek.host.mounts import table
 from edgek.host.mounts.folders import Folder
-from edgek.host.mounts.table import Entry, Table
+from edgek.host.mounts.table import Table
+from edgek.util import mountinfo
+from edgek.util.mountinfo import Entry
 
 Maps = tuple[list[Extent], list[Extent]]  # of uids and of gids
 
 
 def update(folder: Folder, uid: int, maps: Maps, covered: Collection[Path]) -> None:
     """Change only the mounts that differ. Ids are mapped in those whose points are `covered`."""
-    view, mounts = folder.view(uid), Table(table.entries())
+    view, mounts = folder.view(uid), Table(mountinfo.entries())
     wanted = mounts.labels(folder.path)
     for part, label in ({} if _is_former(mounts.holding(view)) else mounts.labels(view)).items():
         entry = mounts.holding(view / part)
@@ -115,7 +116,7 @@ def _mapped(
 
 
 def _mount_at(point: Path) -> Entry | None:
-    entry = Table(table.entries()).holding(point)
+    entry = Table(mountinfo.entries()).holding(point)
     return entry if entry.point == point else None
 
 
@@ -137,7 +138,7 @@ def _is_dead(entry: Entry) -> bool:
 def _detach(entry: Entry) -> None:
     """Unmount a part of a view with all below it, also for the agent and for Podman."""
     if _is_former(entry):  # The mounts below it are peers of the host's, which must stay.
-        for child in Table(table.entries()).below(entry.point):
+        for child in Table(mountinfo.entries()).below(entry.point):
             with opened_exactly(child.point) as fd:
                 _run_on(fd, "mount", "--make-private")
     with opened_exactly(entry.point) as fd:

@@ -10,11 +10,11 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.pod import Pod
 from edgek.controllers.nodes.node import reconcile_node
 from edgek.host.facts.facts import read_facts
-from edgek.host.mounts.table import parse
 from edgek.pods.host import lost_folders
 from edgek.pods.status_writer import GATHER_S
 from edgek.status.behaviours.registry import settled
 from edgek.storage.volumes.monitor import CHECK_S
+from edgek.util.mountinfo import parse
 
 
 async def test_a_volume_reports_its_path_features_and_size(node, autojump_clock):

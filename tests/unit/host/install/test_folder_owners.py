@@ -24,9 +24,9 @@ from edgek.host.install.grants import folder, folder_files, idmap, ledger
 from edgek.host.install.grants.base import file_name
 from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import Folder
-from edgek.host.mounts.table import Entry
 from edgek.procedures.doctor import checks, facts
 from edgek.procedures.hosts import grants_lock
+from edgek.util.mountinfo import Entry
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of several owners need root")
 

@@ -227,7 +227,9 @@ def test_system_disks_include_what_lies_beneath_but_no_data_partition(tmp_path, 
     mounts = {"/": "254:0", "/boot/efi": "8:1", "/srv": "8:3", "/mnt/a\\040b": "8:16",
               "/var/lib/edgek": "0:40"}  # fmt: skip
     lines = [f"1 0 {number} / {at} rw - fs dev-{number} rw\n" for at, number in mounts.items()]
-    monkeypatch.setattr(refusals.table, "entries", lambda: refusals.table.parse("".join(lines)))
+    monkeypatch.setattr(
+        refusals.mountinfo, "entries", lambda: refusals.mountinfo.parse("".join(lines))
+    )
     monkeypatch.setattr(refusals, "_number", {"dev-0:40": "8:32"}.get)
     for name in ("_SYS", "_PROC"):
         monkeypatch.setattr(refusals, name, tmp_path)
