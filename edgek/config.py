@@ -388,6 +388,13 @@ class Config:
         return None if self.exec_spawn else runtime / "edgek" / "exec.sock"
 
     @property
+    def dns_address(self) -> str:
+        """Where pods reach the name server, and on another port the API."""
+        from ipaddress import IPv4Network  # Most commands do without it.
+
+        return self.dns_ip or str(IPv4Network(self.service_cidr, strict=False)[10])
+
+    @property
     def encryption(self) -> Encryption:
         return Encryption(self.network_encryption)
 

@@ -6,14 +6,11 @@ have been given, and each node forwards its port to the node's own API.
 
 from __future__ import annotations
 
-from ipaddress import IPv4Network
-
 from edgek.api.core import Service, ServicePort, ServiceSpec
 from edgek.api.kinds.serviceaccount import ServiceAccount
 from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.config import Config
 
 API_SERVICE_PORT = 443
 
@@ -49,10 +46,6 @@ def api_needed(snapshot: Snapshot, node: str) -> bool:
     return bool(snapshot.list(ServiceAccount)) or any(
         has_token(pod, None) for pod in snapshot.on_node(node)
     )
-
-
-def api_address(config: Config) -> str:
-    return config.dns_ip or str(IPv4Network(config.service_cidr)[10])
 
 
 def api_service(address: str, target_port: int | None = None) -> Service:

@@ -33,7 +33,7 @@ from edgek.cluster.accounts import API_SERVICE_PORT, api_needed
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import View
 from edgek.config import Config
-from edgek.network.ipam import gateway, nth
+from edgek.network.ipam import gateway
 from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.desired_state import DesiredState
@@ -75,7 +75,6 @@ KINDS: tuple[type[Object], ...] = (
 )
 DNS_OWNER = ObjectKey("", "", "dns")  # sorts before every Service: nobody takes its address
 INGRESS_OWNER = ObjectKey(Service.KIND, "", "ingress-proxy")  # sorts before every real Service
-DNS_INDEX = 10  # 10.43.0.10, when the configuration does not say
 ZONE = "topology.kubernetes.io/zone"  # a node's label
 _USUAL = (80, 443)  # the proxy's ports of the host, unless the settings name others
 
@@ -95,7 +94,7 @@ class ChangeTracker:
         self._cache = cache
         self._desired = desired
         self._routes = routes
-        self._dns_ip = config.dns_ip or nth(config.service_cidr, DNS_INDEX)
+        self._dns_ip = config.dns_address
         dns_ips = filter(None, (self._dns_ip, ipv6_of(ipv6_prefix, self._dns_ip)))
         self._guard = Guard(config.node_name, config.pod_cidr, dns_ips, config.dns_port)
         self.view: View | None = None  # who is there; None: everybody

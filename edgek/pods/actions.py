@@ -739,7 +739,7 @@ class ActionRunner:
         from edgek.host.mounts.service_links import link_variables
 
         services = snapshot.list(Service, pod.key.namespace) if everything else ()
-        return link_variables((*services, accounts.api_service(accounts.api_address(config))))
+        return link_variables((*services, accounts.api_service(config.dns_address)))
 
     async def _bind_mounts(
         self, spec: Container, prepared: Prepared, env: Mapping[str, str], user: User | None

@@ -18,7 +18,6 @@ from functools import partial
 import trio
 from attrs import evolve
 
-from edgek.cluster.accounts import api_address
 from edgek.cluster.security import port_certificate
 from edgek.cluster.security.trust import Trust
 from edgek.config import Config
@@ -180,7 +179,7 @@ def server_names(config: Config, addresses: Sequence[str]) -> tuple[list[str], l
     names = [config.node_name, "localhost", "kubernetes", "kubernetes.default", service]
     return (
         [*names, f"{service}.{config.cluster_domain}"],
-        [address for address in (*addresses, "127.0.0.1", "::1", api_address(config)) if address],
+        [address for address in (*addresses, "127.0.0.1", "::1", config.dns_address) if address],
     )
 
 

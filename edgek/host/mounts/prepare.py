@@ -355,7 +355,7 @@ def _etc_files(
     """Destination -> file on the host, both written."""
     node = _node_resolv(node_resolv)
     domain = config.cluster_domain
-    resolv = etc_files.resolver(pod, node, dns_ip(config) if config.network else None, domain)
+    resolv = etc_files.resolver(pod, node, config.dns_address if config.network else None, domain)
     node_hosts = _read_text(NODE_HOSTS) if pod.spec.host_network else ""
     hosts = etc_files.render_hosts(pod, pod_ips, domain, node_hosts)
     place = pod_dir(config, pod.metadata.uid or "") / "etc"
@@ -369,11 +369,6 @@ def _etc_files(
         _write_whole(place / "dockerenv", b"")
         written["/.dockerenv"] = place / "dockerenv"
     return written
-
-
-def dns_ip(config: Config) -> str:
-    """The address of the cluster's DNS, as configured or the tenth of the Service addresses."""
-    return config.dns_ip or str(ipaddress.ip_network(config.service_cidr, strict=False)[10])
 
 
 def name_servers(config: Config, uid: str) -> list[str]:

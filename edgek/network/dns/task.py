@@ -53,7 +53,6 @@ log = logging.getLogger(__name__)
 
 UDP_NAME, TCP_NAME = "dns-udp", "dns-tcp"  # in the service manager's store
 OF_IPV6 = "-ipv6"  # behind them, for the sockets of the IPv6 address
-DNS_IP_INDEX = 10  # of service_cidr, when config.dns_ip does not say: 10.43.0.10
 # Queries that wait in the kernel while the agent restarts: about 1,000, a second of a busy node.
 RECEIVE_BUFFER_BYTES = 1 << 20
 DATAGRAMS_PER_TURN = 64  # 2 to 4 ms; then other tasks get their turn
@@ -316,7 +315,7 @@ async def run(
     Raises Unavailable when the address is taken by another program.
     """
     gateway, port = await _gateway(config, cache), config.dns_port
-    dns_ip = config.dns_ip or ipam.nth(config.service_cidr, DNS_IP_INDEX)
+    dns_ip = config.dns_address
     zone = Zone(
         cache.snapshot,
         config.cluster_domain,

@@ -12,7 +12,7 @@ import trio
 
 from edgek.api.podspec import vpn_client
 from edgek.errors import NetworkUnavailable
-from edgek.host.mounts.prepare import dns_ip, name_servers
+from edgek.host.mounts.prepare import name_servers
 from edgek.host.runtime.model import ObservedContainer
 from edgek.host.runtime.podman.oom import cgroup_of
 from edgek.network.nftables.kill_switch import is_private
@@ -86,7 +86,9 @@ class TunnelWatch:
 
     async def _turn_on(self) -> None:
         name, config, event = self.client.name, self._config, self._context.event
-        await self._network.route_past_tunnel(self.client.pid, (config.pod_cidr, dns_ip(config)))
+        await self._network.route_past_tunnel(
+            self.client.pid, (config.pod_cidr, config.dns_address)
+        )
         resolvers = await self._resolvers_past_tunnel()
         if problem := await self._install(resolvers):
             message = f"edgek cannot keep the others inside the tunnel of {name}: {problem}"
@@ -110,7 +112,7 @@ class TunnelWatch:
         ]
 
     def _warn_of_dns(self, resolvers: list[str]) -> None:
-        name, cluster = self.client.name, dns_ip(self._config)
+        name, cluster = self.client.name, self._config.dns_address
         ways = [f"go to {server}" for server in resolvers if server != cluster]
         if cluster in resolvers and not vpn_client.has_own_name_servers(self._state.pod):
             ways.insert(0, "leave from the host")

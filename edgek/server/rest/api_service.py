@@ -33,7 +33,7 @@ def computed(context: Context, kind: str) -> Document | None:
     home = store.get(ObjectKey("Namespace", "", NAMESPACE))
     if home is None or store.get(_key(kind)) or store.get(_key("Service")):
         return None
-    service = unstructure(accounts.api_service(accounts.api_address(config), config.api_port))
+    service = unstructure(accounts.api_service(config.dns_address, config.api_port))
     meta = service["metadata"] | {
         "uid": str(uuid.uuid5(uuid.NAMESPACE_OID, home["metadata"]["uid"] + kind)),
         "creationTimestamp": home["metadata"]["creationTimestamp"],
