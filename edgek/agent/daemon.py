@@ -286,7 +286,7 @@ class _Agent:
         self.cluster = cluster = Cluster(
             config, trust, peers, store, cache, membership, self.address, health, self.tasks
         )
-        self.pod_io, self.peers = NodePodIO(config, zygote, cache), peers
+        self.pod_io, self.peers = NodePodIO(config, zygote), peers
         self.image_transfers = transfers.of_images(config, peers, membership, self._runtime)
         self.autoscaling = OnDemand(partial(self._build_loops, store))
         self.tags = OnDemand(partial(self._build_checker, store))

@@ -52,12 +52,11 @@ def message_and_hint(status: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def facts_of_status(status: Mapping[str, Any]) -> dict[str, str]:
-    """Return a Status's `details.facts`, or else the budget that its message names."""
+    """Return a Status's `details.facts`."""
     details = status.get("details")
     if isinstance(details, dict) and isinstance(details.get("facts"), dict):
         return dict(details["facts"])
-    budget = _capture(r"The disruption budget (\S+) needs", str(status.get("message", "")))
-    return {"budget": budget} if budget else {}
+    return {}
 
 
 def blames_role(message: str) -> bool:

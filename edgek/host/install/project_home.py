@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path, PurePosixPath
-from typing import NamedTuple, NotRequired, TypedDict
+from typing import NamedTuple, TypedDict
 
 from edgek.api.answers.failovers import Examined
 from edgek.api.grant import Grant
@@ -64,7 +64,7 @@ class Survey(TypedDict):
     files: dict[str, str]  # whether each is "new", the "same" or "differs"
     freeBytes: int
     changedAt: dict[str, float | None]  # by data folder, when its newest file was written
-    leadsTo: NotRequired[dict[str, str]]  # by data folder, its path without links
+    leadsTo: dict[str, str]  # by data folder, its path without links
     absent: list[str]
     givesGrants: bool
     granted: dict[str, dict[str, str]]  # the options of each grant

@@ -61,7 +61,7 @@ class Pods(Protocol):
 class NodePodIO:
     """How the API reaches this node's containers. `pods` is set when the pod manager starts."""
 
-    def __init__(self, config: Config, zygote: Zygote, cache: object = None) -> None:
+    def __init__(self, config: Config, zygote: Zygote) -> None:
         self._config = config
         self._zygote = zygote
         self.pods: Pods | None = None

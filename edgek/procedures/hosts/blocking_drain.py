@@ -32,7 +32,7 @@ class Api:
         except Failure as failure:
             if failure.reason not in tolerated:
                 raise
-            status = {"kind": "Status", "metadata": {}}
+            status = {"kind": "Status", "metadata": {}, "details": {"facts": failure.facts}}
             return {**status, "reason": failure.reason, "message": failure.message}
 
     async def until(

@@ -41,19 +41,6 @@ def test_texts_are_split_into_their_parts():
     assert texts.devices_by_container("; ".join(closed.values())) == closed
 
 
-@pytest.mark.parametrize(
-    ("message", "facts"),
-    [
-        ("The disruption budget db needs 2 healthy pods ", {"budget": "db"}),
-        ('pods "a" not found', {}),
-    ],
-)
-def test_the_message_of_a_status_counts_only_without_facts(message, facts):
-    assert texts.facts_of_status({"message": message}) == facts
-    stated = {"message": message, "details": {"facts": {"budget": "web"}}}
-    assert texts.facts_of_status(stated) == {"budget": "web"}
-
-
 def test_the_message_of_a_waiting_container_counts_only_without_facts():
     message = "this host was started anew: its containers do not run yet"
     assert ContainerStateWaiting(message=message).fact("cause") == "HostStarted"
