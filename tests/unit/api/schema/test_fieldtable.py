@@ -1,20 +1,20 @@
 """docs/fields.md is true, and no official field is taken for a misspelling."""
 
 import re
-from pathlib import Path
 
 import pytest
 
 from edgek.api.container import Container
 from edgek.api.machinery import fields, unsupported
 from edgek.api.registry import KINDS
-from edgek.api.schema import fieldtable
 from edgek.api.schema.explain import explain
 from edgek.api.schema.facts import types_in
 from edgek.api.schema.reference import load
 from edgek.errors import NotFound
+from scripts.lib import fieldtable
+from tests.support.paths import ROOT
 
-TABLE = Path(fieldtable.__file__).parents[2] / "docs" / "fields.md"
+TABLE = ROOT / "edgek" / "docs" / "fields.md"
 
 
 def refused_fields():
