@@ -16,7 +16,7 @@ def seconds(text: str) -> float:
     import durationpy  # Most commands read no time.
 
     try:
-        if not text.startswith("-"):
+        if not text.startswith("-") and "mm" not in text:  # The library reads that typo as months.
             return min(float(durationpy.from_str(text).total_seconds()), LONGEST_S)
     except durationpy.DurationError as error:
         if isinstance(error.__cause__, OverflowError):

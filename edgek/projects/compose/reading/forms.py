@@ -79,7 +79,7 @@ def seconds(value: Any) -> float:
     """Parse a duration such as 1m30s into seconds."""
     import durationpy  # An agent without Compose projects does not need it.
 
-    written = _match("[0-9.].{0,60}", value, _DURATION)[0]
+    written = _match("(?!.*mm)[0-9.].{0,60}", value, _DURATION)[0]  # mm would be months.
     try:
         return float(durationpy.from_str(written).total_seconds())
     except durationpy.DurationError:
