@@ -127,7 +127,7 @@ class ClusterTasks:
 
 
 @frozen
-class Cluster:
+class Clustering:
     """One node's cluster tasks. It is created before the API that exposes it, and run after."""
 
     config: Config

@@ -28,7 +28,7 @@ from attrs import evolve
 
 from edgek.agent import old_containers, transfers
 from edgek.agent.clustering import PROTOCOL as SYNC
-from edgek.agent.clustering import Cluster, ClusterTasks, LiveMembership, catch_up
+from edgek.agent.clustering import Clustering, ClusterTasks, LiveMembership, catch_up
 from edgek.agent.disks import Disks
 from edgek.agent.leases import PROTOCOL as FENCE
 from edgek.agent.leases import Leases
@@ -36,7 +36,7 @@ from edgek.agent.peers import levels
 from edgek.agent.peers.admin import ClusterAdmin
 from edgek.agent.peers.listener import HTTP, Handler
 from edgek.agent.peers.task import Peers
-from edgek.agent.report import Report
+from edgek.agent.report import StatusReport
 from edgek.agent.wiring import deferred
 from edgek.agent.wiring import registry as wiring
 from edgek.agent.wiring.host import Host
@@ -218,14 +218,14 @@ class _Agent:
 
     monitor: Monitor  # `start_cache` sets it.
     # `start_api_and_cluster` sets these.
-    cluster: Cluster
+    cluster: Clustering
     pod_io: NodePodIO
     peers: Peers
     image_transfers: OnDemand[Transfers]
     autoscaling: OnDemand[Loops]
     tags: OnDemand[Checker]
     leases: Leases
-    report: Report
+    report: StatusReport
     context: Context
 
     def __init__(self, config: Config, who: Identity) -> None:
@@ -283,7 +283,7 @@ class _Agent:
         config, trust, cache = self.config, self.trust, self.cache
         membership, health = self.membership, self.health
         peers = self._make_peers(store)
-        self.cluster = cluster = Cluster(
+        self.cluster = cluster = Clustering(
             config, trust, peers, store, cache, membership, self.address, health, self.tasks
         )
         self.pod_io, self.peers = NodePodIO(config, zygote), peers
@@ -301,7 +301,9 @@ class _Agent:
             restart=infra.cancel_scope.cancel,
             now=time.time,
         )
-        self.report = Report(store, cache, health, config.witness, cluster=cluster, fencing=leases)
+        self.report = StatusReport(
+            store, cache, health, config.witness, cluster=cluster, fencing=leases
+        )
         if config.network and not config.witness:
             await correct_stale_statuses(cache.snapshot, store, config.node_name, plugged())
         turns = Turns(
@@ -524,11 +526,11 @@ class _Agent:
 
     async def run_git_sources(self, store: LmdbStore) -> None:
         await self.cache.wait_for_any((KINDS.by_name["GitSource"].cls,))
-        from edgek.sources.cluster import Cluster
+        from edgek.sources.cluster import SourceCluster
         from edgek.sources.gitsource.repository import Repositories
         from edgek.sources.gitsource.task import Sources
 
-        repositories = Repositories(self.config, Cluster(store, self.images))
+        repositories = Repositories(self.config, SourceCluster(store, self.images))
         await Sources(self.config, store, self.cache, repositories, time.time).run()
 
     async def run_tag_checks(self) -> None:

@@ -21,7 +21,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.cache import Cache
 from edgek.config import Config
-from edgek.host.facts.disk import Lack, Places
+from edgek.host.facts.disk import DiskShortage, Places
 from edgek.host.facts.grants import Grants
 from edgek.host.facts.health import HealthRegistry
 from edgek.pods.interface import Pods
@@ -76,7 +76,7 @@ class Disks:
                 ways[folder.path / point.relative_to(view)] = point
         return ways
 
-    async def users(self, lack: Lack) -> tuple[str, dict[str, str]]:
+    async def users(self, lack: DiskShortage) -> tuple[str, dict[str, str]]:
         """Return a sentence that names the largest users of a disk, and the condition's facts."""
         if lack.what == LACKS_INODES:
             return "", {}

@@ -6,12 +6,12 @@ from typing import Any
 
 import trio
 
-from edgek.agent.clustering import Cluster
+from edgek.agent.clustering import Clustering
 from edgek.api.kinds.pod_state import is_ready
 from edgek.cluster.membership import Peer, State
 from edgek.host.facts.health import PATHS
 from edgek.network.nftables.dataplane import Dataplane
-from edgek.network.path_probe import FAULTS, OK, RETRYING, Path, Record
+from edgek.network.path_probe import FAULTS, OK, RETRYING, Path, PathProbeRecord
 from edgek.network.path_trial import try_path
 from edgek.network.route_plan import TUNNEL_PORT, How
 from edgek.status.explain.paths import document, faults_of
@@ -21,9 +21,9 @@ POLL_S = 0.05
 
 
 class PathProber:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Clustering) -> None:
         self._cluster = cluster
-        self._records: dict[str, Record] = {}  # by the peer's name
+        self._records: dict[str, PathProbeRecord] = {}  # by the peer's name
         self._changed, self._asked = trio.Event(), trio.Event()
 
     async def run(self, dataplane: Dataplane) -> None:
@@ -40,7 +40,7 @@ class PathProber:
                 for name, route in self._routes(dataplane).items():
                     record = before.get(name)
                     if record is None or record.route != route:
-                        record = Record(route, told=earlier.get(name, route))
+                        record = PathProbeRecord(route, told=earlier.get(name, route))
                         nursery.start_soon(self._probe, self._peers()[name], record)
                     self._records[name] = record
                 earlier.clear()
@@ -70,7 +70,7 @@ class PathProber:
             record = self._records.get(name)
             if seconds and record and record.told.state == OK and not is_known(name):
                 # The new probe has no answer so far, so the last success must not stand for it.
-                record = Record(record.route, record.told._replace(state=RETRYING), began)
+                record = PathProbeRecord(record.route, record.told._replace(state=RETRYING), began)
             results[name] = document(me, name, record, snapshot, trio.current_time())
         return results
 
@@ -98,7 +98,7 @@ class PathProber:
         report = self._cluster.health.report
         report(PATHS, ok=not facts, reason=reason, message=message, blocking=False, facts=facts)
 
-    async def _probe(self, peer: Peer, record: Record) -> None:
+    async def _probe(self, peer: Peer, record: PathProbeRecord) -> None:
         while self._records.get(peer.name) is record:
             began, asked = trio.current_time(), self._asked
             placed = self._cluster.cache.snapshot.on_node(peer.name)

@@ -11,14 +11,14 @@ from contextlib import suppress
 
 import trio
 
-from edgek.agent.clustering import Cluster
+from edgek.agent.clustering import Clustering
 from edgek.agent.peers import dialer
 from edgek.agent.peers.listener import HTTP, close
 from edgek.api.cluster import Member
 from edgek.cluster.cache import port_reports
-from edgek.cluster.cache.port_reports import Report
+from edgek.cluster.cache.port_reports import PortReport
 from edgek.cluster.membership import Peer, State
-from edgek.cluster.port_probe import Dial, Finding, Record, diagnose, needs_gossip_port
+from edgek.cluster.port_probe import Dial, Finding, PortProbeRecord, diagnose, needs_gossip_port
 from edgek.cluster.security.joining import Seed
 from edgek.errors import EdgekError
 from edgek.host.facts.health import PORTS
@@ -32,7 +32,7 @@ DELAY_S = 1.0  # Gossip takes a moment to meet the members, and to spread that o
 @define(eq=False)
 class _Target:
     peer: Peer
-    record: Record
+    record: PortProbeRecord
     scope: trio.CancelScope = field(factory=trio.CancelScope)
     due: trio.Event = field(factory=trio.Event)
     appeared: bool = False  # It has returned from the dead since the last probe.
@@ -50,7 +50,7 @@ class _Target:
 
 
 class PortProber:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Clustering) -> None:
         self._cluster = cluster
         self._targets: dict[tuple[str, str], _Target] = {}  # by name and node id
         self._saved = {seed.name: _unheard(seed) for seed in cluster.trust.seeds()}
@@ -139,7 +139,7 @@ class PortProber:
             peer, record = target.peer, target.record
             if record.fault is not None:
                 ports = peer.peer_port, peer.gossip_port
-                facts[peer.name] = Report(me, record.fault, record.is_confirmed, *ports).fact()
+                facts[peer.name] = PortReport(me, record.fault, record.is_confirmed, *ports).fact()
         reason = "ProbeFailed" if facts else ""
         message = f"the agent of {', '.join(facts)} does not answer on every port" if facts else ""
         report = self._cluster.health.report
@@ -158,9 +158,9 @@ def _unheard(seed: Seed) -> Peer:
     )
 
 
-def _resumed(report: Report | None) -> Record:
+def _resumed(report: PortReport | None) -> PortProbeRecord:
     """A restart is often an attempt to mend a fault, so the fault stays until a probe ends it."""
-    return Record(report.fault, report.is_confirmed) if report else Record()
+    return PortProbeRecord(report.fault, report.is_confirmed) if report else PortProbeRecord()
 
 
 async def _gossip_connects(peer: Peer) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 from attrs import asdict, define, has
 
 from edgek import __version__
-from edgek.agent.clustering import Cluster
+from edgek.agent.clustering import Clustering
 from edgek.agent.leases import Leases
 from edgek.api.machinery.fields import camel
 from edgek.api.meta import ObjectKey
@@ -40,14 +40,14 @@ _BEHIND = {
 
 
 @define
-class Report:
+class StatusReport:
     """Builds the status document. The daemon sets each component's field when it has started."""
 
     store: Store
     cache: Cache
     health_registry: HealthRegistry
     witness: bool = False
-    cluster: Cluster | None = None
+    cluster: Clustering | None = None
     fencing: Leases | None = None
     controllers: Runtime | None = None
     dataplane: Dataplane | None = None

@@ -23,7 +23,7 @@ from edgek.api.files.documents import (
     tolerate_duplicates,
 )
 from edgek.api.machinery import fields
-from edgek.api.machinery.places import Place
+from edgek.api.machinery.places import TextPosition
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.registry import KINDS
 from edgek.errors import FieldError
@@ -43,7 +43,7 @@ class Manifest:
 
     obj: Object
     doc: dict[str, Any]
-    place: Place
+    place: TextPosition
 
     @property
     def positions(self) -> Callable[[str], tuple[int, int]]:
@@ -111,7 +111,7 @@ def _checked(
 
 
 def _manifest(
-    doc: Any, place: Place, namespace: str, *, named: bool
+    doc: Any, place: TextPosition, namespace: str, *, named: bool
 ) -> tuple[Manifest | None, list[FieldError]]:
     """The object of a document, and what is wrong with it."""
     value = tidy(doc)
@@ -135,7 +135,7 @@ def _manifest(
     return Manifest(obj, value, place) if obj is not None else None, errors
 
 
-def check_honoured(found: Iterable[tuple[dict[str, Any], Place]], file: str) -> None:
+def check_honoured(found: Iterable[tuple[dict[str, Any], TextPosition]], file: str) -> None:
     """Raises Invalid for the values of valid documents that an agent accepts only in an object
     that has them already."""
     errors: list[FieldError] = []
@@ -150,7 +150,7 @@ def check_honoured(found: Iterable[tuple[dict[str, Any], Place]], file: str) -> 
 # --- places -----------------------------------------------------------------------------------
 
 
-def _placed(error: FieldError, place: Place, path: str) -> FieldError:
+def _placed(error: FieldError, place: TextPosition, path: str) -> FieldError:
     """Points at the key of a forbidden or incomplete field, and at the value of a wrong one."""
     at_key = error.reason in ("FieldValueForbidden", "FieldValueRequired")
     spot = (place.find if at_key else place.value)(error.path)
@@ -160,7 +160,7 @@ def _placed(error: FieldError, place: Place, path: str) -> FieldError:
 
 
 def _twice(manifests: list[Manifest]) -> list[FieldError]:
-    first: dict[ObjectKey, Place] = {}
+    first: dict[ObjectKey, TextPosition] = {}
     errors = []
     for m in manifests:
         before = first.setdefault(m.key, m.place)

@@ -42,7 +42,7 @@ class Kept(NamedTuple):
     until: str = ""  # The agent, which deletes the object later, prints it after "kept until".
 
 
-class Cluster:
+class PruningView:
     """What the rule reads. It remembers answers, so make a new one when objects have changed."""
 
     def __init__(
@@ -58,7 +58,7 @@ class Cluster:
         self.users = cache(lambda namespace: _users(docs, namespace, set(going)))
 
 
-def why_kept(doc: Document, cluster: Cluster) -> Kept | None:
+def why_kept(doc: Document, cluster: PruningView) -> Kept | None:
     """Return why the object must stay, or None if it may be deleted now."""
     kind, meta = doc["kind"], doc["metadata"]
     if meta.get("deletionTimestamp"):
@@ -87,7 +87,7 @@ def is_project_data(doc: Document) -> bool:
     return is_data and isinstance(labels, dict) and PROJECT in labels
 
 
-def _by_command(doc: Document, cluster: Cluster) -> str:
+def _by_command(doc: Document, cluster: PruningView) -> str:
     """A command cannot wait for other nodes or release claims, so it keeps more than the agent."""
     kind, meta = doc["kind"], doc["metadata"]
     if kind in _NEVER_BY_COMMAND:
@@ -104,7 +104,7 @@ def _by_command(doc: Document, cluster: Cluster) -> str:
     return "its claims would go with it" if owns or _deletes_claims(doc) else ""
 
 
-def _by_agent(doc: Document, cluster: Cluster) -> str:
+def _by_agent(doc: Document, cluster: PruningView) -> str:
     """The agent keeps only what data needs, or may need on a node that it has not heard from."""
     kind, meta, docs = doc["kind"], doc["metadata"], cluster.docs
     if kind in (CLAIM, VOLUME):
@@ -127,7 +127,7 @@ def _by_agent(doc: Document, cluster: Cluster) -> str:
     return _unseen_claims(cluster) if _deletes_claims(doc) else ""
 
 
-def _data(doc: Document, cluster: Cluster) -> str:
+def _data(doc: Document, cluster: PruningView) -> str:
     """What the deletion of a claim or a volume waits for."""
     meta, ref = doc["metadata"], doc["spec"].get("claimRef") or {}
     name, notes, is_claim = meta["name"], meta.get("annotations") or {}, doc["kind"] == CLAIM
@@ -145,7 +145,7 @@ def _data(doc: Document, cluster: Cluster) -> str:
     return ""
 
 
-def _unseen_claims(cluster: Cluster) -> str:
+def _unseen_claims(cluster: PruningView) -> str:
     metas = (member["metadata"] for member in cluster.docs("Member", ""))
     members = {meta["name"] for meta in metas if not meta.get("deletionTimestamp")}
     if node := min(members.intersection(cluster.behind), default=""):

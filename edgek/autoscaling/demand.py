@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from edgek.api.pod import Pod
 from edgek.autoscaling import latency
-from edgek.autoscaling.policy import Policy, Rules, Source
+from edgek.autoscaling.policy import Policy, Rules, SensorSource
 from edgek.util.classes import evolve, field, frozen
 from edgek.util.humanize import binary_size
 
@@ -46,7 +46,7 @@ class Demand:
 
 def demand(
     policy: Policy,
-    source: Source,
+    source: SensorSource,
     sample: Sample,
     current: int,
     ready: Sequence[Pod],
@@ -102,7 +102,7 @@ def amount(value: float, unit: str, *, bare: bool = False) -> str:
     return number if bare else f"{number} {unit}".rstrip()
 
 
-def _problem(source: Source, sample: Sample, target: float, now: float) -> str:
+def _problem(source: SensorSource, sample: Sample, target: float, now: float) -> str:
     value = sample.value
     if source.utilization and not target:
         return f"utilization needs a {source.name} request on every container of the pods"

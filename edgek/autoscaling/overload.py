@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from edgek.autoscaling.demand import Demand
-from edgek.autoscaling.policy import Policy, Source
+from edgek.autoscaling.policy import Policy, SensorSource
 
 # For how many seconds the load must stay at each multiple of its target. Pods that are held to
 # their CPU request never show the higher one.
@@ -46,7 +46,7 @@ class Overload:
         return lasting or (held and at_maximum and now - self._short_at < RELIEF_S)
 
 
-def _is_in_doubt(source: Source, demand: Demand, most: int) -> bool:
+def _is_in_doubt(source: SensorSource, demand: Demand, most: int) -> bool:
     """Return whether a sensor may ask for no more only because readings or pods are missing."""
     if demand.replicas is None or demand.partial:
         return True

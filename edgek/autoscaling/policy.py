@@ -25,7 +25,7 @@ EXCESS_REPLICAS_MAX = 0.5
 
 
 @frozen
-class Source:
+class SensorSource:
     """A sensor: where its readings come from, and what they are compared with."""
 
     name: str  # such as "queueDepth (redis jobs)"
@@ -53,7 +53,7 @@ class Rules:
 class Policy:
     min_replicas: int
     max_replicas: int
-    sources: tuple[Source, ...]
+    sources: tuple[SensorSource, ...]
     up: Rules
     down: Rules
     off_at_zero: bool = False  # In Kubernetes, scaling the target to zero turns autoscaling off.
@@ -98,7 +98,7 @@ def _rules(rules: HPAScalingRules) -> Rules:
     )
 
 
-def _source(sensor: Sensor) -> Source:
+def _source(sensor: Sensor) -> SensorSource:
     if queue := sensor.queue_depth:
         per_replica = float(queue.per_replica.value)
         for module, spec, what in (
@@ -109,33 +109,39 @@ def _source(sensor: Sensor) -> Source:
         ):
             if spec is not None:
                 name = f"queueDepth ({module.removesuffix('_json')} {what})"
-                return Source(name, module, spec, "items", per_replica)
+                return SensorSource(name, module, spec, "items", per_replica)
     if open_ := sensor.open_connections:
         name = f"openConnections (service {open_.service})"
-        return Source(name, "connections", open_, "connections", float(open_.per_replica.value))
+        return SensorSource(
+            name, "connections", open_, "connections", float(open_.per_replica.value)
+        )
     if requests := sensor.request_rate or sensor.response_latency:
         ingress, histogram = requests.ingress, requests.histogram
         module = "histogram" if histogram else "ingress"
         where, of_pods = f"({module} {histogram.name if histogram else ingress})", bool(histogram)
         if isinstance(requests, RequestRateSensor):
             name, per_replica = f"requestRate {where}", float(requests.per_replica.value)
-            return Source(name, module, requests, "requests/s", per_replica, of_pods=of_pods)
+            return SensorSource(name, module, requests, "requests/s", per_replica, of_pods=of_pods)
         one = Quantity.parse("1")
         rate = RequestRateSensor(ingress=ingress, histogram=histogram, per_replica=one)
         name, below_s = f"responseLatency {where}", requests.below.seconds
-        return Source(name, module, requests, "seconds", below_s, of_pods=of_pods, rate_spec=rate)
+        return SensorSource(
+            name, module, requests, "seconds", below_s, of_pods=of_pods, rate_spec=rate
+        )
     if (metric := sensor.metric) and (series := metric.gauge or metric.counter):
         name, unit = f"metric ({series.name})", "" if metric.gauge else "per second"
-        return Source(name, "metric", metric, unit, float(metric.per_replica.value), of_pods=True)
+        return SensorSource(
+            name, "metric", metric, unit, float(metric.per_replica.value), of_pods=True
+        )
     resource: ResourceSensor | None = sensor.cpu or sensor.memory
     if resource is not None:
         name = "cpu" if sensor.cpu else "memory"
         return _resource(name, resource.utilization, resource.per_replica)
     if schedule := sensor.schedule:
-        return Source(f"schedule ({schedule.start})", "schedule", schedule, "replicas")
-    return Source("a sensor of a newer edgek", "", None, "")
+        return SensorSource(f"schedule ({schedule.start})", "schedule", schedule, "replicas")
+    return SensorSource("a sensor of a newer edgek", "", None, "")
 
 
-def _resource(name: str, utilization: int | None, amount: Quantity | None) -> Source:
+def _resource(name: str, utilization: int | None, amount: Quantity | None) -> SensorSource:
     unit, target = "cores" if name == "cpu" else "bytes", float(amount.value) if amount else 1.0
-    return Source(name, "resources", name, unit, target, utilization, of_pods=True)
+    return SensorSource(name, "resources", name, unit, target, utilization, of_pods=True)

@@ -12,7 +12,7 @@ from typing import Any
 import trio
 
 from edgek.autoscaling.demand import Sample
-from edgek.autoscaling.policy import Source
+from edgek.autoscaling.policy import SensorSource
 from edgek.autoscaling.sensors.interface import Environment, Reader, Reading, SensorError
 from edgek.errors import EdgekError
 
@@ -29,7 +29,7 @@ async def next_second() -> None:
 
 
 class Probe:
-    def __init__(self, source: Source, environment: Environment) -> None:
+    def __init__(self, source: SensorSource, environment: Environment) -> None:
         self.sample = Sample(trio.current_time())
         self._source, self._environment = source, environment
         self._readers: list[Reader] = []

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from edgek.api.autoscalers import AnyAutoscaler, is_paused
 from edgek.autoscaling.decision import Decision
 from edgek.autoscaling.demand import Demand, amount
-from edgek.autoscaling.policy import Policy, Source
+from edgek.autoscaling.policy import Policy, SensorSource
 
 STEP_S = 5
 POINTS = 60
@@ -76,7 +76,7 @@ def document(
     }
 
 
-def _sensor(source: Source, demand: Demand, series: list[float | None]) -> dict[str, Any]:
+def _sensor(source: SensorSource, demand: Demand, series: list[float | None]) -> dict[str, Any]:
     unit, highest = source.unit, max((v for v in series if v is not None), default=None)
     goal = f"{amount(source.target, unit)} per replica"
     target: float | None = source.target

@@ -22,7 +22,7 @@ from edgek.client.records import Show, read_records
 
 
 @dataclass(frozen=True)
-class Access:
+class RepositoryAccess:
     """The repository of a BackupSchedule, or the one at an address with its Secret's keys."""
 
     schedule: str = ""
@@ -37,26 +37,28 @@ class Access:
         return {"bandwidth": self.bytes_per_s, "repository": self.address, "secret": secret}
 
 
-def points(client: Client, access: Access, show: Show) -> list[RepositoryPoint]:
+def points(client: Client, access: RepositoryAccess, show: Show) -> list[RepositoryPoint]:
     """Return a repository's points in time, oldest first."""
     *_, done = _read_repository(client, access, show)
     return cast("list[RepositoryPoint]", done["items"])
 
 
 def snapshot_file(
-    client: Client, access: Access, snapshot: str, name: str, show: Show
+    client: Client, access: RepositoryAccess, snapshot: str, name: str, show: Show
 ) -> Iterator[bytes]:
     records = _read_repository(client, access, show, snapshot=snapshot, file=name)
     return (record["data"] for record in records if record["op"] == "data")
 
 
-def fetch_volume(client: Client, access: Access, show: Show, **query: str) -> str:
+def fetch_volume(client: Client, access: RepositoryAccess, show: Show, **query: str) -> str:
     """Have the agent stage a `snapshot` of a `volume` in a `directory`. Return the copy's name."""
     *_, done = _read_repository(client, access, show, **query)
     return str(done["copy"])
 
 
-def _read_repository(client: Client, access: Access, show: Show, **query: str) -> Iterator[Doc]:
+def _read_repository(
+    client: Client, access: RepositoryAccess, show: Show, **query: str
+) -> Iterator[Doc]:
     path = f"{BASE}/backup/repository?{urlencode(query)}"
     with closing(client.another()) as reader:
         yield from read_records(reader, "POST", path, show, json.dumps(access.body()).encode())

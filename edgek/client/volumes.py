@@ -17,7 +17,7 @@ BASE = "/apis/edgek.dev/v1/volumes"
 RESUME_S = 120.0  # for which an interrupted export is tried again
 
 
-class Place(NamedTuple):
+class FilesAddress(NamedTuple):
     kind: str  # "claim", "volume" or "pod"
     namespace: str
     name: str
@@ -26,7 +26,7 @@ class Place(NamedTuple):
     user: str = ""  # who uses a container's files; "" is its own
 
 
-def url(action: str, place: Place, **query: object) -> str:
+def url(action: str, place: FilesAddress, **query: object) -> str:
     query = {place.kind: place.name, "namespace": place.namespace, **query}
     given = {key: value for key, value in query.items() if value != ""}
     return f"{BASE}/{action}?{urlencode(given, errors='replace')}"
@@ -38,7 +38,7 @@ def records(method: str, path: str, show: Show) -> Iterator[Doc]:
 
 
 def exported(
-    place: Place, query: dict[str, Any], about: Doc, show: Show
+    place: FilesAddress, query: dict[str, Any], about: Doc, show: Show
 ) -> Generator[bytes, None, None]:
     """Yield a volume's archive, resuming it after a lost connection. `about` gets its snapshot."""
     offset, heard_at, is_temporary = 0, time.monotonic(), "snapshot" not in query

@@ -80,7 +80,7 @@ def diagnose(peer: Peer, dial: Dial, *, gossip_connects: bool, appeared: bool) -
 
 
 @define(eq=False)
-class Record:
+class PortProbeRecord:
     """What the probes of one member have found since its ports last worked."""
 
     fault: Finding | None = None  # what is reported

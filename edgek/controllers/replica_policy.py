@@ -38,7 +38,7 @@ _WATCHED = (
 
 
 @frozen
-class Lack:
+class MissingReplica:
     """A claim that should have a replica, and has none."""
 
     claim: PersistentVolumeClaim
@@ -51,7 +51,7 @@ def has_second_host(snapshot: Snapshot) -> bool:
     return sum(node.metadata.deletion_timestamp is None for node in snapshot.list(Node)) > 1
 
 
-def lacks(snapshot: Snapshot, namespace: str) -> Iterator[Lack]:
+def lacks(snapshot: Snapshot, namespace: str) -> Iterator[MissingReplica]:
     """Yield the claims with local data that have no replica and are not waived."""
     for place in places.of(snapshot, namespace=namespace):
         claim = place.claim
@@ -63,10 +63,10 @@ def lacks(snapshot: Snapshot, namespace: str) -> Iterator[Lack]:
             others = (node for node in snapshot.list(Node) if node.key.name != volume.node())
             obstacle = replicas.why_unsupported(volume, snapshot)
             if obstacle or any(replicas.may_choose(node, namespace, snapshot) for node in others):
-                yield Lack(claim, volume.node(), obstacle)
+                yield MissingReplica(claim, volume.node(), obstacle)
             else:
                 obstacle = "all other hosts are part-time hosts"
-                yield Lack(claim, volume.node(), obstacle, needs_consent=True)
+                yield MissingReplica(claim, volume.node(), obstacle, needs_consent=True)
 
 
 def bare_namespaces(snapshot: Snapshot, namespace: str | None = None) -> list[str]:

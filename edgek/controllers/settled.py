@@ -46,7 +46,7 @@ NAMED_MAX = 3  # a reason names at most this many objects, and otherwise gives t
 
 
 @frozen
-class Told:
+class Explanation:
     """What happened and what is true now, as whole sentences in the words of the object's owner."""
 
     happened: str
@@ -67,18 +67,18 @@ class Caution:
     cause: ObjectKey | None = None  # the object whose warning this one passes on
     successor: ObjectKey | None = None  # the new claim that has taken the warned claim's place
     steps: Steps = field(default=(), kw_only=True, converter=steps_of)  # by default, the remedy
-    told: Told | None = field(default=None, kw_only=True)
+    told: Explanation | None = field(default=None, kw_only=True)
 
 
 @frozen
-class Settled:
+class Verdict:
     state: str  # Settled, Settling, Unsettled
     reason: str = ""  # shown to users; may be empty
     since_s: float = 0.0  # seconds in this state, estimated from the object's timestamps
     findings: tuple[Finding, ...] = ()  # the oscillations of this object itself
     changes_in_s: float | None = None  # when time alone changes the state or a warning, if known
     steps: Steps = field(default=(), kw_only=True, alias="remedy", converter=steps_of)
-    told: Told | None = field(default=None, kw_only=True)  # by default, made from the reason
+    told: Explanation | None = field(default=None, kw_only=True)  # by default, made from the reason
     # The objects whose own verdicts explain this one. An owner names its parts in `quotes`.
     causes: tuple[ObjectKey, ...] = field(default=(), kw_only=True)
     # The objects whose problems the reason passes on. Unlike `causes`, they change no state.
@@ -112,7 +112,7 @@ class Cause:
     topic: str = ""  # what tells it from every other cause
     successor: ObjectKey | None = None  # as in Caution
     steps: Steps = field(default=(), kw_only=True, converter=steps_of)
-    told: Told | None = field(default=None, kw_only=True)
+    told: Explanation | None = field(default=None, kw_only=True)
     quotes_pods: bool = field(default=False, kw_only=True)  # Its reason passes on a pod's.
     is_rolled_back: bool = field(default=False, kw_only=True)  # as in Settled
     # What a notification says in place of the reason, if it is about a Compose project.
@@ -134,7 +134,7 @@ class Summary:
 
     state: str
     reason: str
-    objects: tuple[tuple[ObjectKey, Settled], ...]
+    objects: tuple[tuple[ObjectKey, Verdict], ...]
     causes: tuple[Cause, ...] = ()  # Unsettled, then Warning, then Settling
     # The Settled objects that wait for part-time hosts, each with those hosts.
     waiting: tuple[tuple[ObjectKey, tuple[str, ...]], ...] = ()
@@ -143,16 +143,16 @@ class Summary:
         return {cause.id for cause in self.causes if cause.state != SETTLING}
 
 
-Judge = Callable[[Any, Snapshot, float], Settled]
+Judge = Callable[[Any, Snapshot, float], Verdict]
 
 
-def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) -> Settled:
+def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) -> Verdict:
     """Return the state of one object. `of_kind` decides unless the object is being deleted."""
     if obj.metadata.deletion_timestamp is not None:
         return _terminating(obj, snapshot, now)
     owners = obj.metadata.owner_references
     if owners and len(gone_owners(obj, snapshot)) == len(owners):
-        return Settled(SETTLING, f"its {owners[0].kind} was deleted, so it will be deleted too")
+        return Verdict(SETTLING, f"its {owners[0].kind} was deleted, so it will be deleted too")
     verdict = (of_kind or at_rest)(obj, snapshot, now)
     found = findings_of(obj, snapshot, now)
     if not found:
@@ -167,16 +167,16 @@ def judge(obj: Object, snapshot: Snapshot, now: float, of_kind: Judge | None) ->
     return remembered
 
 
-def oscillating(findings: tuple[Finding, ...], now: float) -> Settled:
+def oscillating(findings: tuple[Finding, ...], now: float) -> Verdict:
     """Return the verdict for an object with these findings."""
     more = f" (and {len(findings) - 1} more)" if len(findings) > 1 else ""
     since_s = max(0.0, now - min(finding.since for finding in findings))
     left_s = max(finding.until for finding in findings) - now
     reason = evidence(findings[0]) + more
-    return Settled(UNSETTLED, reason, since_s, findings, left_s, remedy=findings[0].steps)
+    return Verdict(UNSETTLED, reason, since_s, findings, left_s, remedy=findings[0].steps)
 
 
-def summarise(answers: Iterable[tuple[ObjectKey, Settled]]) -> Summary:
+def summarise(answers: Iterable[tuple[ObjectKey, Verdict]]) -> Summary:
     """Keep the answers that are not Settled, in their order but with the Unsettled ones first."""
     found = [item for item in answers if item[1].state != SETTLED]
     found.sort(key=lambda item: item[1].state != UNSETTLED)
@@ -187,7 +187,7 @@ def summarise(answers: Iterable[tuple[ObjectKey, Settled]]) -> Summary:
     return Summary(worst.state, f"{key}: {worst.reason}{more}", tuple(found))
 
 
-def _terminating(obj: Object, snapshot: Snapshot, now: float) -> Settled:
+def _terminating(obj: Object, snapshot: Snapshot, now: float) -> Verdict:
     meta = obj.metadata
     asked = meta.deletion_timestamp
     grace_s = meta.deletion_grace_period_seconds or 0
@@ -206,8 +206,8 @@ def _terminating(obj: Object, snapshot: Snapshot, now: float) -> Settled:
     late_s = since_s - grace_s
     if late_s > PATIENCE_S:
         remedy = "remove what it waits for, or a finalizer that no program will remove"
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
-    return Settled(SETTLING, reason, since_s, changes_in_s=PATIENCE_S - late_s)
+        return Verdict(UNSETTLED, reason, since_s, remedy=remedy)
+    return Verdict(SETTLING, reason, since_s, changes_in_s=PATIENCE_S - late_s)
 
 
 def _since_delete_s(deadline: datetime, grace_s: int, now: float) -> float:
@@ -215,8 +215,8 @@ def _since_delete_s(deadline: datetime, grace_s: int, now: float) -> float:
     return max(0.0, now - (times.to_epoch(deadline) - grace_s))
 
 
-def at_rest(obj: Object, snapshot: Snapshot, now: float) -> Settled:
-    return Settled(SETTLED, "", seconds_since(obj.metadata.creation_timestamp, now))
+def at_rest(obj: Object, snapshot: Snapshot, now: float) -> Verdict:
+    return Verdict(SETTLED, "", seconds_since(obj.metadata.creation_timestamp, now))
 
 
 def named(what: str, names: list[str]) -> str:

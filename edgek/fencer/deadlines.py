@@ -45,7 +45,7 @@ class Pod:
         self.due = deadline - max(self.grace, KILL_AHEAD_S)
 
 
-class Refused(Exception):
+class DeadlineRefused(Exception):
     """The request cannot be fulfilled. The message is sent back to the agent."""
 
 
@@ -54,20 +54,22 @@ class DeadlineTable:
         self.pods: dict[str, Pod] = {}
 
     def arm(self, pod: Pod, now: float) -> None:
-        """Arms the pod, replacing any entry with its uid. Raises Refused."""
+        """Arms the pod, replacing any entry with its uid. Raises DeadlineRefused."""
         _check(pod.deadline, now)
         if pod.uid not in self.pods and len(self.pods) >= PODS_MAX:
-            raise Refused(f"the limit of {PODS_MAX} armed pods is reached")
+            raise DeadlineRefused(f"the limit of {PODS_MAX} armed pods is reached")
         if len(pod.groups) > GROUPS_MAX or len(pod.pids) > PIDS_MAX:
-            raise Refused(f"a pod has at most {GROUPS_MAX} cgroups and {PIDS_MAX} main processes")
+            raise DeadlineRefused(
+                f"a pod has at most {GROUPS_MAX} cgroups and {PIDS_MAX} main processes"
+            )
         self.pods[pod.uid] = pod
 
     def renew(self, uid: str, deadline: float, now: float) -> Pod:
-        """Extends a deadline. Raises Refused if the pod is not armed, as in a new fencer."""
+        """Extends a deadline. Raises DeadlineRefused for an unarmed pod, as in a new fencer."""
         _check(deadline, now)
         pod = self.pods.get(uid)
         if pod is None:
-            raise Refused("not armed")
+            raise DeadlineRefused("not armed")
         if deadline > pod.deadline or pod.phase != ARMED:
             pod.renew(max(deadline, pod.deadline))
         return pod
@@ -100,4 +102,6 @@ def _advance(pod: Pod, now: float) -> str:
 
 def _check(deadline: float, now: float) -> None:
     if not deadline <= now + AHEAD_S_MAX:  # also refuses nan
-        raise Refused(f"deadline {deadline} is more than {AHEAD_S_MAX:.0f} s ahead of {now:.3f}")
+        raise DeadlineRefused(
+            f"deadline {deadline} is more than {AHEAD_S_MAX:.0f} s ahead of {now:.3f}"
+        )

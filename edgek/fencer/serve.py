@@ -171,7 +171,7 @@ class Fencer:
                 lines = (f"{p.uid} {packets.format_seconds(p.deadline)} {p.phase}" for p in pods)
                 return packets.encode("pods", *lines)
             self._change(verb, fields, fds)
-        except deadlines.Refused as error:
+        except deadlines.DeadlineRefused as error:
             return packets.encode("no", str(error))
         return packets.encode("ok")
 
@@ -185,7 +185,7 @@ class Fencer:
         if verb == "arm":
             groups = tuple(fields[3:])
             if killer.contains(groups, os.getpid()):
-                raise deadlines.Refused("the fencer itself runs in that cgroup")
+                raise deadlines.DeadlineRefused("the fencer itself runs in that cgroup")
             born = ((pid, killer.born_at(pid)) for pid in map(_pid, fds))
             first = tuple(one for one in born if one[1])  # not those that have ended already
             pod = deadlines.Pod(uid, deadline, packets.seconds(fields[2]), groups, first)
@@ -279,4 +279,4 @@ def _pid(pidfd: int) -> int:
         for line in file:
             if line.startswith("Pid:"):
                 return int(line[4:])
-    raise deadlines.Refused("a file descriptor is not a pidfd")
+    raise deadlines.DeadlineRefused("a file descriptor is not a pidfd")

@@ -41,7 +41,7 @@ def is_granted(grants: Collection[str], reference: str, known: Sequence[Credenti
     return any(grant(reference, credentials) in grants for credentials in (None, *known))
 
 
-class Access:
+class ImageAccess:
     """Methods raise Unavailable if the file cannot be read or written."""
 
     def __init__(self, state_dir: Path, runtime: Runtime) -> None:

@@ -33,7 +33,7 @@ class GcPolicy:
 
 
 @frozen
-class Need:
+class ReasonToKeep:
     """Why an image is kept although no container here uses it."""
 
     users: tuple[str, ...]  # the workloads

@@ -23,7 +23,7 @@ from edgek.host.facts.disk import Room, read_room, short_of
 from edgek.host.facts.health import HealthRegistry
 from edgek.host.runtime.interface import Runtime
 from edgek.host.runtime.model import StoredImage
-from edgek.images.gc import GcPolicy, ImageHistory, Need, is_pinned, used_percent
+from edgek.images.gc import GcPolicy, ImageHistory, ReasonToKeep, is_pinned, used_percent
 from edgek.images.imported import Imported
 from edgek.util.humanize import first_few
 
@@ -59,7 +59,7 @@ class ImageCollector:
         event: EmitEvent,
         read: Callable[[Path], Room] = read_room,
         imported: Imported | None = None,
-        needs: Callable[[Sequence[StoredImage]], Mapping[str, Need]] = lambda _: {},
+        needs: Callable[[Sequence[StoredImage]], Mapping[str, ReasonToKeep]] = lambda _: {},
     ) -> None:
         """`in_use` returns the ids of the images that this node's pods need, and `needs` those
         among the given images that stored workloads need."""
@@ -146,7 +146,9 @@ class ImageCollector:
             self._event("Warning", "FreeDiskSpaceFailed", message)
         return used < self._rules.high_percent
 
-    async def _free_needed(self, images: Sequence[StoredImage], needs: Mapping[str, Need]) -> None:
+    async def _free_needed(
+        self, images: Sequence[StoredImage], needs: Mapping[str, ReasonToKeep]
+    ) -> None:
         """Remove the images that are not essential until the shortage ends, with a warning."""
         for image in images:
             need = needs[image.id]

@@ -28,7 +28,7 @@ from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.interface import Runtime
 from edgek.host.runtime.model import Image
 from edgek.images import architectures
-from edgek.images.access import Access
+from edgek.images.access import ImageAccess
 from edgek.images.imported import Imported
 from edgek.images.pulls import ANSWER_S, STALLED_S, Pulled, Pulls
 from edgek.images.rate_limits import RateLimits
@@ -123,7 +123,7 @@ class Images:
         self.imported = imported
         # the imported names whose images were removed because they were damaged
         self.lost = Imported(imported.state_dir, "lost-images")
-        self.access = Access(imported.state_dir, runtime)
+        self.access = ImageAccess(imported.state_dir, runtime)
         self.sharing: Callable[[], Shared | None] = lambda: None  # None on a lone host
         self.failed: set[str] = set()  # the references that `ensure` last failed for
         self.foreign: set[str] = set()  # the ids of images that this host has but cannot run

@@ -26,11 +26,11 @@ from edgek.controllers.runtime.writes import number_in
 from edgek.controllers.workloads.history import template_of
 from edgek.host.runtime.image_names import BY_DIGEST, as_id, meanings
 from edgek.host.runtime.model import StoredImage
-from edgek.images.gc import Need
+from edgek.images.gc import ReasonToKeep
 from edgek.projects.updates import history
 
 
-def of(snapshot: Snapshot, stored: Sequence[StoredImage], me: str) -> dict[str, Need]:
+def of(snapshot: Snapshot, stored: Sequence[StoredImage], me: str) -> dict[str, ReasonToKeep]:
     """Return the need for each of the stored images that has one, by its id."""
     local = _Local(stored)
     users = defaultdict[str, set[str]](set)
@@ -44,7 +44,7 @@ def of(snapshot: Snapshot, stored: Sequence[StoredImage], me: str) -> dict[str, 
         node = pod.spec.node_name
         if pod_state.is_ready(pod) and node != me and node not in snapshot.presence.away:
             asked_for -= local.ids_of(top_workload(pod, snapshot) or pod, [_template_of(pod)])
-    return {id: Need(tuple(sorted(keys)), id in asked_for) for id, keys in users.items()}
+    return {id: ReasonToKeep(tuple(sorted(keys)), id in asked_for) for id, keys in users.items()}
 
 
 class _Local:

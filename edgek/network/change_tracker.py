@@ -39,7 +39,7 @@ from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.render import (
     PROTOCOLS,
-    Place,
+    NodeLocation,
     Port,
     api_ports,
     dns_ports,
@@ -280,7 +280,7 @@ class ChangeTracker:
         carriers = ready_nodes(slices, live) if follows_pods(service) and not hold else None
         if self._routes.note(key, external_addresses(service), carriers):
             self.links_dirty = True
-        here = Place(self._config.node_name, self._zone_of, self._config.ipv6_prefix)
+        here = NodeLocation(self._config.node_name, self._zone_of, self._config.ipv6_prefix)
         self._desired.put(key, ports_of(service, slices, answers, here, hold))
 
     def _zone_of(self, name: str) -> str:

@@ -18,14 +18,14 @@ from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.meta import get_condition
 from edgek.config import Config, Encryption
-from edgek.network.route_plan import TUNNEL_PORT, Interface, Need, Neighbour, on_segment
+from edgek.network.route_plan import TUNNEL_PORT, EncryptionNeed, Interface, Neighbour, on_segment
 from edgek.util.classes import evolve, frozen
 
 _NONE: frozenset[str] = frozenset()
 
 
 @frozen
-class Report:
+class EncryptionReport:
     """What a host tells the others. The sets have the names of its peers."""
 
     mode: str = Encryption.AUTO.value  # "" from 2026.12.6, which reports none
@@ -54,13 +54,13 @@ class Report:
         return {name: value for name, value in every.items() if value}
 
 
-def report_of(node: Node | None) -> Report:
+def report_of(node: Node | None) -> EncryptionReport:
     """A host that has reported nothing yet is new, and counts as one with the default setting."""
     condition = get_condition(node.status.conditions, "NetworkUnavailable") if node else None
     if condition is None:
-        return Report()
+        return EncryptionReport()
     facts = condition.facts
-    return Report(
+    return EncryptionReport(
         mode=facts.get("encryption", ""),
         public=frozenset(facts.get("publicPeers", "").split()),
         kept=frozenset(facts.get("vxlanPeers", "").split()),
@@ -88,29 +88,31 @@ def tunnel_port(config: Config, one: str, other: str) -> int:
     return TUNNEL_PORT
 
 
-def at_start(me: str, mode: Encryption, before: Report, members: Iterable[Member]) -> Report:
+def at_start(
+    me: str, mode: Encryption, before: EncryptionReport, members: Iterable[Member]
+) -> EncryptionReport:
     """Return an agent's first report. `before` is the last one of the agent before it."""
     if mode in (Encryption.OFF, Encryption.REQUIRE):
-        return Report(mode.value, _NONE if mode is Encryption.OFF else before.public)
+        return EncryptionReport(mode.value, _NONE if mode is Encryption.OFF else before.public)
     if before.follows_rule:
-        return Report(mode.value, before.public, before.kept)
+        return EncryptionReport(mode.value, before.public, before.kept)
     has_offer = {member.key.name: member.spec.wireguard is not None for member in members}
     peers = has_offer.keys() - {me}
     if mode is Encryption.WIREGUARD and has_offer.get(me):  # It has encrypted to those with a key.
         peers = {name for name in peers if not has_offer[name]}
-    return Report(mode.value, kept=frozenset(peers))
+    return EncryptionReport(mode.value, kept=frozenset(peers))
 
 
 def decide(
     me: str,
-    before: Report,
+    before: EncryptionReport,
     around: Sequence[Neighbour],
-    reports: Mapping[str, Report],
+    reports: Mapping[str, EncryptionReport],
     *,
     own_address: str,
     interfaces: Iterable[Interface],
     handshakes: Set[str],
-) -> tuple[Report, tuple[Neighbour, ...]]:
+) -> tuple[EncryptionReport, tuple[Neighbour, ...]]:
     """Return this host's next report, and the peers with their needs. `handshakes` has the
     WireGuard keys with which a handshake has succeeded."""
     if not before.follows_rule:
@@ -139,15 +141,15 @@ def decide(
 
         if not must_encrypt:
             are_both_auto = before.mode == theirs.mode == Encryption.AUTO.value
-            need = Need.NONE if are_both_auto else Need.PREFERRED
+            need = EncryptionNeed.NONE if are_both_auto else EncryptionNeed.PREFERRED
         elif peer.name in kept:
-            need = Need.AFTER_HANDSHAKE
+            need = EncryptionNeed.AFTER_HANDSHAKE
         elif has_handshake and peer.live and me in theirs.kept:
-            need = Need.SWITCHING
+            need = EncryptionNeed.SWITCHING
         else:
-            need = Need.REQUIRED
+            need = EncryptionNeed.REQUIRED
         decided.append(evolve(peer, need=need))
-    return Report(before.mode, frozenset(public), frozenset(kept)), tuple(decided)
+    return EncryptionReport(before.mode, frozenset(public), frozenset(kept)), tuple(decided)
 
 
 def needs_device(mode: Encryption, around: Iterable[Neighbour]) -> bool:
@@ -156,16 +158,19 @@ def needs_device(mode: Encryption, around: Iterable[Neighbour]) -> bool:
 
 
 def with_problems(
-    report: Report, around: Sequence[Neighbour], reports: Mapping[str, Report], failure: str
-) -> Report:
+    report: EncryptionReport,
+    around: Sequence[Neighbour],
+    reports: Mapping[str, EncryptionReport],
+    failure: str,
+) -> EncryptionReport:
     """Add the live peers that should be encrypted and are not. A peer that follows the rule and
     offers no key is about to offer one, or reports its own failure."""
     live = [peer for peer in around if peer.live]
-    in_clear = {peer.name for peer in live if peer.need is Need.AFTER_HANDSHAKE}
+    in_clear = {peer.name for peer in live if peer.need is EncryptionNeed.AFTER_HANDSHAKE}
     cut_off = {
         peer.name
         for peer in live
-        if peer.need is Need.REQUIRED
+        if peer.need is EncryptionNeed.REQUIRED
         and (failure or (peer.offer is None and not reports[peer.name].follows_rule))
     }
     if not in_clear and not cut_off:

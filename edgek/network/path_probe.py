@@ -31,7 +31,7 @@ class Path(NamedTuple):
 
 
 @define(eq=False)
-class Record:
+class PathProbeRecord:
     route: Path
     told: Path
     probed_at: float = 0.0  # 0 until a probe has ended

@@ -1,9 +1,9 @@
 """Plans how this host reaches the pods of other hosts. Pure.
 
-A peer is reached through WireGuard if its `Need` says so and both sides support it, otherwise
-directly if it is on one of this host's networks, otherwise through VXLAN. It is unreachable while
-it is down, has no address, or cannot encrypt although that is required. A Node's pod block is
-routed only if its Member owns that block.
+A peer is reached through WireGuard if its `EncryptionNeed` says so and both sides support it,
+otherwise directly if it is on one of this host's networks, otherwise through VXLAN. It is
+unreachable while it is down, has no address, or cannot encrypt although that is required. A Node's
+pod block is routed only if its Member owns that block.
 
 VXLAN needs no learning, ARP or multicast. A peer's next hop is the first address of its pod block
 and its MAC address is derived from that, so each side computes the other's entries. IPv6 uses the
@@ -50,7 +50,7 @@ class How(Enum):
     UNREACHABLE = "unreachable"
 
 
-class Need(Enum):
+class EncryptionNeed(Enum):
     """Whether the packets to and from a peer are encrypted. `encryption.decide` finds it."""
 
     NONE = "none"
@@ -61,7 +61,7 @@ class Need(Enum):
 
     @property
     def is_public(self) -> bool:
-        return self not in (Need.NONE, Need.PREFERRED)
+        return self not in (EncryptionNeed.NONE, EncryptionNeed.PREFERRED)
 
 
 @frozen
@@ -83,7 +83,7 @@ class Neighbour:
     live: bool
     offer: Offer | None = None
     own: str = ""
-    need: Need = Need.PREFERRED
+    need: EncryptionNeed = EncryptionNeed.PREFERRED
 
 
 @frozen
@@ -118,7 +118,7 @@ class Route:
 
 
 @frozen
-class Entry:
+class ForwardingEntry:
     """Frames for `mac`, which is where `inner` is, go to the node address `outer`."""
 
     inner: str
@@ -127,15 +127,15 @@ class Entry:
 
 
 @frozen
-class Plan:
+class RoutePlan:
     """`device` is our end of the tunnel; it is None if no peer may send in the clear.
     `ends` are the addresses that VXLAN frames may come from. `wg_peers` are for WireGuard, and
     `own_key` is "" without that device. `plain` lists the peers that could not be encrypted to.
     Packets from the pod blocks in `encrypted_only` are accepted only through WireGuard."""
 
     routes: frozenset[Route] = frozenset()
-    entries: frozenset[Entry] = frozenset()
-    device: Entry | None = None
+    entries: frozenset[ForwardingEntry] = frozenset()
+    device: ForwardingEntry | None = None
     ends: frozenset[str] = frozenset()
     wg_peers: frozenset[WireGuardPeer] = frozenset()
     own_key: str = ""
@@ -180,13 +180,13 @@ def plan(
     own_key: str = "",
     ipv6: bool = False,
     lans: Sequence[IPv4Network] = (),
-) -> Plan:
+) -> RoutePlan:
     """What should stand. Empty without peers: a lone node's kernel is left as it was. `own_key`:
     of our end of the encrypted link, "" while there is none. `ipv6`: the tunnel leads to every
     peer in the clear, for what goes by IPv6. No route leads into `lans`."""
     known = sorted(around, key=lambda n: (n.name, n.block))
     if not known:
-        return Plan(own_key=own_key)
+        return RoutePlan(own_key=own_key)
     chosen = _Chosen(
         own_address,
         [(i.index, IPv4Interface(i.network)) for i in interfaces],
@@ -203,12 +203,12 @@ def plan(
         chosen.take(peer)
     may_be_clear = [peer for peer in known if not chosen.requires_encryption(peer)]
     tunnels = own_address and own_block and may_be_clear
-    device = Entry(inner(own_block), mac(own_block), own_address) if tunnels else None
+    device = ForwardingEntry(inner(own_block), mac(own_block), own_address) if tunnels else None
     if device is None and any(r.how is How.TUNNEL for r in chosen.routes):
         chosen.problems.append("this node has no address, so it cannot tunnel to other networks")
     theirs = (a for n in may_be_clear for a in (n.address, n.own))
     ends = {own_address, *theirs} - {""} if device else set()
-    return Plan(
+    return RoutePlan(
         routes=frozenset(r for r in chosen.routes if not covers(lans, r.block)),
         entries=frozenset(chosen.entries),
         device=device,
@@ -271,14 +271,14 @@ class _Chosen:
     ipv6: bool
     taken: dict[str, str]  # block -> whose
     routes: set[Route]
-    entries: set[Entry] = field(factory=set)
+    entries: set[ForwardingEntry] = field(factory=set)
     wg_peers: dict[str, WireGuardPeer] = field(factory=dict)  # by key
     problems: list[str] = field(factory=list)
     plain: list[str] = field(factory=list)
     encrypted_only: set[str] = field(factory=set)
 
     def requires_encryption(self, peer: Neighbour) -> bool:
-        return self.encryption is Encryption.REQUIRE or peer.need is Need.REQUIRED
+        return self.encryption is Encryption.REQUIRE or peer.need is EncryptionNeed.REQUIRED
 
     def take(self, peer: Neighbour) -> None:
         if peer.block in self.taken:
@@ -288,8 +288,8 @@ class _Chosen:
         self.taken[peer.block] = peer.name
         # The peer may encrypt before this host does, so it is added whatever its need.
         can_encrypt = self._add_wireguard_peer(peer)
-        stays_clear = peer.need in (Need.NONE, Need.AFTER_HANDSHAKE)
-        if peer.need is Need.REQUIRED:
+        stays_clear = peer.need in (EncryptionNeed.NONE, EncryptionNeed.AFTER_HANDSHAKE)
+        if peer.need is EncryptionNeed.REQUIRED:
             self.encrypted_only.add(peer.block)
         if not peer.live or peer.address == self.own_address != "":
             self.routes.add(Route(peer.block, How.UNREACHABLE))
@@ -301,7 +301,7 @@ class _Chosen:
         elif self.encryption is Encryption.REQUIRE:
             self.routes.add(Route(peer.block, How.UNREACHABLE))
             self._say(self.problems, peer, "unreachable: network_encryption is require")
-        elif peer.need in (Need.REQUIRED, Need.SWITCHING):
+        elif peer.need in (EncryptionNeed.REQUIRED, EncryptionNeed.SWITCHING):
             self.routes.add(Route(peer.block, How.UNREACHABLE))
             self._say(self.problems, peer, "unreachable: the network between the hosts is public")
         else:
@@ -331,7 +331,7 @@ class _Chosen:
         else:
             self.routes.add(Route(peer.block, How.TUNNEL, inner(peer.block)))
         if self.ipv6 or not near:
-            self.entries.add(Entry(inner(peer.block), mac(peer.block), peer.address))
+            self.entries.add(ForwardingEntry(inner(peer.block), mac(peer.block), peer.address))
 
     def _say(self, where: list[str], peer: Neighbour, so: str) -> None:
         """Not of every peer when it is this node that cannot: that is said once, elsewhere."""

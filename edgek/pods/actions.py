@@ -50,7 +50,7 @@ from edgek.host.mounts.cleanup import pause_pid
 from edgek.host.mounts.contents import Sources
 from edgek.host.mounts.env import resolve_env
 from edgek.host.mounts.model import Mount, PathRefused
-from edgek.host.mounts.prepare import Prepared, Root, Source, prepare, write_token
+from edgek.host.mounts.prepare import MountSource, Prepared, Root, prepare, write_token
 from edgek.host.mounts.rootwork import RootWork
 from edgek.host.mounts.subpaths import bind_sub_paths
 from edgek.host.runtime.credentials import Credentials, credentials_for
@@ -85,7 +85,7 @@ from edgek.pods.dependencies import Dependencies
 from edgek.pods.host import hostpath_advice
 from edgek.pods.host.devices import DeviceWatch, closed_devices
 from edgek.pods.lifecycle import ContainerLifecycle
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.status import MESSAGE_CHARS_MAX
 from edgek.util.backoff import backoff_s
 from edgek.util.classes import evolve, frozen
@@ -113,7 +113,7 @@ _ANNOUNCED = ("MissingObject", "MissingKey", "MissingItem")  # Only a change in 
 @frozen
 class ActionRunner:
     _state: PodState
-    _context: Context
+    _context: WorkerContext
     _deps: Dependencies
     _lifecycle: ContainerLifecycle
     _devices: DeviceWatch
@@ -309,7 +309,7 @@ class ActionRunner:
         self._state.refresh_volumes()
         self._context.wake()
 
-    async def _claims(self, *, first: bool = False) -> Mapping[str, Source | str]:
+    async def _claims(self, *, first: bool = False) -> Mapping[str, MountSource | str]:
         return await self._deps.claims.sources(self._state.pod, self._protected, first=first)
 
     async def _protected(self) -> Protected:

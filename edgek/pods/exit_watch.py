@@ -19,7 +19,7 @@ from edgek.host.runtime.model import ContainerKind, Hook, Phase
 from edgek.host.runtime.podman.oom import OomKills, cgroup_of
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.probes.state import ProbeTasks
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.status import UNKNOWN_EXIT, end_reason
 from edgek.pods.termination import grace_s, why_stopping
 
@@ -30,7 +30,7 @@ KILLED_EXIT = 137  # 128 + SIGKILL
 
 class ExitWatcher:
     def __init__(
-        self, state: PodState, context: Context, deps: Dependencies, probes: ProbeTasks
+        self, state: PodState, context: WorkerContext, deps: Dependencies, probes: ProbeTasks
     ) -> None:
         self._state = state
         self._context = context

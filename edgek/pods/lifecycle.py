@@ -30,7 +30,7 @@ from edgek.host.runtime.model import (
 )
 from edgek.pods.hooks import HookRunner
 from edgek.pods.probes.state import ProbeTasks
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.termination import why_stopping
 from edgek.util.classes import evolve, frozen
 
@@ -40,7 +40,7 @@ log = logging.getLogger(__name__)
 @frozen
 class ContainerLifecycle:
     _state: PodState
-    _context: Context
+    _context: WorkerContext
     _runtime: Runtime
     _hooks: HookRunner | None
     _probes: ProbeTasks
@@ -135,7 +135,7 @@ class ContainerLifecycle:
         return state.quoted(why) if why else ""
 
     async def _run_steps(
-        self, steps: list[hooks.Step], spec: Container, pid: int, deadline: float
+        self, steps: list[hooks.HookCommand], spec: Container, pid: int, deadline: float
     ) -> str:
         """Run a hook's commands in order until one fails. Return why it failed, or ""."""
         assert self._hooks is not None

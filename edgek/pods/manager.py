@@ -64,7 +64,7 @@ from edgek.host.runtime.model import CheckImage, Phase, StoredImage
 from edgek.host.runtime.podman import payload, registry_config
 from edgek.host.runtime.podman.client import Client
 from edgek.host.runtime.podman.service import PodmanService
-from edgek.images.gc import Need
+from edgek.images.gc import ReasonToKeep
 from edgek.images.gc_task import ImageCollector
 from edgek.images.imported import Imported
 from edgek.images.manager import Images, Peers
@@ -687,7 +687,7 @@ class _PodManager:
         for worker in self._pods.workers.values():
             yield from worker.state.next_images
 
-    def _image_needs(self, stored: Sequence[StoredImage]) -> Mapping[str, Need]:
+    def _image_needs(self, stored: Sequence[StoredImage]) -> Mapping[str, ReasonToKeep]:
         from edgek.images import needed  # Only a full disk or an update needs it.
 
         return needed.of(self._deps.snapshot, stored, self._deps.config.node_name)

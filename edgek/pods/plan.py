@@ -45,8 +45,8 @@ from edgek.host.runtime.model import (
     ObservedContainer,
     ObservedPod,
     Phase,
-    Plan,
     PlanInputs,
+    PodPlan,
     Prepare,
     RemoveContainer,
     RemoveSandbox,
@@ -90,7 +90,7 @@ class RestartBackoff:
 
 def plan(
     pod: Pod, observed: ObservedPod, inputs: PlanInputs, backoff: RestartBackoff | None = None
-) -> Plan:
+) -> PodPlan:
     """Return the pod's next actions, why containers are waiting, and when to plan again."""
     draft = PlanBuilder(pod, inputs)
     backoff = backoff or RestartBackoff()

@@ -1,10 +1,10 @@
-"""Collects the decisions of `plan` and `termination` into a `Plan`."""
+"""Collects the decisions of `plan` and `termination` into a `PodPlan`."""
 
 from __future__ import annotations
 
 from edgek.api.container import Container
 from edgek.api.pod import Pod
-from edgek.host.runtime.model import Action, Plan, PlanInputs, WaitingReason
+from edgek.host.runtime.model import Action, PlanInputs, PodPlan, WaitingReason
 from edgek.util.classes import field, frozen
 
 
@@ -31,8 +31,8 @@ class PlanBuilder:
             self.actions.append(action)
         return True
 
-    def done(self) -> Plan:
-        return Plan(
+    def done(self) -> PodPlan:
+        return PodPlan(
             actions=tuple(self.actions),
             wake_at=min(self.wakes, default=None),
             waiting=self.waiting,

@@ -24,7 +24,7 @@ from edgek.errors import EdgekError, Unavailable
 from edgek.host.mounts.prepare import empty_dir
 from edgek.pods import results_copy
 from edgek.pods.dependencies import Dependencies
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 from edgek.util import atomic
 from edgek.util.backoff import backoff_s
 from edgek.util.classes import evolve
@@ -40,7 +40,7 @@ _COPYING = Condition(type=results.COPIED, status="False", reason=results.COPYING
 
 
 class ResultsCopy:
-    def __init__(self, state: PodState, context: Context, deps: Dependencies) -> None:
+    def __init__(self, state: PodState, context: WorkerContext, deps: Dependencies) -> None:
         self._state, self._context, self._deps = state, context, deps
         self._final: PodStatus | None = None  # the status to show once the results have arrived
         if recorded := results.recorded_end(state.pod):

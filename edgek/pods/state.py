@@ -1,7 +1,7 @@
 """What a pod worker remembers between two plans, and the few things its helpers may ask of it.
 
-The worker creates one `PodState` and one `Context` and passes them to its helpers. They all run in
-the same trio loop, so the state can change across any `await`.
+The worker creates one `PodState` and one `WorkerContext` and passes them to its helpers. They all
+run in the same trio loop, so the state can change across any `await`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import ClosedDevices
 from edgek.host.mounts.pinned import Pinned
-from edgek.host.mounts.prepare import Prepared, Source
+from edgek.host.mounts.prepare import MountSource, Prepared
 from edgek.host.runtime.model import (
     Image,
     ObservedContainer,
@@ -32,7 +32,7 @@ from edgek.util.classes import define, evolve, field, frozen
 
 
 @frozen
-class Context:
+class WorkerContext:
     wake: Callable[[], None]  # makes the worker plan again
     background: Callable[..., None]  # (async function, *args): a task that ends with the worker
     event: Callable[[str, str, str], None]  # (type, reason, message): an Event about the pod
@@ -51,7 +51,9 @@ class PodState:
     needs_listing: bool = False  # a reply of Podman was lost: list containers before planning
     start_unconfirmed: bool = False  # a container may be running that is not observed yet
     prepared: Prepared | None = None
-    claims: Mapping[str, Source | str] = field(factory=dict)  # as `prepared` was made from them
+    claims: Mapping[str, MountSource | str] = field(
+        factory=dict
+    )  # as `prepared` was made from them
     admitted: bool = False  # at its last plan, neither a claim nor another pod was in its way
     volumes_version: int = 0  # increases whenever the volumes' contents must be written again
     refreshes_tokens: bool = False  # a task renews its ServiceAccount tokens

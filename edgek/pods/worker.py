@@ -78,8 +78,8 @@ from edgek.host.runtime.model import (
     Disconnect,
     Finish,
     Phase,
-    Plan,
     PlanInputs,
+    PodPlan,
     RunPreStop,
     Signal,
     WaitingReason,
@@ -100,7 +100,7 @@ from edgek.pods.options import vpn
 from edgek.pods.plan import awaits_its_turn, finished, plan
 from edgek.pods.probes.listening import PortWatch
 from edgek.pods.probes.state import ProbeTasks
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.status import (
     StatusInputs,
     health_condition,
@@ -142,7 +142,7 @@ class PodWorker:
             objects=Pinned(deps.configmap, deps.secret),
         )
         self._deps = deps
-        self._context = context = Context(self.wake, self._background, self._event)
+        self._context = context = WorkerContext(self.wake, self._background, self._event)
         probes = ProbeTasks(state, context, deps.probing)
         self.devices = DeviceWatch(state, deps.devices)
         self._lifecycle = ContainerLifecycle(
@@ -394,7 +394,7 @@ class PodWorker:
             if c.removed and c.phase is Phase.CREATED and c.kind is ContainerKind.APP:
                 state.replace(adopting.lost_before_start(c, time.time()))
 
-    def _delete_if_abandoned(self, planned: Plan, now: float) -> float:
+    def _delete_if_abandoned(self, planned: PodPlan, now: float) -> float:
         """Delete a one-off pod whose client does not come. Return when to look again."""
         if not any(waiting.reason == AWAITS_CLIENT for waiting in planned.waiting.values()):
             self._client_due_at = float("inf")
@@ -801,7 +801,7 @@ class PodWorker:
         reason = "Pulling" if reason == COPYING else reason
         self._deps.events.emit(self.state.pod, type_, reason, message)
 
-    def _publish(self, planned: Plan) -> None:
+    def _publish(self, planned: PodPlan) -> None:
         state = self.state
         if self._results is None and state.pod.spec.results:
             from edgek.pods.results import ResultsCopy  # Few pods need it.
@@ -904,7 +904,7 @@ class PodWorker:
         deleting = self.state.pod.metadata.deletion_timestamp is not None
         return not runs and not deleting and finished(self.state.pod, self.state.observed)
 
-    def _report_back_off(self, planned: Plan) -> None:
+    def _report_back_off(self, planned: PodPlan) -> None:
         for name, waiting in planned.waiting.items():
             newest = self.state.observed.newest(name)
             if waiting.reason != "CrashLoopBackOff" or newest is None:

@@ -8,7 +8,7 @@ from typing import Any
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.manifests import files
-from edgek.procedures.manifests.apply_request import Request
+from edgek.procedures.manifests.apply_request import ApplyRequest
 from edgek.procedures.manifests.reader import Reader
 
 
@@ -22,7 +22,7 @@ def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str
         from edgek.procedures.manifests import projects
 
         loaded = projects.without_namespaces(client, loaded)
-    request = Request(client, reader, loaded, partial(files.load, reader, namespace))
+    request = ApplyRequest(client, reader, loaded, partial(files.load, reader, namespace))
     leftovers, lacks = [], []
     is_known = any(it.application or it.project for it in loaded)
     if prune and not is_known:

@@ -18,7 +18,7 @@ from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord
-    from edgek.controllers.storage.places import Place
+    from edgek.controllers.storage.places import WorkloadPlace
 
 T = TypeVar("T", bound=Object)
 AnyWorkload = Workload | CronJob
@@ -50,7 +50,7 @@ class Project:
         selector = workload.selector()
         return list(self.snapshot.list(Pod, self.name, selector)) if selector else []
 
-    def places(self) -> list[Place]:
+    def places(self) -> list[WorkloadPlace]:
         """Return the places where the project keeps data, also those that no workload uses."""
         from edgek.controllers.storage import places
 

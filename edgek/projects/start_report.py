@@ -37,7 +37,7 @@ class Start(NamedTuple):
     blocked_pod: str = ""  # the pod that waits for `dependency`
 
 
-class Report(NamedTuple):
+class StartReport(NamedTuple):
     """The start and the update of one workload."""
 
     kind: str
@@ -63,13 +63,13 @@ class Report(NamedTuple):
         return {_key(name): value for name, value in fields.items() if name != "start"}
 
     @staticmethod
-    def from_doc(doc: Doc) -> Report:
+    def from_doc(doc: Doc) -> StartReport:
         """Read the result of `to_doc`, and ignore the keys that a newer agent adds."""
 
         def values(fields: Sequence[str]) -> Doc:
             return {name: doc[_key(name)] for name in fields if _key(name) in doc}
 
-        return Report(start=Start(**values(Start._fields)), **values(Report._fields))
+        return StartReport(start=Start(**values(Start._fields)), **values(StartReport._fields))
 
 
 def _key(field: str) -> str:

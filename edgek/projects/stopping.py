@@ -20,7 +20,7 @@ KINDS = ("Deployment", "StatefulSet", "Job")  # those that stop and start with t
 Lookup = Callable[[Document], Iterable[Document]]  # finds the objects that belong to a workload
 
 
-class Step(NamedTuple):
+class WorkloadStep(NamedTuple):
     """What to do to one workload. A step without requests leaves the workload turned off."""
 
     workload: Document
@@ -44,17 +44,17 @@ def depends_on_any(
     return not set(map(_uid, needed)).isdisjoint(map(_uid, others))
 
 
-def plan_stop(chosen: Sequence[Document]) -> Iterator[Step]:
+def plan_stop(chosen: Sequence[Document]) -> Iterator[WorkloadStep]:
     """Yield a step for each chosen workload that runs, before the workloads that it depends on."""
     for workload in in_stop_order(chosen):
         if not (is_stopped(workload) or has_ended(workload)):
             replicas = workload["spec"].get("replicas", 1)
-            yield Step(workload, scaling_patch(workload, 0, note=str(replicas)))
+            yield WorkloadStep(workload, scaling_patch(workload, 0, note=str(replicas)))
 
 
 def plan_start(
     chosen: Sequence[Document], peers_of: Lookup, pods_of: Lookup, *, by_name: bool
-) -> Iterator[Step]:
+) -> Iterator[WorkloadStep]:
     """Yield the steps that start the chosen workloads, each after those that it depends on.
 
     `peers_of` gives the workloads of a workload's project. A workload that was scaled to zero in
@@ -64,13 +64,13 @@ def plan_start(
     for workload in with_dependencies(chosen, peers_of, set()):
         replicas = replicas_before_stop(workload)
         if is_stopped(workload) and (replicas or _uid(workload) in named):
-            yield Step(workload, scaling_patch(workload, replicas or 1, note=None))
+            yield WorkloadStep(workload, scaling_patch(workload, replicas or 1, note=None))
         elif is_stopped(workload):
-            yield Step(workload)
+            yield WorkloadStep(workload)
         elif workload["kind"] == "Deployment":
             exited = [pod["metadata"]["name"] for pod in pods_of(workload) if has_exited(pod)]
             if exited:
-                yield Step(workload, pods_to_delete=exited)
+                yield WorkloadStep(workload, pods_to_delete=exited)
 
 
 def has_owner(workload: Document) -> bool:

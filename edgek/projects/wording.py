@@ -16,7 +16,7 @@ from edgek.api.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 if TYPE_CHECKING:
-    from edgek.controllers.storage.places import Place
+    from edgek.controllers.storage.places import WorkloadPlace
 
 
 def has_compose(snapshot: Snapshot, namespace: str | None = None) -> bool:
@@ -77,7 +77,7 @@ def claim_title(namespace: str, name: str, snapshot: Snapshot) -> str:
     return f"the folder {path}" if path else f"the volume {name}"
 
 
-def place_title(place: Place, snapshot: Snapshot) -> str:
+def place_title(place: WorkloadPlace, snapshot: Snapshot) -> str:
     """Return what the owner calls a place with data, such as "the folder ./data"."""
     if place.claim is not None and is_of_compose(place.claim):
         return claim_title(place.namespace, place.name, snapshot)

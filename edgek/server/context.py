@@ -46,7 +46,7 @@ REVISION_DIGITS_MAX = 20
 Remote = Callable[[str], Awaitable[trio.abc.Stream]]  # node name -> a stream that speaks HTTP/1.1
 
 
-class Cluster(Protocol):
+class ClusterAdministration(Protocol):
     """Administers the cluster, as `edgek.agent.peers.admin.ClusterAdmin` does."""
 
     def describe(self) -> Document: ...
@@ -82,7 +82,7 @@ class Context:
     status_source: Callable[[], Document]
     level: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint  # see report.Report.level
     now: Callable[[], float] = time.time
-    cluster: Cluster | None = None
+    cluster: ClusterAdministration | None = None
     remote: Remote | None = None
     # A witness has none of these three. They wait until the part has started.
     images: Callable[[], Awaitable[ImageStore]] | None = None

@@ -45,7 +45,7 @@ def main() -> None:
         os.chdir(root)
         tree.check(path)
         whole = recursive and os.path.isdir(path)
-        how = objects.Options(
+        how = objects.ComposeOptions(
             **options,
             secret_variables=options["variables"].keys(),
             volumes_read={},
@@ -112,7 +112,7 @@ def _read(
     units: list[str],
     tree: Tree,
     warnings: list[FieldError],
-    options: objects.Options,
+    options: objects.ComposeOptions,
     bytes_max: int,
 ) -> list[Written]:
     if path.lower().endswith(".py") and not os.path.isdir(path):

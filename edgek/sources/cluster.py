@@ -21,7 +21,7 @@ PULL_LIMIT_S = 600  # for all images of one source
 Images = Callable[[], Awaitable["ImageStore"]]
 
 
-class Cluster(NamedTuple):
+class SourceCluster(NamedTuple):
     store: Store
     images: Images | None = None  # A witness has none.
 

@@ -65,7 +65,7 @@ def _included(unit: str, tree: Tree, environment: Environment) -> set[str]:
     from edgek.projects.compose.reading import loading, selection
 
     files = compose_files_in(unit) if is_folder else [unit]
-    request = selection.Request(files, environment.env_files, unit if is_folder else "")
+    request = selection.ReadRequest(files, environment.env_files, unit if is_folder else "")
     included = loading.included_files(request, tree, environment.variables)
     folders = [os.path.dirname(file) for file in included if files_in([os.path.basename(file)])]
     return set(map(os.path.realpath, included + folders)) - {os.path.realpath(unit)}
@@ -135,7 +135,7 @@ def _names_files(
         return False
     from edgek.projects.compose.reading import selection
 
-    files = selection.files_for(selection.Request((), env_files, str(folder)), tree, variables)
+    files = selection.files_for(selection.ReadRequest((), env_files, str(folder)), tree, variables)
     if not any(map(os.path.isfile, files)):
         return False
     top, home = Path(os.path.abspath(folder)), Path(os.path.abspath(files[0])).parent

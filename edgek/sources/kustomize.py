@@ -20,7 +20,7 @@ from edgek.api.files.documents import (
     read_all,
     tolerate_duplicates,
 )
-from edgek.api.machinery.places import FileSpot, Place, Spot, in_file
+from edgek.api.machinery.places import FileSpot, Spot, TextPosition, in_file
 from edgek.api.machinery.rules import label_problem
 from edgek.errors import FieldError, Invalid
 from edgek.host.install import packages
@@ -127,7 +127,7 @@ def _run(folder: str, file: str, *, confined: bool) -> subprocess.CompletedProce
 
 class _Source(NamedTuple):
     value: Any
-    place: Place
+    place: TextPosition
 
 
 class _Inputs:
@@ -175,7 +175,7 @@ class _Inputs:
         ]
         return [it._replace(place=in_file(it.place, file)) for it in found]
 
-    def _follow(self, doc: Any, place: Place, folder: str, namespace: str) -> None:
+    def _follow(self, doc: Any, place: TextPosition, folder: str, namespace: str) -> None:
         for key, text, spot in sorted(_named(doc, place, ""), key=lambda n: n[0] not in _OBJECTS):
             file = getattr(spot, "file", "")
             try:
@@ -248,7 +248,7 @@ def _identity(doc: Any) -> tuple[str, str, str]:
     return str(doc.get("kind")), str(meta.get("namespace") or ""), str(meta.get("name") or "")
 
 
-def _named(value: Any, place: Place, key: str) -> Iterator[tuple[str, str, Spot]]:
+def _named(value: Any, place: TextPosition, key: str) -> Iterator[tuple[str, str, Spot]]:
     """Each path in a document, with its field and its position."""
     if isinstance(value, list):
         for item, at in zip(value, place.items, strict=False):
@@ -261,7 +261,7 @@ def _named(value: Any, place: Place, key: str) -> Iterator[tuple[str, str, Spot]
         yield key, str(value).split("=", key == "files")[-1], place.spot
 
 
-def _place(value: Any, sources: list[_Source], otherwise: Spot) -> Place:
+def _place(value: Any, sources: list[_Source], otherwise: Spot) -> TextPosition:
     """A value is where a source has an equal one. What no source has, such as the result of a JSON
     patch, is where its parent is."""
     if isinstance(value, dict):
@@ -271,7 +271,7 @@ def _place(value: Any, sources: list[_Source], otherwise: Spot) -> Place:
             having = [s for s in sources if key in s.place.keys and key in s.value]
             at = _place(item, [_Source(s.value[key], s.place.keys[key][1]) for s in having], spot)
             keys[key] = having[0].place.keys[key][0] if having else spot, at
-        return Place(spot, keys)
+        return TextPosition(spot, keys)
     if isinstance(value, list):
         spot = sources[0].place.spot if sources else otherwise
         by_name: dict[str, list[_Source]] = {}
@@ -280,8 +280,12 @@ def _place(value: Any, sources: list[_Source], otherwise: Spot) -> Place:
                 zip(source.value, source.place.items, strict=False) if source.place.items else ()
             ):
                 by_name.setdefault(_name(item), []).append(_Source(item, at))
-        return Place(spot, items=[_place(it, by_name.get(_name(it), []), spot) for it in value])
-    return Place(next((s.place.spot for s in reversed(sources) if s.value == value), otherwise))
+        return TextPosition(
+            spot, items=[_place(it, by_name.get(_name(it), []), spot) for it in value]
+        )
+    return TextPosition(
+        next((s.place.spot for s in reversed(sources) if s.value == value), otherwise)
+    )
 
 
 def _name(item: Any) -> str:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from edgek.projects.compose.project import Project
 
 
-class Options(NamedTuple):
+class ComposeOptions(NamedTuple):
     """How a Compose project is read. The defaults are the agent's."""
 
     name: str = ""
@@ -46,7 +46,9 @@ class Options(NamedTuple):
     warns: bool = True  # of how the services would run, and not only of how the files are read
 
 
-def read(path: str, tree: Tree, warnings: list[FieldError], options: Options) -> list[Written]:
+def read(
+    path: str, tree: Tree, warnings: list[FieldError], options: ComposeOptions
+) -> list[Written]:
     """Reads a result of `find.units`, or a file that the user named."""
     if os.path.basename(path) in KUSTOMIZATIONS:
         path = os.path.dirname(path) or "." if os.path.lexists(path) else path
@@ -75,12 +77,16 @@ def is_compose(file: str, data: bytes) -> bool:
 
 
 def compose(
-    files: Sequence[str], tree: Tree, warnings: list[FieldError], options: Options, folder: str = ""
+    files: Sequence[str],
+    tree: Tree,
+    warnings: list[FieldError],
+    options: ComposeOptions,
+    folder: str = "",
 ) -> list[Written]:
     return translated(load(files, tree, options, folder), tree, warnings, options)
 
 
-def load(files: Sequence[str], tree: Tree, options: Options, folder: str) -> Project:
+def load(files: Sequence[str], tree: Tree, options: ComposeOptions, folder: str) -> Project:
     """Load a Compose project. If its `folder` was named, `files` are the usual ones in that."""
     from edgek.projects.compose import own_files
     from edgek.projects.compose.reading import loading
@@ -112,7 +118,7 @@ def translated(
     project: Project,
     tree: Tree,
     warnings: list[FieldError],
-    options: Options,
+    options: ComposeOptions,
     ungranted: dict[str, Ungranted] | None = None,
 ) -> list[Written]:
     """Return a loaded project's objects. `ungranted` gets an entry for its namespace."""

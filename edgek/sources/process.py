@@ -19,7 +19,7 @@ from edgek.api.manifest import Manifest
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.errors import FieldError
 from edgek.projects.compose.host import unknown_volumes_warning
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 
 TIME_LIMIT_S = 120
 _START = "import sys; sys.path[:] = sys.argv[1:]; from edgek.sources.child import main; main()"
@@ -55,7 +55,7 @@ async def build(
     recursive: bool = True,
     variables: Mapping[str, str] | None = None,
     node: str = "",
-    cluster: Cluster | None = None,
+    cluster: SourceCluster | None = None,
     pulls: bool = True,
 ) -> Built:
     """Reads a file or a tree, and nothing outside `root`. An empty result is an error.

@@ -25,7 +25,7 @@ from edgek.status.explain.rewinds import is_by_hand
 READS: tuple[type[Object], ...] = (PersistentVolumeClaim, Deployment, Pod)
 
 
-class Step(NamedTuple):
+class DismissalPatch(NamedTuple):
     """The merge patch of one object, and what it ends."""
 
     key: ObjectKey
@@ -37,7 +37,7 @@ class Step(NamedTuple):
 
 def steps(
     project: str, objects: Sequence[Object], causes: Iterable[Doc], now: float
-) -> Iterator[Step]:
+) -> Iterator[DismissalPatch]:
     """Yield the steps in their order. `objects` are the project's, of the kinds in READS."""
     mark = {DISMISSED: datetime.fromtimestamp(now, UTC).isoformat()}
     reported = _past_problems(project, objects, causes)
@@ -45,12 +45,14 @@ def steps(
         if isinstance(obj, PersistentVolumeClaim):
             spans = sorted(set(map(losses.span, losses.of(obj))))
             if spans or obj.key in reported:
-                yield Step(obj.key, _patch(obj, mark), spans, causes=reported.pop(obj.key, ()))
+                yield DismissalPatch(
+                    obj.key, _patch(obj, mark), spans, causes=reported.pop(obj.key, ())
+                )
         elif isinstance(obj, Deployment):
             yield from _failed_image(obj)
     for key, ended in reported.items():
         if key.kind != PersistentVolumeClaim.KIND:  # A claim that was not read may have losses.
-            yield Step(key, {"metadata": {"annotations": mark}}, causes=ended)
+            yield DismissalPatch(key, {"metadata": {"annotations": mark}}, causes=ended)
 
 
 def _past_problems(
@@ -70,12 +72,14 @@ def key_of(cause: Doc) -> ObjectKey:
     return ObjectKey(cause["kind"], cause["namespace"], cause["name"])
 
 
-def _failed_image(workload: Deployment) -> Iterator[Step]:
+def _failed_image(workload: Deployment) -> Iterator[DismissalPatch]:
     """Let a service whose newer image was rolled back ask for the one that it runs."""
     service, update = workload.metadata.labels.get(COMPOSE_SERVICE), update_of(workload)
     stamp = undone.good_stamp(workload)
     if service and update and not is_by_hand(update) and stamp is not None:
-        yield Step(workload.key, _patch(workload, {RESTORE_IMAGES: stamp}), service=service)
+        yield DismissalPatch(
+            workload.key, _patch(workload, {RESTORE_IMAGES: stamp}), service=service
+        )
 
 
 def _patch(obj: Object, annotations: dict[str, str]) -> Doc:

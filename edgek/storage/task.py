@@ -29,7 +29,7 @@ from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache import claims
 from edgek.host.facts.disk import read_room
 from edgek.host.mounts.model import Mount
-from edgek.host.mounts.prepare import Source
+from edgek.host.mounts.prepare import MountSource
 from edgek.storage import obstacles
 from edgek.storage.context import DIRECTORY, KINDS, REPLICAS_FILE, VOLUMES_FILE, Context
 from edgek.storage.layout import rounding
@@ -141,10 +141,10 @@ class Storage:
 
     async def sources(
         self, pod: Pod, protected: Callable[[], Awaitable[Protected]], *, first: bool
-    ) -> Mapping[str, Source | str]:
+    ) -> Mapping[str, MountSource | str]:
         """Prepare the pod's claims and shares, and return each volume's source or problem. `first`
         means that it has no containers yet. Raises PathRefused if a static volume is protected."""
-        by_name: dict[str, Source | str] = {}
+        by_name: dict[str, MountSource | str] = {}
         owner = self._topmost(pod)
         if first and RESTORED_WITHOUT in owner.metadata.annotations:
             from edgek.storage.local import restored

@@ -17,7 +17,7 @@ _VIRTUAL = (
 )
 
 
-class Entry(NamedTuple):
+class MountEntry(NamedTuple):
     id: str
     parent: str
     device: str
@@ -64,11 +64,11 @@ class Entry(NamedTuple):
         return self.is_bindfs or "idmapped" in self.options
 
 
-def entries(pid: str = "self") -> list[Entry]:
+def entries(pid: str = "self") -> list[MountEntry]:
     return parse(os.fsdecode(Path(f"/proc/{pid}/mountinfo").read_bytes()))
 
 
-def parse(text: str) -> list[Entry]:
+def parse(text: str) -> list[MountEntry]:
     found = []
     for line in text.split("\n")[:-1]:
         head, _, tail = line.partition(" - ")
@@ -76,7 +76,9 @@ def parse(text: str) -> list[Entry]:
         type_, source, *_ = map(unescaped, tail.split(" "))
         flags = ",".join(options)
         is_deleted = root.endswith("//deleted")
-        entry = Entry(id, parent, device, Path(root), Path(point), flags, type_, source, is_deleted)
+        entry = MountEntry(
+            id, parent, device, Path(root), Path(point), flags, type_, source, is_deleted
+        )
         if upper := re.search(r"[ ,]upperdir=([^,]*)", tail):
             entry = entry._replace(upper=unescaped(upper[1]))
         shared = tail.rpartition(" ")[2].split(",")

@@ -23,7 +23,7 @@ WARNINGS = "workWarnings"  # in the answer of such work
 
 
 @define(eq=False)
-class Step:
+class WorkStep:
     """A piece of work that is under way. One without a `phase` is not shown."""
 
     phase: str
@@ -37,7 +37,7 @@ class Step:
 
 @define
 class _Follower:
-    steps: list[Step]
+    steps: list[WorkStep]
     on_change: Callable[[], None]
 
 
@@ -68,7 +68,7 @@ async def with_warnings(work: Awaitable[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 @contextmanager
-def followed(on_change: Callable[[], None] = lambda: None) -> Iterator[list[Step]]:
+def followed(on_change: Callable[[], None] = lambda: None) -> Iterator[list[WorkStep]]:
     """Yield a list that has the block's open steps at any time, oldest first."""
     follower = _Follower([], on_change)
     token = _followers.set((*_followers.get(), follower))
@@ -84,12 +84,12 @@ def is_followed() -> bool:
 
 
 @contextmanager
-def step(phase: str) -> Iterator[Step]:
+def step(phase: str) -> Iterator[WorkStep]:
     """Report a step for the time of the block, which is cancelled if the client leaves.
 
     The client then waits without a limit, so the block needs one of its own."""
     followers = _followers.get()
-    current = Step(phase)
+    current = WorkStep(phase)
     for follower in followers:
         follower.steps.append(current)
         follower.on_change()

@@ -305,7 +305,7 @@ class _Run:
                 self._store(reg, _host(kind))
             case expressions.ReversePath(reg):
                 self._store(reg, _host(0 if packet.forged else 7))
-            case expressions.Origin(reg):
+            case expressions.SourceDevice(reg):
                 there = packet.origin or packet.comes_by or _ENTRANCES[packet.came]
                 self._store(reg, _name(there))
             case expressions.Mask(reg, mask):

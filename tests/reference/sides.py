@@ -18,7 +18,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.stored.home import HOME
 from edgek.cluster.store.api import Create, PutStatus, Replace
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.server.rest.write import DeleteOptions
 from tests.support.benches.controllerkit import NODE, Bench
 from tests.support.server.kubernetes import ControlPlane
@@ -123,7 +123,7 @@ class Edgek:
         self.bench.commit(DeleteOptions(grace_s, cascade).write(_key(doc), doc))
 
     def _admit(self, doc: dict, old):
-        request = Request(
+        request = AdmissionRequest(
             doc, old, self.bench.snapshot, self.bench.config, home=lambda: {HOME: NODE}
         )
         return chain.run(request, chain.STEPS).doc

@@ -3,11 +3,11 @@
 from unittest.mock import patch
 
 from edgek.api.steps import Step
-from edgek.controllers.settled import WARNING, Told
+from edgek.controllers.settled import WARNING, Explanation
 from edgek.status.behaviours.registry import summary
 from edgek.status.words.translate import message_of
 
-SENTENCES = {Step: ("sentence", "after", "condition"), Told: ("happened", "now")}
+SENTENCES = {Step: ("sentence", "after", "condition"), Explanation: ("happened", "now")}
 
 
 def _reworded(cls):
@@ -35,6 +35,6 @@ def _all_but_sentences(snapshot, now):
 
 def assert_only_sentences_change(snapshot, now):
     before = list(_all_but_sentences(snapshot, now))
-    with _reworded(Step), _reworded(Told):
+    with _reworded(Step), _reworded(Explanation):
         after = list(_all_but_sentences(snapshot, now))
     assert after == before, (before, after)

@@ -118,7 +118,7 @@ class ClusterAdmin:
         self._trust.tokens.revoke(id_)
         return {"id": id_, "state": "revoked"}
 
-    def _token(self, record: tokens.Record) -> dict[str, Any]:
+    def _token(self, record: tokens.TokenRecord) -> dict[str, Any]:
         now = self._now()
         return {
             "id": record.id,

@@ -35,7 +35,7 @@ from edgek.cluster.store.disk.encryption import SEALED, Seal
 from edgek.config import Config
 from edgek.controllers.admission import chain
 from edgek.controllers.admission.batch import Batch
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.admission.reserved import ENSURED, RECORDS_NAMESPACE, RECORDS_PREFIX
 from edgek.errors import AlreadyExists, Conflict, EdgekError, Invalid
 from edgek.util import files
@@ -177,7 +177,7 @@ def _history_write(doc: Document, batch: Batch, config: Config) -> Create:
     key = key_in(doc)
     if batch.list(PersistentVolumeClaim, key.namespace):
         raise AlreadyExists("the cluster has other claims in this namespace")
-    chain.run(Request(doc, None, batch, config), (chain.namespace_lifecycle,))
+    chain.run(AdmissionRequest(doc, None, batch, config), (chain.namespace_lifecycle,))
     return Create(key, doc)
 
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 
 from edgek.agent.wiring.host import Host
-from edgek.agent.wiring.registry import CONTROLLERS, Entry
+from edgek.agent.wiring.registry import CONTROLLERS, KindControllers
 from edgek.api.core import Node
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
@@ -24,7 +24,7 @@ def later(host: Host, cache: Cache) -> Iterator[Later]:
             yield partial(part.wait, _needed, cache, own, entry)
 
 
-async def _needed(cache: Cache, own: tuple[type[Object], ...], entry: Entry) -> None:
+async def _needed(cache: Cache, own: tuple[type[Object], ...], entry: KindControllers) -> None:
     """Wait for an object of one of the `own` kinds, or for a pod or node that the entry names."""
 
     def is_needed(obj: Object) -> bool:

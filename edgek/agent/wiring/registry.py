@@ -29,7 +29,7 @@ Build = Callable[[Host], Iterable[Controller]]
 
 
 @frozen
-class Entry:
+class KindControllers:
     """A kind's controllers start with the first object of the kind or of `also_for`, or the first
     pod that has `finalizer`."""
 
@@ -80,37 +80,45 @@ def _replication_controllers(host: Host) -> Iterable[Controller]:
 
 
 CONTROLLERS = {
-    "Node": Entry(core.of_nodes, at_start=True),
-    "PersistentVolume": Entry(_made("storage.volume")),
-    "PersistentVolumeClaim": Entry(_made("storage.claim")),
-    "ReplicaPolicy": Entry(_made("replica_policy")),
-    "ResourceQuota": Entry(_constant("controllers.workloads.quota:CONTROLLER")),
-    "Pod": Entry(core.of_pods, at_start=True),
-    "Service": Entry(core.of_services, at_start=True),
-    "ReplicaSet": Entry(_made("workloads.replicaset"), at_start=True),
-    "ReplicationController": Entry(_replication_controllers),
-    "Deployment": Entry(_deployments, at_start=True),
-    "StatefulSet": Entry(_made("workloads.statefulset", updating="StatefulSet")),
-    "Job": Entry(_made("jobs.job"), finalizer=TRACKING),
-    "CronJob": Entry(_cron_jobs),
-    "DaemonSet": Entry(_made("workloads.daemonset", updating="DaemonSet")),
-    "ClusterIssuer": Entry(_wired("certificates:of_cluster_issuers")),
-    "Issuer": Entry(_wired("certificates:of_issuers")),
-    "Certificate": Entry(_wired("certificates:of_certificates")),
-    "GatewayClass": Entry(_constant("controllers.networking.gateway:CLASSES")),
-    "BackendTLSPolicy": Entry(_constant("controllers.networking.gateway:POLICIES")),
-    "Gateway": Entry(_constant("controllers.networking.gateway:GATEWAYS")),
-    "HTTPRoute": Entry(_constant("controllers.networking.gateway:ROUTES")),
-    "Ingress": Entry(_constant("controllers.networking.ingress:CONTROLLER"), at_start=True),
-    "BackupSchedule": Entry(_homes("BackupSchedule")),
-    "GitSource": Entry(_homes("GitSource")),
-    "Notifier": Entry(_constant("status.notifications.status:CONTROLLER")),
-    "Namespace": Entry(_constant("controllers.lifecycle.namespace:CONTROLLER"), at_start=True),
-    "Member": Entry(core.of_members, at_start=True),
-    "EndpointSlice": Entry(_constant("controllers.networking.endpoints:CONTROLLER"), at_start=True),
-    "Endpoints": Entry(_constant("controllers.networking.mirroring:CONTROLLER")),
-    "PodDisruptionBudget": Entry(_constant("controllers.disruption:CONTROLLER"), at_start=True),
-    "WorkloadPolicy": Entry(
+    "Node": KindControllers(core.of_nodes, at_start=True),
+    "PersistentVolume": KindControllers(_made("storage.volume")),
+    "PersistentVolumeClaim": KindControllers(_made("storage.claim")),
+    "ReplicaPolicy": KindControllers(_made("replica_policy")),
+    "ResourceQuota": KindControllers(_constant("controllers.workloads.quota:CONTROLLER")),
+    "Pod": KindControllers(core.of_pods, at_start=True),
+    "Service": KindControllers(core.of_services, at_start=True),
+    "ReplicaSet": KindControllers(_made("workloads.replicaset"), at_start=True),
+    "ReplicationController": KindControllers(_replication_controllers),
+    "Deployment": KindControllers(_deployments, at_start=True),
+    "StatefulSet": KindControllers(_made("workloads.statefulset", updating="StatefulSet")),
+    "Job": KindControllers(_made("jobs.job"), finalizer=TRACKING),
+    "CronJob": KindControllers(_cron_jobs),
+    "DaemonSet": KindControllers(_made("workloads.daemonset", updating="DaemonSet")),
+    "ClusterIssuer": KindControllers(_wired("certificates:of_cluster_issuers")),
+    "Issuer": KindControllers(_wired("certificates:of_issuers")),
+    "Certificate": KindControllers(_wired("certificates:of_certificates")),
+    "GatewayClass": KindControllers(_constant("controllers.networking.gateway:CLASSES")),
+    "BackendTLSPolicy": KindControllers(_constant("controllers.networking.gateway:POLICIES")),
+    "Gateway": KindControllers(_constant("controllers.networking.gateway:GATEWAYS")),
+    "HTTPRoute": KindControllers(_constant("controllers.networking.gateway:ROUTES")),
+    "Ingress": KindControllers(
+        _constant("controllers.networking.ingress:CONTROLLER"), at_start=True
+    ),
+    "BackupSchedule": KindControllers(_homes("BackupSchedule")),
+    "GitSource": KindControllers(_homes("GitSource")),
+    "Notifier": KindControllers(_constant("status.notifications.status:CONTROLLER")),
+    "Namespace": KindControllers(
+        _constant("controllers.lifecycle.namespace:CONTROLLER"), at_start=True
+    ),
+    "Member": KindControllers(core.of_members, at_start=True),
+    "EndpointSlice": KindControllers(
+        _constant("controllers.networking.endpoints:CONTROLLER"), at_start=True
+    ),
+    "Endpoints": KindControllers(_constant("controllers.networking.mirroring:CONTROLLER")),
+    "PodDisruptionBudget": KindControllers(
+        _constant("controllers.disruption:CONTROLLER"), at_start=True
+    ),
+    "WorkloadPolicy": KindControllers(
         _wired("policies:of_policies"), also_for=(ProjectHistory,), for_part_time=True
     ),
 }

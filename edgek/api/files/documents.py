@@ -15,7 +15,7 @@ import attrs
 
 from edgek.api.files import jsontext
 from edgek.api.machinery.places import ERRORS_MAX as ERRORS_MAX
-from edgek.api.machinery.places import Place, TextError
+from edgek.api.machinery.places import TextError, TextPosition
 from edgek.errors import BadRequest, FieldError, Invalid
 from edgek.util.safe_text import ZERO_BYTES, decoded
 
@@ -28,7 +28,7 @@ class Written(NamedTuple):
     """A value with its position. `path` is its place in a List ("items[3]"), if it has one."""
 
     value: Any
-    place: Place
+    place: TextPosition
     path: str = ""
 
 
@@ -75,7 +75,7 @@ def objects(
             yield Written(whole, place.keys["items"][1].items[n], f"items[{n}]")
 
 
-def plain(data: bytes, file: str, errors: list[FieldError]) -> Iterator[tuple[Any, Place]]:
+def plain(data: bytes, file: str, errors: list[FieldError]) -> Iterator[tuple[Any, TextPosition]]:
     """Like `objects`, for a file that holds no manifests, so that nothing is taken for a List."""
     return _documents(data, FILE_BYTES_MAX, errors, json_only=file.endswith(".json"))
 
@@ -99,7 +99,7 @@ def duplicate_keys(data: bytes, *, nodes_max: int = 0) -> list[FieldError]:
     return list(filter(_is_duplicate_key, errors))
 
 
-def read_one(data: bytes, *, nodes_max: int = 0) -> tuple[Any, Place]:
+def read_one(data: bytes, *, nodes_max: int = 0) -> tuple[Any, TextPosition]:
     """Returns the single document of a text, unchecked, with its positions. Raises Invalid."""
     errors: list[FieldError] = []
     docs = list(_documents(data, FILE_BYTES_MAX, errors, nodes_max=nodes_max))
@@ -120,7 +120,7 @@ def _documents(
     *,
     json_only: bool = False,
     nodes_max: int = 0,
-) -> Iterator[tuple[Any, Place]]:
+) -> Iterator[tuple[Any, TextPosition]]:
     """Yields the documents that can be read, and appends the problems to `errors`."""
     text = decode(data, bytes_max, errors)
     if text is None:
@@ -138,7 +138,7 @@ def _documents(
 
 def _json_or_flow(
     text: str, errors: list[FieldError], nodes_max: int, bytes_max: int
-) -> Iterator[tuple[Any, Place]]:
+) -> Iterator[tuple[Any, TextPosition]]:
     """Tries JSON and then YAML flow style. If both fail, reports the error further in."""
     noticed: list[FieldError] = []
     try:
@@ -156,7 +156,7 @@ def _json_or_flow(
 
 def _yaml(
     text: str, errors: list[FieldError], nodes_max: int, bytes_max: int
-) -> Iterator[tuple[Any, Place]]:
+) -> Iterator[tuple[Any, TextPosition]]:
     from edgek.api.files import yamltext  # and with it PyYAML: 10 ms that JSON does not need
 
     return yamltext.read(text, errors, nodes_max, bytes_max)
@@ -214,7 +214,7 @@ def _is_duplicate_key(error: FieldError) -> bool:
     return error.reason == "FieldValueDuplicate" and not error.path
 
 
-def at(path: str, message: str, place: Place, hint: str = "") -> FieldError:
+def at(path: str, message: str, place: TextPosition, hint: str = "") -> FieldError:
     line, column = place.find(path)
     return FieldError(path, message, hint, line=line, column=column)
 

@@ -21,9 +21,9 @@ from edgek.api.machinery.places import (
     DOCUMENTS_MAX,
     NODES_MAX,
     OBJECT_NODES_MAX,
-    Place,
     Spot,
     TextError,
+    TextPosition,
     note_duplicate,
     object_too_large,
 )
@@ -37,7 +37,7 @@ _SURROGATE = re.compile(r"[\ud800-\udfff]")
 _WORDS = {"true": True, "false": False, "null": None}
 
 
-def read(text: str, errors: list[FieldError]) -> Iterator[tuple[Any, Place]]:
+def read(text: str, errors: list[FieldError]) -> Iterator[tuple[Any, TextPosition]]:
     """Each document of the text that is not null. Duplicate keys are added to `errors`.
 
     Raises TextError at the first place past which nothing can be read.
@@ -80,7 +80,7 @@ class _Reader:
         got = repr(self.text[at : at + 1]) if at < len(self.text) else "the end of the text"
         return TextError(f"expected {expected}, got {got}", self.spot(min(at, len(self.text))))
 
-    def value(self, at: int, depth: int) -> tuple[Any, Place, int]:
+    def value(self, at: int, depth: int) -> tuple[Any, TextPosition, int]:
         """The value that begins at `at` -> (value, place, the position behind it)."""
         first, spot = self.text[at : at + 1], self.spot(at)
         self.nodes += 1
@@ -93,10 +93,10 @@ class _Reader:
         if depth >= DEPTH_MAX and first in ("{", "["):
             raise TextError(f"nested deeper than {DEPTH_MAX} levels", spot)
         if first == "{":
-            return self._object(at + 1, depth + 1, Place(spot, keys={}))
+            return self._object(at + 1, depth + 1, TextPosition(spot, keys={}))
         if first == "[":
-            return self._array(at + 1, depth + 1, Place(spot, items=[]))
-        place = Place(spot)
+            return self._array(at + 1, depth + 1, TextPosition(spot, items=[]))
+        place = TextPosition(spot)
         if first == '"':
             text, end = self._string(at)
             return text, place, end
@@ -118,7 +118,7 @@ class _Reader:
             raise TextError("expected text, got half of a surrogate pair", self.spot(at))
         return value, end
 
-    def _object(self, at: int, depth: int, place: Place) -> tuple[Any, Place, int]:
+    def _object(self, at: int, depth: int, place: TextPosition) -> tuple[Any, TextPosition, int]:
         out: dict[str, Any] = {}
         at = self.skip(at)
         if self.text[at : at + 1] == "}":
@@ -144,7 +144,7 @@ class _Reader:
                 raise self.fail("',' or '}'", at)
             at = self.skip(at + 1)
 
-    def _array(self, at: int, depth: int, place: Place) -> tuple[Any, Place, int]:
+    def _array(self, at: int, depth: int, place: TextPosition) -> tuple[Any, TextPosition, int]:
         out: list[Any] = []
         at = self.skip(at)
         if self.text[at : at + 1] == "]":

@@ -28,7 +28,7 @@ import attrs
 from edgek.api import codec
 from edgek.api.files.documents import Written, read_one
 from edgek.api.machinery import booleans, fields
-from edgek.api.machinery.places import Place, Spot, in_file
+from edgek.api.machinery.places import Spot, TextPosition, in_file
 from edgek.api.registry import KINDS, Kind
 from edgek.api.schema.facts import held
 from edgek.errors import FieldError, Invalid
@@ -55,7 +55,7 @@ class Overlay:
     patches: tuple[Patch, ...] = ()
 
 
-def parse(data: bytes, file: str) -> tuple[Overlay, Place]:
+def parse(data: bytes, file: str) -> tuple[Overlay, TextPosition]:
     """Raises Invalid with every error of the text and its place."""
     try:
         doc, place = read_one(data)
@@ -70,7 +70,7 @@ def parse(data: bytes, file: str) -> tuple[Overlay, Place]:
         raise Invalid(f"read {file}", errors) from invalid
 
 
-def apply(overlay: Overlay, place: Place, base: Iterable[Written]) -> list[Written]:
+def apply(overlay: Overlay, place: TextPosition, base: Iterable[Written]) -> list[Written]:
     """The base with all patches. Raises Invalid with every patch that cannot be done."""
     found, errors = [_moved(it, overlay, place) for it in base], list[FieldError]()
     for number, patch in enumerate(overlay.patches):
@@ -97,7 +97,7 @@ def apply(overlay: Overlay, place: Place, base: Iterable[Written]) -> list[Writt
     return found
 
 
-def _moved(it: Written, overlay: Overlay, place: Place) -> Written:
+def _moved(it: Written, overlay: Overlay, place: TextPosition) -> Written:
     kind = _kind(it.value)
     if overlay.namespace is None or kind is None or not kind.namespaced:
         return it
@@ -110,7 +110,7 @@ def _kind(doc: Any) -> Kind | None:
 
 
 def _target(
-    patch: Patch, at: Place, found: Sequence[Written], errors: list[FieldError]
+    patch: Patch, at: TextPosition, found: Sequence[Written], errors: list[FieldError]
 ) -> int | None:
     """Returns the index of the object that the patch targets."""
     word, _, name = patch.target.partition("/")
@@ -215,23 +215,23 @@ def _put(it: Written, steps: Steps, new: Written | None, spot: Spot) -> Written:
         return _put_item(it, key, rest, new, spot)
     value = dict(it.value) if isinstance(it.value, Mapping) else {}
     keys = dict(it.place.keys)
-    here, place = keys.get(key, (spot, Place(spot)))
+    here, place = keys.get(key, (spot, TextPosition(spot)))
     inner = _put(Written(value.get(key), place), rest, new, spot) if rest else new
     if inner is None:
         value.pop(key, None)
         keys.pop(key, None)
     else:
         value[key], keys[key] = inner.value, (here if rest else spot, inner.place)
-    return Written(value, Place(it.place.spot, keys, it.place.items))
+    return Written(value, TextPosition(it.place.spot, keys, it.place.items))
 
 
 def _put_item(it: Written, index: int, rest: Steps, new: Written | None, spot: Spot) -> Written:
     value = list(it.value) if isinstance(it.value, list) else []
     items = list(it.place.items)
     there = index < len(value)
-    old = Written(value[index], items[index]) if there else Written(None, Place(spot))
+    old = Written(value[index], items[index]) if there else Written(None, TextPosition(spot))
     inner = _put(old, rest, new, spot) if rest else new
     changed = [inner] if inner is not None else []
     value[index : index + 1] = [w.value for w in changed]
     items[index : index + 1] = [w.place for w in changed]
-    return Written(value, Place(it.place.spot, it.place.keys, items))
+    return Written(value, TextPosition(it.place.spot, it.place.keys, items))

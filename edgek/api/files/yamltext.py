@@ -38,9 +38,9 @@ from edgek.api.machinery.places import (
     DOCUMENTS_MAX,
     NODES_MAX,
     OBJECT_NODES_MAX,
-    Place,
     Spot,
     TextError,
+    TextPosition,
     WordPlace,
     note_duplicate,
     object_too_large,
@@ -76,21 +76,21 @@ class _Open:
     """A collection whose end has not come yet."""
 
     value: dict[str, Any] | list[Any]
-    place: Place
+    place: TextPosition
     anchor: str | None
     bytes_before: int  # the reader's count when it began
     nodes: int = 1  # of the subtree, those behind aliases counted each time
     levels: int = 1  # of the subtree
     key: str | None = None
     key_spot: Spot = (0, 0)
-    merged: list[tuple[Any, Place]] = Factory(list)  # what `<<` names, in order
+    merged: list[tuple[Any, TextPosition]] = Factory(list)  # what `<<` names, in order
 
 
 class _Anchored(NamedTuple):
     """A value that has an anchor, and what each alias of it adds to the file."""
 
     value: Any
-    place: Place
+    place: TextPosition
     nodes: int
     levels: int
     size: int
@@ -110,7 +110,7 @@ class _Reader:
     nodes: int = 0
     object_start: int = 0  # `nodes` when the current document or List item began
     has_words: bool = False  # the current document has one of the BOOLEAN_WORDS
-    result: tuple[Any, Place] | None = None
+    result: tuple[Any, TextPosition] | None = None
 
     # --- one event --------------------------------------------------------------------------
 
@@ -122,7 +122,7 @@ class _Reader:
             if self._at_key():
                 self._key(event.value, spot)
             else:
-                value, place = self._scalar(event, spot), Place(spot)
+                value, place = self._scalar(event, spot), TextPosition(spot)
                 if event.implicit[0] and value in BOOLEAN_WORDS:
                     place, self.has_words = WordPlace(spot), True
                 if event.anchor is not None:
@@ -161,7 +161,7 @@ class _Reader:
         allowed = _TAG + ("map" if mapping else "seq")
         if event.tag not in (None, "!", allowed):
             raise TextError(f"tag {_short_tag(event.tag)} is not understood", spot)
-        place = Place(spot, keys={}) if mapping else Place(spot, items=[])
+        place = TextPosition(spot, keys={}) if mapping else TextPosition(spot, items=[])
         self.stack.append(_Open({} if mapping else [], place, event.anchor, self.bytes))
         if event.anchor is not None:
             self.anchors.pop(event.anchor, None)
@@ -190,7 +190,7 @@ class _Reader:
             message = f"more than the limit of {self.bytes_max} bytes once aliases are expanded"
             raise TextError(message, spot, "keep long text in one ConfigMap and refer to that")
 
-    def _done(self, value: Any, place: Place, nodes: int, levels: int) -> None:
+    def _done(self, value: Any, place: TextPosition, nodes: int, levels: int) -> None:
         """Adds a complete value to its parent."""
         self.nodes += 1
         if self.nodes > self.nodes_max:
@@ -278,7 +278,7 @@ def read(
     nodes_max: int = 0,
     bytes_max: int = TEXT_BYTES_MAX,
     tags: dict[Spot, str] | None = None,
-) -> Iterator[tuple[Any, Place]]:
+) -> Iterator[tuple[Any, TextPosition]]:
     """Yields each non-empty document with its positions.
 
     `nodes_max` (0 means NODES_MAX) limits the values of all documents, and `bytes_max` their keys
@@ -313,7 +313,7 @@ def read(
         raise TextError(f"expected YAML: {str(error).splitlines()[0][:200]}", (1, 1)) from None
 
 
-def _with_booleans(doc: Any, place: Place) -> tuple[Any, Place]:
+def _with_booleans(doc: Any, place: TextPosition) -> tuple[Any, TextPosition]:
     from edgek.api.machinery import booleans  # it imports every kind, and is rarely needed
 
     return booleans.resolve(doc, place), place

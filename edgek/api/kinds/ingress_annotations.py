@@ -155,19 +155,19 @@ _ENTRY_PORTS = {"(web|http)(80|insecure)?": (80,), "(web(secured?|tls|ssl)|https
 
 
 @frozen
-class Access:
+class ClientRanges:
     """Which clients are served: those in every list of `allow` that are not in `deny`."""
 
     allow: tuple[Networks, ...] = ()
     deny: Networks = ()
 
 
-NOBODY = Access(allow=((),))
+NOBODY = ClientRanges(allow=((),))
 
 
 @frozen
 class Annotations:
-    access: Access | None = None  # None: no restriction
+    access: ClientRanges | None = None  # None: no restriction
     refusals: tuple[tuple[str, str], ...] = ()  # why it is not served: (reason, message)
     ignored: tuple[str, ...] = ()  # keys
     whole_host: bool = False  # the restriction is meant for other Ingresses of its hosts too
@@ -243,7 +243,7 @@ def _read(annotations: tuple[tuple[str, str], ...], only_root: bool, tls: bool) 
         message = f"not served: annotation {forbids_http} forbids its only entry point"
         refusals.append((ACCESS_UNSUPPORTED, f"{message}; name the entry point websecure"))
     closed = refusals or keys[ACCESS_UNSUPPORTED]
-    access = NOBODY if closed else Access(tuple(allow), deny) if allow or deny else None
+    access = NOBODY if closed else ClientRanges(tuple(allow), deny) if allow or deny else None
     unsupported = [(r, text.format(named(keys[r]))) for r, text in _REFUSALS.items() if keys[r]]
     first = 1 if keys[ACCESS_UNSUPPORTED] else 0
     refusals = [*unsupported[:first], *refusals, *unsupported[first:]]

@@ -13,11 +13,11 @@ from typing import Any, get_args, get_origin
 import attrs
 
 from edgek.api.machinery import fields, unsupported
-from edgek.api.machinery.places import BOOLEAN_WORDS, Place, WordPlace
+from edgek.api.machinery.places import BOOLEAN_WORDS, TextPosition, WordPlace
 from edgek.api.registry import KINDS
 
 
-def resolve(doc: Any, place: Place, default_kind: str = "") -> Any:
+def resolve(doc: Any, place: TextPosition, default_kind: str = "") -> Any:
     """An object, or a List of objects, with real booleans in its boolean fields."""
     name = doc.get("kind", default_kind) if isinstance(doc, dict) else None
     if not isinstance(name, str):
@@ -29,7 +29,7 @@ def resolve(doc: Any, place: Place, default_kind: str = "") -> Any:
     return resolve_as(kind.cls, doc, place) if kind is not None else doc
 
 
-def resolve_as(of: Any, value: Any, place: Place) -> Any:
+def resolve_as(of: Any, value: Any, place: TextPosition) -> Any:
     """As `resolve`, for a value of the type `of`."""
     if isinstance(place, WordPlace):
         return BOOLEAN_WORDS[value] if of is bool else value

@@ -26,20 +26,20 @@ BOOLEAN_WORDS = {  # of YAML 1.1; see `booleans`
 }
 
 
-_NO_KEYS: dict[str, tuple[Spot, Place]] = {}
-_NO_ITEMS: list[Place] = []
+_NO_KEYS: dict[str, tuple[Spot, TextPosition]] = {}
+_NO_ITEMS: list[TextPosition] = []
 
 
 @frozen
-class Place:
+class TextPosition:
     """The position of one value.
 
     `keys` has the position of each key of a mapping and of its value. `items` has the positions of
     a list's entries. All scalars share one empty `keys` and one empty `items`."""
 
     spot: Spot
-    keys: dict[str, tuple[Spot, Place]] = field(default=_NO_KEYS, repr=False)
-    items: list[Place] = field(default=_NO_ITEMS, repr=False)
+    keys: dict[str, tuple[Spot, TextPosition]] = field(default=_NO_KEYS, repr=False)
+    items: list[TextPosition] = field(default=_NO_ITEMS, repr=False)
 
     def find(self, path: str) -> Spot:
         """Returns the position of the last key or list entry of a path.
@@ -51,13 +51,13 @@ class Place:
         """As `find`, but the spot of the value."""
         return self._walk(path)[1].spot
 
-    def _walk(self, path: str) -> tuple[Spot, Place]:
+    def _walk(self, path: str) -> tuple[Spot, TextPosition]:
         spot, place = self.spot, self
         while path and (step := place._step(path)):
             spot, place, path = step
         return spot, place
 
-    def _step(self, path: str) -> tuple[Spot, Place, str] | None:
+    def _step(self, path: str) -> tuple[Spot, TextPosition, str] | None:
         path = path.removeprefix(".")
         if self.items and path.startswith("["):
             index, _, rest = path[1:].partition("]")
@@ -90,16 +90,16 @@ class FileSpot(tuple[int, int]):
         return (self[0], self[1]), self.file
 
 
-def in_file(place: Place, file: str) -> Place:
+def in_file(place: TextPosition, file: str) -> TextPosition:
     """The same tree, whose spots know their file."""
-    keys: dict[str, tuple[Spot, Place]] = {
+    keys: dict[str, tuple[Spot, TextPosition]] = {
         k: (FileSpot(spot, file), in_file(v, file)) for k, (spot, v) in place.keys.items()
     }
     items = [in_file(item, file) for item in place.items]
     return type(place)(FileSpot(place.spot, file), keys, items)
 
 
-class WordPlace(Place):
+class WordPlace(TextPosition):
     """The place of one of the BOOLEAN_WORDS, written in YAML without quotes."""
 
     __slots__ = ()

@@ -28,7 +28,7 @@ _EXAMPLE = (
 )
 
 
-class Step(NamedTuple):
+class HookCommand(NamedTuple):
     """One command of a hook."""
 
     command: tuple[str, ...]
@@ -37,7 +37,7 @@ class Step(NamedTuple):
     env: tuple[str, ...]  # NAME=VALUE
 
 
-def parse(annotations: StrMap) -> dict[str, list[Step]]:
+def parse(annotations: StrMap) -> dict[str, list[HookCommand]]:
     """Return the commands of each CONTAINER/HOOK in the annotation. Raises ValueError."""
     try:
         hooks = json.loads(annotations.get(HOOKS, "{}"))
@@ -46,12 +46,14 @@ def parse(annotations: StrMap) -> dict[str, list[Step]]:
         raise ValueError(f"expected JSON like {_EXAMPLE}") from None
 
 
-def _step(fields: Any) -> Step:
+def _step(fields: Any) -> HookCommand:
     """Return the command that a JSON object describes. Raises TypeError."""
     if fields.keys() - {"command", "user", "workingDir", "env"} or not fields.get("command"):
         raise TypeError("expected a command")
     user, working_dir = _strings([fields.get("user", ""), fields.get("workingDir", "")])
-    return Step(_strings(fields["command"]), user, working_dir, _strings(fields.get("env", [])))
+    return HookCommand(
+        _strings(fields["command"]), user, working_dir, _strings(fields.get("env", []))
+    )
 
 
 def _strings(values: Any) -> tuple[str, ...]:

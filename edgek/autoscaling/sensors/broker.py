@@ -18,11 +18,11 @@ TIMEOUT_S = 2.0  # It is shorter than the loop's deadline, so that the error can
 QUOTED_CHARS_MAX = 200
 
 
-class Refused(Exception):
+class BrokerRefused(Exception):
     """The server gave no reading. The message follows the server's name."""
 
 
-class TooLarge(Refused):
+class TooLarge(BrokerRefused):
     """The rest of the answer was not read, so the connection is of no further use."""
 
 
@@ -77,7 +77,7 @@ class BrokerReader(ABC):
                 self._address = address
                 await self.log_in(secret)
                 return await self.measure()
-        except Refused as error:
+        except BrokerRefused as error:
             problem = str(error)
         except Garbled:
             problem = f"the answer is not in {self.SYSTEM}'s protocol; check the port"
@@ -120,13 +120,13 @@ class BrokerReader(ABC):
         words = str(text).replace(self._secret, "***") if self._secret else str(text)
         return ascii(words[:QUOTED_CHARS_MAX])
 
-    def login_refused(self, fields: str = "username and password") -> Refused:
+    def login_refused(self, fields: str = "username and password") -> BrokerRefused:
         if self._secret_key is None:
-            return Refused(f"the server needs a login; set {fields}")
+            return BrokerRefused(f"the server needs a login; set {fields}")
         advice = f"check {fields}, and key {self._secret_key.key} of Secret {self._secret_key.name}"
         if self._secret and self._secret.endswith("\n"):
             advice += ", which ends with a line break"
-        return Refused(f"the login was refused; {advice}")
+        return BrokerRefused(f"the login was refused; {advice}")
 
 
 def count(value: object) -> int:

@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from edgek.api.sensors import NATSQueue
-from edgek.autoscaling.sensors.broker import BrokerReader, Garbled, Refused, count
+from edgek.autoscaling.sensors.broker import BrokerReader, BrokerRefused, Garbled, count
 from edgek.autoscaling.sensors.interface import Environment, Reader, Reading
 from edgek.util.lazy_import import defer
 
@@ -51,7 +51,7 @@ class _NATS(BrokerReader):
         if not isinstance(info, dict):
             raise Garbled
         if info.get("tls_required"):
-            raise Refused("the server requires TLS, which sensors do not use")
+            raise BrokerRefused("the server requires TLS, which sensors do not use")
         options: dict[str, object] = {"name": "edgek", "verbose": False}
         options |= {"headers": True, "no_responders": True}
         if self._spec.token:
@@ -64,7 +64,7 @@ class _NATS(BrokerReader):
     async def measure(self) -> Reading:
         payload = await self._ask(command.pub_cmd(self._subject, self._inbox, b""), "MSG")
         if not payload:  # the status "no responders"
-            raise Refused(_NO_JETSTREAM)
+            raise BrokerRefused(_NO_JETSTREAM)
         try:
             info = orjson.loads(payload)
             if "error" in info:
@@ -75,14 +75,14 @@ class _NATS(BrokerReader):
         except (ValueError, TypeError, KeyError):
             raise Garbled from None
 
-    def _refusal(self, code: int, description: str) -> Refused:
+    def _refusal(self, code: int, description: str) -> BrokerRefused:
         stream, consumer = self._spec.stream, self._spec.consumer
         known = {
             _NO_STREAM: f"there is no stream {stream!r}; check the name and the user's account",
             _NO_CONSUMER: f"stream {stream!r} has no consumer {consumer!r}; create a durable one",
             _NOT_FOR_ACCOUNT: _NO_JETSTREAM,
         }
-        return Refused(known.get(code) or f"JetStream answered {self.quote(description)}")
+        return BrokerRefused(known.get(code) or f"JetStream answered {self.quote(description)}")
 
     async def _ask(self, request: bytes, operation: str) -> Any:
         self._answers.clear()
@@ -112,9 +112,11 @@ class _NATS(BrokerReader):
 
     async def _process_err(self, message: str) -> None:
         if parser.PERMISSIONS_ERR in message:
-            raise Refused(f"allow the user to publish to {self._subject} and subscribe to _INBOX.*")
+            raise BrokerRefused(
+                f"allow the user to publish to {self._subject} and subscribe to _INBOX.*"
+            )
         if parser.AUTHORIZATION_VIOLATION in message:
             raise self.login_refused("username and password, or token")
         if parser.STALE_CONNECTION in message:
             raise EOFError
-        raise Refused("the server refused the connection; see its log")
+        raise BrokerRefused("the server refused the connection; see its log")

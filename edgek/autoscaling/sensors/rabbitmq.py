@@ -11,7 +11,7 @@ from pamqp import base, frame, header
 from pamqp.commands import Channel, Connection, Queue
 
 from edgek.api.sensors import RabbitMQQueue
-from edgek.autoscaling.sensors.broker import BrokerReader, Garbled, Refused
+from edgek.autoscaling.sensors.broker import BrokerReader, BrokerRefused, Garbled
 from edgek.autoscaling.sensors.interface import Environment, Reader, Reading
 
 _Method = TypeVar("_Method", bound=base.Frame)
@@ -67,19 +67,19 @@ class _RabbitMQ(BrokerReader):
         if kind is Connection.Tune:
             raise self.login_refused()
         if kind is Connection.OpenOk and answer.reply_code == _NOT_ALLOWED:
-            raise Refused(
+            raise BrokerRefused(
                 f"vhost {self._vhost!r} does not exist, or user {self._user!r} may not use it"
             )
         if kind is not Queue.DeclareOk:
-            raise Refused(f"the server closed the connection with code {answer.reply_code}")
+            raise BrokerRefused(f"the server closed the connection with code {answer.reply_code}")
         queue = f"queue {self._spec.queue!r} in vhost {self._vhost!r}"
         if answer.reply_code == _NOT_FOUND:
-            raise Refused(f"there is no {queue}; check the name, or declare the queue")
+            raise BrokerRefused(f"there is no {queue}; check the name, or declare the queue")
         if answer.reply_code == _ACCESS_REFUSED:
-            raise Refused(f"user {self._user!r} has no permission for {queue}")
+            raise BrokerRefused(f"user {self._user!r} has no permission for {queue}")
         if isinstance(answer, Connection.Close):  # The server is shutting down.
             raise EOFError
-        raise Refused(f"cannot read {queue}: {self.quote(answer.reply_text)}")
+        raise BrokerRefused(f"cannot read {queue}: {self.quote(answer.reply_text)}")
 
     async def _frame(self) -> frame.FrameTypes:
         while len(self._buffer) < _HEADER_BYTES:

@@ -14,7 +14,7 @@ import hiredis
 import trio
 
 from edgek.api.sensors import RedisQueue
-from edgek.autoscaling.sensors.broker import BrokerReader, Garbled, Refused, TooLarge, count
+from edgek.autoscaling.sensors.broker import BrokerReader, BrokerRefused, Garbled, TooLarge, count
 from edgek.autoscaling.sensors.interface import Environment, Reader, Reading
 
 PAGE_ENTRIES_MAX = 128
@@ -49,7 +49,7 @@ class _Redis(BrokerReader):
             user = (self._spec.username,) if self._spec.username else ()
             answer = await self._exchange("AUTH", *user, secret)
             if "without any password configured" in str(answer):
-                raise Refused("the server has no password; remove password from the sensor")
+                raise BrokerRefused("the server has no password; remove password from the sensor")
             if answer != b"OK":
                 raise self.login_refused()
         if self._spec.database:
@@ -77,7 +77,9 @@ class _Redis(BrokerReader):
                     return group
         except (TypeError, ValueError, KeyError):
             raise Garbled from None
-        raise Refused(f"stream {self._key!r} has no group {name!r}; create it with XGROUP CREATE")
+        raise BrokerRefused(
+            f"stream {self._key!r} has no group {name!r}; create it with XGROUP CREATE"
+        )
 
     async def _unread(self, group: dict[bytes, Any], length: int) -> tuple[int, str]:
         """Return the entries that the group has not read, and what is missing from that number.
@@ -93,7 +95,7 @@ class _Redis(BrokerReader):
             unread, complete = await self._count_after(group[b"last-delivered-id"], length)
         except (TypeError, ValueError, LookupError):
             raise Garbled from None
-        except Refused:  # The user may lack XRANGE.
+        except BrokerRefused:  # The user may lack XRANGE.
             if lag is None:
                 raise
             unread, complete = 0, False
@@ -138,13 +140,13 @@ class _Redis(BrokerReader):
             raise self.login_refused("password")
         if code == "WRONGTYPE":
             wanted, other = ("list", "stream") if self._spec.list else ("stream", "list")
-            raise Refused(
+            raise BrokerRefused(
                 f"key {self._key!r} is not a {wanted}; "
                 f"check its TYPE, and use the field {other} if it is a {other}"
             )
         if code == "MOVED":
-            raise Refused(f"key {self._key!r} is on another shard; name that shard's Service")
-        raise Refused(f"{command[0]} failed with {self.quote(answer)}")
+            raise BrokerRefused(f"key {self._key!r} is on another shard; name that shard's Service")
+        raise BrokerRefused(f"{command[0]} failed with {self.quote(answer)}")
 
     async def _exchange(self, *command: str) -> Any:
         await self.send(hiredis.pack_command(command))  # type: ignore[arg-type]

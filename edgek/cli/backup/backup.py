@@ -81,7 +81,9 @@ def backup(
             found = archive.BackupFile(file, path, passphrase).verified(console)
     else:
         sys.stderr.write(age.warning(passphrase))
-        wanted = writing.Options(path, passphrase, volumes, skip_static, partial, bytes_per_s)
+        wanted = writing.BackupFileOptions(
+            path, passphrase, volumes, skip_static, partial, bytes_per_s
+        )
         found, about = writing.run(Client(), wanted, console)
     left_out = omissions.left_out(found)
     if form != "text":

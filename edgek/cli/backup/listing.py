@@ -9,14 +9,14 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.client import cluster
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.failure import Failure, escaped, printable
 from edgek.client.http import Client
 from edgek.procedures.backups.repository import Repository
 from edgek.util.humanize import counted
 
 
-def show(access: Access | None, form: str) -> None:
+def show(access: RepositoryAccess | None, form: str) -> None:
     """Without a repository, list those of all BackupSchedules."""
     client, console = Client(), Terminal()
     failures, points = list[Failure](), dict[str, RepositoryPoint]()
@@ -28,7 +28,7 @@ def show(access: Access | None, form: str) -> None:
             raise Failure("the cluster has no BackupSchedule", "name a --repository to list")
         for name in (each["metadata"]["name"] for each in schedules):
             try:
-                found = Repository(client, Access(name), console).points()
+                found = Repository(client, RepositoryAccess(name), console).points()
                 points |= {p["id"]: p for p in found if p["own"] or p["id"] not in points}
             except Failure as failure:
                 failures.append(failure)

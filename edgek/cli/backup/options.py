@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.failure import Failure
 from edgek.procedures.backups import age
 from edgek.procedures.backups.repository import address_of, given_credentials
@@ -50,14 +50,14 @@ source_options = options.stacked(
 
 def access(
     schedule: str | None, repository: str | None, credentials: str | None, bytes_per_s: int
-) -> Access:
+) -> RepositoryAccess:
     """Return the repository that the `source_options` name."""
     if bool(schedule) == bool(repository) or (schedule and credentials):
         raise click.UsageError("expected either --schedule, or --repository with --credentials")
     if not repository:
-        return Access(schedule or "", bytes_per_s=bytes_per_s)
+        return RepositoryAccess(schedule or "", bytes_per_s=bytes_per_s)
     secret = given_credentials(credentials)
     if "RESTIC_PASSWORD" not in secret:
         hint = "give --credentials a folder with the file RESTIC_PASSWORD, or set that variable"
         raise Failure("the repository's password is missing", hint)
-    return Access(address=address_of(repository), secret=secret, bytes_per_s=bytes_per_s)
+    return RepositoryAccess(address=address_of(repository), secret=secret, bytes_per_s=bytes_per_s)

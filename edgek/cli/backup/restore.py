@@ -14,7 +14,7 @@ from edgek.cli import options
 from edgek.cli.backup import consent
 from edgek.cli.backup import options as shared
 from edgek.cli.console import Terminal
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import require_consent, say_lines
 from edgek.client.http import Client
 from edgek.procedures import chooser
@@ -23,7 +23,7 @@ from edgek.procedures.backups import restore as restoring
 from edgek.procedures.backups.archive import BackupFile
 
 if TYPE_CHECKING:
-    from edgek.procedures.kit.restore import Options as KitOptions
+    from edgek.procedures.kit.restore import KitRestoreOptions
 
 
 def _moves(_context: click.Context, _option: click.Parameter, words: list[str]) -> dict[str, str]:
@@ -127,7 +127,7 @@ def restore(
         if (path, passphrase_file, namespace, claim, source["schedule"]) != (None,) * 5:
             raise click.UsageError("--kit restores the whole site, and names the repository")
         given = kit, kits.read(Path(kit)), source["repository"], source["credentials"]
-        whole_site = from_kit.Options(
+        whole_site = from_kit.KitRestoreOptions(
             *given, point, moves, surviving, partial, bytes_per_s, points, cluster
         )
         _from_kit(whole_site, yes=yes, dry_run=dry_run)
@@ -145,18 +145,22 @@ def restore(
         raise click.UsageError("expected either FILE, or a --schedule or --repository")
     client = Client()
     with ExitStack() as stack:
-        origin: Access | BackupFile
+        origin: RepositoryAccess | BackupFile
         if path is None:
             origin = shared.access(bytes_per_s=bytes_per_s, **source)
         else:
             passphrase = shared.passphrase(passphrase_file)
             file = stack.enter_context(archive.opened(path))
             origin = BackupFile(file, path, passphrase, bytes_per_s)
-        wanted = restoring.Options(origin, point, namespace, claim, moves, partial, points=points)
+        wanted = restoring.BackupRestoreOptions(
+            origin, point, namespace, claim, moves, partial, points=points
+        )
         _from_backup(client, wanted, yes=yes, dry_run=dry_run)
 
 
-def _from_backup(client: Client, wanted: restoring.Options, *, yes: bool, dry_run: bool) -> None:
+def _from_backup(
+    client: Client, wanted: restoring.BackupRestoreOptions, *, yes: bool, dry_run: bool
+) -> None:
     console = Terminal()
     plan = restoring.plan(client, wanted, console, yes=yes, dry_run=dry_run)
     with chooser.refusing(plan.refusals):
@@ -168,7 +172,7 @@ def _from_backup(client: Client, wanted: restoring.Options, *, yes: bool, dry_ru
         raise SystemExit(shared.PARTIAL)
 
 
-def _from_kit(wanted: KitOptions, *, yes: bool, dry_run: bool) -> None:
+def _from_kit(wanted: KitRestoreOptions, *, yes: bool, dry_run: bool) -> None:
     from edgek.procedures.kit import restore as from_kit
 
     client, console = Client(), Terminal()

@@ -24,7 +24,7 @@ from edgek.client.watching import Deadline
 from edgek.util.humanize import counted
 
 if TYPE_CHECKING:
-    from edgek.procedures.replace.new_host import Options
+    from edgek.procedures.replace.new_host import NewHostOptions
 
 
 @click.group(
@@ -123,9 +123,9 @@ def add(
         raise click.UsageError("--dry-run, --point and --output need --replace with a node's name")
     found = builds.Builds(file, despite_selinux=yes)
     if old is not None:
-        from edgek.procedures.replace.new_host import Options
+        from edgek.procedures.replace.new_host import NewHostOptions
 
-        _replace(Options(destination, found, old, name, flags, dry_run, yes, points), form)
+        _replace(NewHostOptions(destination, found, old, name, flags, dry_run, yes, points), form)
         return
     console = Terminal()
     name = node_add.add(destination, found, name, flags, console)
@@ -135,7 +135,7 @@ def add(
             console.say("\n".join(path["message"]))
 
 
-def _replace(chosen: Options, form: str) -> None:
+def _replace(chosen: NewHostOptions, form: str) -> None:
     from edgek.procedures import chooser
     from edgek.procedures.replace import new_host, planning, procedure
 
@@ -173,7 +173,7 @@ def upgrade(
     from edgek.procedures.hosts import builds, node_upgrade
 
     found = builds.Builds(file)
-    chosen = node_upgrade.Options(destinations, found, allow_unsettled, timeout_s)
+    chosen = node_upgrade.UpgradeOptions(destinations, found, allow_unsettled, timeout_s)
     node_upgrade.upgrade(Client(), chosen, Terminal())
 
 
@@ -215,7 +215,7 @@ def reboot(
         raise click.UsageError("with --all, name only the logins that differ, as USER@HOST")
     for number in (signal.SIGHUP, signal.SIGTERM):  # A lost terminal must not leave a cordon.
         signal.signal(number, signal.default_int_handler)
-    chosen = procedure.Options(hosts, every, yes, dry_run, allow_unsettled, timeout_s)
+    chosen = procedure.RebootOptions(hosts, every, yes, dry_run, allow_unsettled, timeout_s)
     procedure.reboot(Client(), chosen, Terminal())
 
 
@@ -240,7 +240,9 @@ def failover(
 
     client, console = Client(), Terminal(is_document=form != "text")
     with ExitStack() as stack:
-        plan = procedure.plan(stack, client, procedure.Options(name, points, yes, dry_run), console)
+        plan = procedure.plan(
+            stack, client, procedure.FailoverOptions(name, points, yes, dry_run), console
+        )
         stack.enter_context(chooser.refusing(plan.refusals))
         say_lines(console, plan.lines())
         if dry_run:

@@ -15,12 +15,12 @@ from edgek.projects.compose.names import dns_name, project_name
 from edgek.util.safe_text import ZERO_BYTES
 
 if TYPE_CHECKING:
-    from edgek.procedures.manifests.one_project import Choice
+    from edgek.procedures.manifests.one_project import ProjectChoice
     from edgek.procedures.manifests.reader import Reader
     from edgek.projects.compose.project import Project
 
 
-class Context:
+class ComposeContext:
     """The global flags, and what follows from them. A verb gets it with `click.pass_obj`."""
 
     def __init__(self, flags: Mapping[str, Any]) -> None:
@@ -37,7 +37,7 @@ class Context:
         self.began = time.monotonic()
 
     @classmethod
-    def of_applied(cls, client: Client, namespace: str) -> Context:
+    def of_applied(cls, client: Client, namespace: str) -> ComposeContext:
         """Return a project as it was last applied. No file of the current folder counts."""
         record = origin.recorded(client, namespace)
         context = cls({"project_name": record.name, "progress": "quiet"})
@@ -190,12 +190,12 @@ class Context:
 
         return plain_reader("apply", trust_files=self.trust_files)
 
-    def choice(self, services: Sequence[str] = ()) -> Choice:
+    def choice(self, services: Sequence[str] = ()) -> ProjectChoice:
         """Return what to read. The profiles of `services` are enabled too. Raises Failure."""
-        from edgek.procedures.manifests.one_project import Choice
+        from edgek.procedures.manifests.one_project import ProjectChoice
 
         self._require_files()
-        return Choice(
+        return ProjectChoice(
             reader=self.reader,
             folder=self.directory if self.given_files else self._base,
             files=self.given_files,

@@ -11,7 +11,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.compose import flags
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.root import with_plain_flags
 from edgek.client.failure import Failure
 
@@ -46,7 +46,7 @@ VERBS = {
     "stats": Verb("inspect.usage:stats", "Show the CPU and memory use of services"),
     "version": Verb("inspect.listing:version", "Show the version"),
 }
-# Every other verb changes nothing, or follows `Context.dry_run`.
+# Every other verb changes nothing, or follows `ComposeContext.dry_run`.
 _WITHOUT_DRY_RUN = ("wait", "exec", "run", "cp")
 # A refusal of these keeps its details, which name what the file or the flags may not ask for.
 _CREATING = ("up", "create", "run")
@@ -192,4 +192,4 @@ def compose(ctx: click.Context, /, **_flags: object) -> None:
     `start`, `restart`, `kill` and `rm` include orphans and other profiles. Unlike in Docker,
     `--compatibility` puts no underscores in names.
     """
-    ctx.obj = Context(ctx.params)
+    ctx.obj = ComposeContext(ctx.params)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 
 
-def report(context: Context, name: str, state: str, kind: str = "Service") -> None:
+def report(context: ComposeContext, name: str, state: str, kind: str = "Service") -> None:
     """Print that a service, or something of another `kind`, has reached a state."""
     if context.is_quiet:
         return

@@ -13,7 +13,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.api.pruning import PROJECT
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.options import F
 from edgek.client.failure import Failure
 from edgek.procedures.manifests import locating
@@ -149,7 +149,7 @@ class _Naming(NamedTuple):
         return self.container_name or f"{project}-{self.service}-{number}"
 
 
-def listed(context: Context) -> list[Service]:
+def listed(context: ComposeContext) -> list[Service]:
     """Fetch the services that the project has now, ordered by name."""
     pods = sorted(_items(context, "api/v1", "pods", SERVICE), key=_index_order)
     names = _names_in_file(context)
@@ -170,7 +170,7 @@ def listed(context: Context) -> list[Service]:
     return [services[name] for name in sorted(services)]
 
 
-def chosen(context: Context, names: Sequence[str]) -> list[Service]:
+def chosen(context: ComposeContext, names: Sequence[str]) -> list[Service]:
     """Fetch the named services, or all if none is named. Raises Failure for an unknown name.
 
     A service that only the file has is left out, since nothing of it runs."""
@@ -183,7 +183,7 @@ def chosen(context: Context, names: Sequence[str]) -> list[Service]:
     return [service for service in services if service.container in wanted]
 
 
-def running(context: Context, name: str, index: int | None = None) -> Container:
+def running(context: ComposeContext, name: str, index: int | None = None) -> Container:
     """Fetch a running container of one service, or else of its `run`. Raises Failure."""
     service = next((it for it in listed(context) if it.container == dns_name(name)), None)
     if service is None or all(it.state != "running" for it in service.containers):
@@ -196,14 +196,14 @@ def running(context: Context, name: str, index: int | None = None) -> Container:
     return service.running(index)
 
 
-def warn_of_unreachable(context: Context) -> list[str]:
+def warn_of_unreachable(context: ComposeContext) -> list[str]:
     """Warn of each unreachable host that has containers of the project, and return those hosts."""
     from edgek.cli.objects.ending import warn_of_silent_hosts
 
     return warn_of_silent_hosts(context.client, context.namespace, context.name)
 
 
-def one_offs(context: Context) -> list[Container]:
+def one_offs(context: ComposeContext) -> list[Container]:
     """Fetch the containers that `run` has made."""
     pods = _items(context, "api/v1", "pods", ONE_OFF)
     if not pods:
@@ -227,25 +227,25 @@ def arguments(command: F) -> F:
 
 def complete(ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[str]:
     """Complete a service's name from the file, or else from what runs."""
-    context = Context(ctx.parent.params if ctx.parent else {})
+    context = ComposeContext(ctx.parent.params if ctx.parent else {})
     with suppress(Failure, OSError):
         names = defined(context) or [service.name for service in listed(context)]
         return [name for name in names if name.startswith(incomplete)]
     return []
 
 
-def defined(context: Context) -> list[str]:
+def defined(context: ComposeContext) -> list[str]:
     """Return the services of all profiles in the project's files, or none if those are broken."""
     return locating.defined_services(context.files, context.env_files)
 
 
-def _items(context: Context, api: str, plural: str, label: str) -> list[Doc]:
+def _items(context: ComposeContext, api: str, plural: str, label: str) -> list[Doc]:
     """Fetch the project's objects of one kind that have a label."""
     path = f"/{api}/namespaces/{context.namespace}/{plural}?labelSelector={label}"
     return list(context.client.get(path)["items"])
 
 
-def _workloads(context: Context) -> list[Doc]:
+def _workloads(context: ComposeContext) -> list[Doc]:
     """Fetch the workloads of the services. Of several for one service, the current one is last."""
     workloads = [
         {"apiVersion": api, "kind": kind, **doc}
@@ -256,7 +256,7 @@ def _workloads(context: Context) -> list[Doc]:
     return sorted(workloads, key=lambda doc: "deletionTimestamp" not in doc["metadata"])
 
 
-def _names_in_file(context: Context) -> dict[str, _Naming]:
+def _names_in_file(context: ComposeContext) -> dict[str, _Naming]:
     """Map the names of services in objects to those in the file.
 
     A service's DNS aliases have its name and its `container_name`, in lower case. The file, if it

@@ -13,7 +13,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli.compose import progress, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import logs
 from edgek.cli.output.formats import warn
 from edgek.client import kinds, problems, watching
@@ -23,7 +23,7 @@ from edgek.client.http import MERGE_PATCH, Client
 from edgek.client.targets import Target
 from edgek.procedures import local_time
 from edgek.projects.compose.names import dns_name
-from edgek.projects.start_report import Report, Stage, Start
+from edgek.projects.start_report import Stage, Start, StartReport
 from edgek.projects.stopping import DEPENDS_ON
 
 if TYPE_CHECKING:
@@ -36,21 +36,21 @@ ROUNDING_S = 1.0  # Stored times have whole seconds.
 SLOW_S = 10.0  # What a service has waited for this long is printed.
 
 
-def current(context: Context) -> list[Report]:
+def current(context: ComposeContext) -> list[StartReport]:
     """Fetch the agent's present report on each workload of the project."""
     with closing(_watch(context)) as stream:
         return next(stream)
 
 
-def _watch(context: Context) -> Generator[list[Report], None, None]:
+def _watch(context: ComposeContext) -> Generator[list[StartReport], None, None]:
     """Yield the agent's reports after each change, and about twice a second without one."""
     path = f"/apis/edgek.dev/v1/projects/{context.namespace}/starts"
     with closing(Client()) as client:
         for state in watching.states(client, path, watching.Deadline(0)):
-            yield [Report.from_doc(item) for item in state["items"]]
+            yield [StartReport.from_doc(item) for item in state["items"]]
 
 
-def change_pod(context: Context, pod: str, method: str, patch: Doc | None = None) -> None:
+def change_pod(context: ComposeContext, pod: str, method: str, patch: Doc | None = None) -> None:
     """Patch or delete a pod, unless it is gone."""
     path = kinds.find("pods").path(context.namespace, pod)
     body = json.dumps(patch).encode() if patch else None
@@ -63,7 +63,7 @@ class StartWait:
 
     def __init__(
         self,
-        context: Context,
+        context: ComposeContext,
         names: Sequence[str],
         *,
         healthy: Collection[str] = (),
@@ -84,7 +84,7 @@ class StartWait:
         self._no_deps = no_deps
         self._watches = watches
         self._printed = {f"{name} Started" for name in running}
-        self._reports: dict[str, Report] = {}  # by the service's name in the file
+        self._reports: dict[str, StartReport] = {}  # by the service's name in the file
         self._since: dict[str, float] = {}  # when each service reached its stage
         self._patience: dict[str, watching.Deadline] = {}  # by the reason for a wait
         self._has_updated = False
@@ -104,7 +104,7 @@ class StartWait:
                     next_look = watching.Deadline(1)
         self.conclude()
 
-    def step(self, reports: Sequence[Report]) -> bool:
+    def step(self, reports: Sequence[StartReport]) -> bool:
         """Print the progress, and return whether the wait is over. Raises Failure."""
         self._note(reports)
         for name, report in self._reports.items():
@@ -156,11 +156,11 @@ class StartWait:
         ways_back = {report.way_back for report in self._reports.values()} - {""}
         return min(ways_back) if self._has_updated and ways_back else ""
 
-    def _causes(self, report: Report) -> list[Doc]:
+    def _causes(self, report: StartReport) -> list[Doc]:
         context = self._context
         return problems.of_service(context.client, context.namespace, report.kind, report.name)
 
-    def _note(self, reports: Sequence[Report]) -> None:
+    def _note(self, reports: Sequence[StartReport]) -> None:
         """Keep the reports on the awaited services, and the time of each change of stage."""
         earlier = self._reports
         self._reports = {
@@ -211,7 +211,7 @@ class StartWait:
         has_ended = start.stage in (Stage.UNHEALTHY, Stage.EXITED)
         return has_ended and not is_updating and not self._is_done(name)
 
-    def _print_progress(self, name: str, report: Report) -> None:
+    def _print_progress(self, name: str, report: StartReport) -> None:
         stage = report.start.stage
         is_new = report.point_age_s <= time.monotonic() - self._context.began + ROUNDING_S
         if stage == Stage.UPDATING and report.point and is_new:
@@ -230,7 +230,7 @@ class StartWait:
             if not patience.left_s:
                 self._print_once(name, f"Waiting: {reason}")
 
-    def _warn_of_earlier_point(self, report: Report) -> None:
+    def _warn_of_earlier_point(self, report: StartReport) -> None:
         """Say once how far a failure goes back, as the update's point is older than the command."""
         if report.point in self._printed:
             return

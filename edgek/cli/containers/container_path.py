@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from edgek.cli.volumes.places import session
-from edgek.client.volumes import Place
+from edgek.client.volumes import FilesAddress
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused
@@ -19,7 +19,7 @@ class ContainerPath:
 
     Every method raises Failure."""
 
-    def __init__(self, place: Place) -> None:
+    def __init__(self, place: FilesAddress) -> None:
         self._place = place
         with session("stat", place) as records:
             self.is_folder: bool = records.receive()["isDirectory"]

@@ -25,7 +25,7 @@ from edgek.client.http import Client
 from edgek.storage.file_access import Record
 
 
-class Place(NamedTuple):
+class CopySide(NamedTuple):
     """One side of a copy. `pod` is "" for a local path."""
 
     namespace: str
@@ -62,17 +62,17 @@ def cp(source: str, target: str, container: str, namespace: str) -> None:
         _download(here, Path(there.path), container)
 
 
-def parse(text: str, namespace: str) -> Place:
+def parse(text: str, namespace: str) -> CopySide:
     """Parse "web:/srv", "shop/web:srv" (a namespace), "deploy/web:srv" or a local "./a:b"."""
     pod, colon, path = text.partition(":")
     if not colon or pod.startswith((".", "/")):
-        return Place("", "", text)
+        return CopySide("", "", text)
     if not path or not pod:
         raise Failure(f"expected POD:PATH, got {text}")
     space, _, name = pod.rpartition("/")
     if space and _is_kind(space):
-        return Place(namespace, pod, path)  # deploy/web
-    return Place(space or namespace, name, path)
+        return CopySide(namespace, pod, path)  # deploy/web
+    return CopySide(space or namespace, name, path)
 
 
 def _is_kind(prefix: str) -> bool:
@@ -84,15 +84,15 @@ def _is_kind(prefix: str) -> bool:
         return not client.exists(kinds.find("namespaces").path(name=prefix))
 
 
-def _in_pod(place: Place, container: str) -> ContainerPath:
+def _in_pod(place: CopySide, container: str) -> ContainerPath:
     """Find the pod and the container. Raises Failure."""
     with closing(Client()) as client:
         pod = pod_arguments.running(client, place.namespace, place.pod)
         container = container or pod_arguments.default_of_several(client, place.namespace, pod)
-    return ContainerPath(volumes.Place("pod", place.namespace, pod, place.path, container))
+    return ContainerPath(volumes.FilesAddress("pod", place.namespace, pod, place.path, container))
 
 
-def _upload(source: Path, place: Place, container: str) -> None:
+def _upload(source: Path, place: CopySide, container: str) -> None:
     if not source.exists():
         raise Failure(f"{source}: no such file")
     path = _in_pod(place, container)
@@ -104,7 +104,7 @@ def _upload(source: Path, place: Place, container: str) -> None:
         container_path.send(records, source.resolve(), as_tar=True)
 
 
-def _download(place: Place, target: Path, container: str) -> None:
+def _download(place: CopySide, target: Path, container: str) -> None:
     normal = posixpath.normpath(place.path)
     if target.is_dir():
         target /= own_name(normal)

@@ -15,7 +15,7 @@ from edgek.client.http import Client
 from edgek.procedures.adopt import plan as overall_plan
 from edgek.procedures.adopt import run
 from edgek.procedures.adopt import undo as returning
-from edgek.procedures.adopt.choosing import Options, choose_projects, without_containers
+from edgek.procedures.adopt.choosing import AdoptOptions, choose_projects, without_containers
 from edgek.procedures.adopt.doubts import Answers
 from edgek.procedures.adopt.needs import trial
 from edgek.procedures.docker import docker, record
@@ -79,7 +79,7 @@ def adopt(
         )
         if name and len(projects) != 1:
             raise click.UsageError("-p needs exactly one project.")
-        chosen = Options(projects, alone, without, name, yes, timeout_s, folders)
+        chosen = AdoptOptions(projects, alone, without, name, yes, timeout_s, folders)
         answers = Answers(console, _piped_line, yes=yes, dry_run=dry_run)
         if undo:
             _give_back(returning.plan(containers, records, chosen, console), answers)
@@ -87,7 +87,7 @@ def adopt(
             _take_over(overall_plan.plan(containers, records, chosen, console), answers)
 
 
-def _take_over(plan: overall_plan.Plan, answers: Answers) -> None:
+def _take_over(plan: overall_plan.AdoptionPlan, answers: Answers) -> None:
     console = answers.console
     goes_on = plan.groups and not answers.dry_run
     if goes_on:
@@ -102,7 +102,7 @@ def _take_over(plan: overall_plan.Plan, answers: Answers) -> None:
     run.raise_failures(plan.refused | declined, plan.records)
 
 
-def _give_back(plan: returning.Plan, answers: Answers) -> None:
+def _give_back(plan: returning.UndoPlan, answers: Answers) -> None:
     goes_on = plan.groups and not answers.dry_run
     if goes_on and not plan.asks_about_each():
         require_consent(answers.console, plan.question(), yes=answers.yes)

@@ -32,12 +32,12 @@ _NOT_STATED = ("apiVersion", "kind", "status")  # Also of a claim template withi
 _FILE_MODES = ("mode", "defaultMode")
 
 
-class Source(NamedTuple):
+class PythonSource(NamedTuple):
     text: str
     dropped: list[tuple[int, str]]  # The index of a document and the path of an ignored field.
 
 
-def application(docs: Sequence[Mapping[str, Any]]) -> Source:
+def application(docs: Sequence[Mapping[str, Any]]) -> PythonSource:
     """One function for each document, and `manifests`, which calls them in their order."""
     layout, builder = Layout(), _Builder()
     functions: dict[str, str] = {}
@@ -56,7 +56,7 @@ def application(docs: Sequence[Mapping[str, Any]]) -> Source:
     main += layout.lines(calls, INDENT, "return ")
     imports = _imports(builder.classes | {"Object"}, layout)
     parts = [imports, _PARAMS, "\n".join(main), *functions.values()]
-    return Source("\n\n\n".join(parts) + "\n", dropped)
+    return PythonSource("\n\n\n".join(parts) + "\n", dropped)
 
 
 def _imports(classes: set[str], layout: Layout) -> str:

@@ -54,7 +54,7 @@ def edit(args: tuple[str, ...], namespace: str, form: str) -> None:
 
 
 def _edit(client: Client, target: Target, path: str, form: str) -> None:
-    from edgek.api.patch.editing import Refused, editable
+    from edgek.api.patch.editing import EditRefused, editable
 
     live = client.get(path)
     before = editable(live)
@@ -69,7 +69,7 @@ def _edit(client: Client, target: Target, path: str, form: str) -> None:
             try:
                 changed = _send(client, path, live["metadata"]["uid"], before, edited)
                 break
-            except Refused as refused:
+            except EditRefused as refused:
                 text, errors = edited, refused.errors
     except Failure as failure:
         failure.hint = "\n  ".join(filter(None, (failure.hint, draft.end())))
@@ -172,7 +172,7 @@ def _run_editor(path: str) -> int:
 
 
 def _send(client: Client, path: str, uid: str, before: Doc, text: str) -> bool:
-    """Return whether anything changed. Raises Refused for errors that the user can correct."""
+    """Return whether anything changed. Raises EditRefused for errors that the user can correct."""
     from edgek.api.patch import editing
 
     patch = editing.patch_of(before, text) if text.strip() else {}

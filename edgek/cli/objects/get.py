@@ -22,7 +22,7 @@ TABLE = "text/plain;as=Table"
 STREAMS_MAX = 20  # The agent accepts 256 connections from all clients together.
 
 
-class Query:
+class GetOptions:
     """The options of one call."""
 
     def __init__(self, **fields: Any) -> None:
@@ -95,7 +95,7 @@ def get(args: tuple[str, ...], reader: Reader, watch: bool, **fields: Any) -> No
 
     KIND is a kind, its plural or its short name (po, svc, deploy). `edgek explain` lists them.
     """
-    query = Query(**fields)
+    query = GetOptions(**fields)
     if not args and not reader.files:
         raise click.UsageError("Missing argument 'KIND', or -f FILE.")
     if args and args[0] in ("device", "devices"):
@@ -120,7 +120,7 @@ def get(args: tuple[str, ...], reader: Reader, watch: bool, **fields: Any) -> No
         _documents(Client(), wanted, query, printer)
 
 
-def _tables(client: Client, wanted: list[Target], query: Query) -> None:
+def _tables(client: Client, wanted: list[Target], query: GetOptions) -> None:
     several = len({t.kind for t in wanted}) > 1
     printed, headed = False, None
     for target in wanted:
@@ -138,7 +138,7 @@ def _tables(client: Client, wanted: list[Target], query: Query) -> None:
         sys.stderr.write(f"No resources found{where if namespaced else ''}.\n")
 
 
-def _documents(client: Client, wanted: list[Target], query: Query, printer: Printer) -> None:
+def _documents(client: Client, wanted: list[Target], query: GetOptions, printer: Printer) -> None:
     docs: list[dict[str, Any]] = []
     for target in wanted:
         answer = _ask(client, target, query)
@@ -153,7 +153,7 @@ def _documents(client: Client, wanted: list[Target], query: Query, printer: Prin
 
 
 def _ask(
-    client: Client, target: Target, query: Query, *, prefix: bool = False, headers: bool = True
+    client: Client, target: Target, query: GetOptions, *, prefix: bool = False, headers: bool = True
 ) -> Answer | None:
     """Return None for a missing object if --ignore-not-found is set."""
     where = target.namespace or (query.namespace if target.name else query.where())
@@ -168,7 +168,7 @@ def _ask(
 
 
 def query_of(
-    query: Query,
+    query: GetOptions,
     target: Target,
     more: dict[str, str] | None = None,
     *,
@@ -195,7 +195,7 @@ def query_of(
     return f"?{urlencode(params)}" if params else ""
 
 
-def _follow(wanted: list[Target], query: Query, printer: Printer | None) -> None:
+def _follow(wanted: list[Target], query: GetOptions, printer: Printer | None) -> None:
     """Watch until interrupted, with one stream for each target. Without `printer`, print tables."""
     from edgek.client.fan_in import merged
 
@@ -214,7 +214,7 @@ def _follow(wanted: list[Target], query: Query, printer: Printer | None) -> None
 
 
 def _texts(
-    target: Target, query: Query, printer: Printer | None, *, prefix: bool, headers: bool
+    target: Target, query: GetOptions, printer: Printer | None, *, prefix: bool, headers: bool
 ) -> Iterator[str]:
     more = {"watch": "true"}
     if target.name:

@@ -126,7 +126,7 @@ def check_folders(
 
 def start_workloads(
     client: Client, workloads: Sequence[Doc], peers_of: stopping.Lookup, *, by_name: bool = False
-) -> list[stopping.Step]:
+) -> list[stopping.WorkloadStep]:
     """Start the workloads and their dependencies, and return the steps. Raises Failure."""
     pods_of = partial(_pods_of, client)
     steps = list(stopping.plan_start(workloads, peers_of, pods_of, by_name=by_name))
@@ -220,7 +220,7 @@ def _target(workload: Document) -> Target:
     return Target(kinds.find(workload["kind"]), meta["name"], meta["namespace"])
 
 
-def _send_all(client: Client, steps: Sequence[stopping.Step]) -> None:
+def _send_all(client: Client, steps: Sequence[stopping.WorkloadStep]) -> None:
     """Carry out the steps. If the agent would refuse any, raise Failure and carry out none."""
     for step in steps[1:]:
         _send(client, step, query="?dryRun=All")
@@ -228,7 +228,7 @@ def _send_all(client: Client, steps: Sequence[stopping.Step]) -> None:
         _send(client, step)
 
 
-def _send(client: Client, step: stopping.Step, query: str = "") -> None:
+def _send(client: Client, step: stopping.WorkloadStep, query: str = "") -> None:
     """Send the requests of one step."""
     target = _target(step.workload)
     if step.patch:

@@ -49,11 +49,11 @@ def warn_of_discarding(client: Client, pods: Sequence[Doc]) -> None:
 def _written(pod: Doc, container: str) -> list[str]:
     """Ask as root, or else as the container's user. Nothing that fails here prevents a stop."""
     from edgek.cli.volumes.places import session
-    from edgek.client.volumes import Place
+    from edgek.client.volumes import FilesAddress
 
     meta = pod["metadata"]
     for user in ("0", ""):
-        place = Place("pod", meta["namespace"], meta["name"], "/", container, user)
+        place = FilesAddress("pod", meta["namespace"], meta["name"], "/", container, user)
         with suppress(Failure), session("written", place) as records:
             return [entry["path"] for entry in records.until("done")]
     return []

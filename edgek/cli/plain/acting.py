@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.services import Service
 from edgek.cli.plain.names import Named
 from edgek.client.failure import Failure
@@ -125,7 +125,7 @@ def _index(it: Named, service: Service) -> str:
     return f"--index={service.containers.index(it.container) + 1 if has_replicas else 0}"
 
 
-def _compose(context: Context, command: click.Command, *args: str) -> None:
+def _compose(context: ComposeContext, command: click.Command, *args: str) -> None:
     """Run a verb of `compose`. Its hints get the project's name, to work from any folder."""
     root = click.get_current_context().find_root()
     try:

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 from edgek.cli.compose import services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import describing
 from edgek.cli.compose.services import ALIASES, Container, Service
 from edgek.client.failure import Failure, tolerating
@@ -20,15 +20,15 @@ _ID = re.compile("[0-9a-f]{4,64}")
 
 class Named(NamedTuple):
     word: str  # as it was typed
-    context: Context
+    context: ComposeContext
     service: Service | None  # The container of a `run` has none.
     container: Container
 
 
-def projects(client: Client, namespace: str, word: str = "") -> list[Context]:
+def projects(client: Client, namespace: str, word: str = "") -> list[ComposeContext]:
     """Fetch the project of a namespace, or else all that may have a container named `word`."""
     found = {dns_name(namespace)} if namespace else _namespaces(client, word)
-    return [Context.of_applied(client, name) for name in sorted(found)]
+    return [ComposeContext.of_applied(client, name) for name in sorted(found)]
 
 
 def _namespaces(client: Client, word: str) -> set[str]:

@@ -17,7 +17,7 @@ from edgek.client import kinds
 from edgek.client.failure import Failure, one_line, tolerating
 from edgek.client.http import Client
 from edgek.status import dismissal
-from edgek.status.dismissal import Step
+from edgek.status.dismissal import DismissalPatch
 
 
 def dismiss(
@@ -38,12 +38,14 @@ def dismiss(
         common.say([f"{project} has nothing to dismiss. `edgek why {project}` shows its state."])
 
 
-def _carry_out(client: Client, project: str, inboxes: Sequence[str], query: str) -> list[Step]:
+def _carry_out(
+    client: Client, project: str, inboxes: Sequence[str], query: str
+) -> list[DismissalPatch]:
     """Send the patches, and return the steps taken. After a conflict, the rest is planned anew."""
     for name in inboxes:
         key = ObjectKey(PersistentVolumeClaim.KIND, project, name)
         client.patch(_path(key) + query, {"metadata": {"annotations": {INBOX: "true"}}})
-    done: dict[tuple[ObjectKey, str], Step] = {}
+    done: dict[tuple[ObjectKey, str], DismissalPatch] = {}
     for left in reversed(range(ATTEMPTS_MAX)):
         with tolerating(*(["Conflict"] if left else [])):
             for step in _plan(client, project):
@@ -53,7 +55,7 @@ def _carry_out(client: Client, project: str, inboxes: Sequence[str], query: str)
     return list(done.values())
 
 
-def _plan(client: Client, project: str) -> Iterator[Step]:
+def _plan(client: Client, project: str) -> Iterator[DismissalPatch]:
     causes = client.get(PATH)["causes"]
     objects: list[Object] = []
     for cls in dismissal.READS:
@@ -66,7 +68,7 @@ def _plan(client: Client, project: str) -> Iterator[Step]:
     return dismissal.steps(project, objects, causes, time.time())
 
 
-def _send(client: Client, step: Step, query: str) -> bool:
+def _send(client: Client, step: DismissalPatch, query: str) -> bool:
     """Return False if the object is gone, or the role may not change that service's image."""
     reasons = ("NotFound", "Forbidden") if step.service else ("NotFound",)
     with tolerating(*reasons):
@@ -79,7 +81,7 @@ def _path(key: ObjectKey) -> str:
     return kinds.find(key.kind).path(key.namespace, key.name)
 
 
-def _remaining(client: Client, project: str, done: Sequence[Step]) -> Iterator[Doc]:
+def _remaining(client: Client, project: str, done: Sequence[DismissalPatch]) -> Iterator[Doc]:
     """Yield the project's problems, except of objects that the agent is about to judge anew."""
     patched = {step.key for step in done}
     for cause in client.get(PATH)["causes"]:
@@ -88,7 +90,7 @@ def _remaining(client: Client, project: str, done: Sequence[Step]) -> Iterator[D
             yield cause
 
 
-def _document(project: str, done: Sequence[Step], inboxes: Sequence[str]) -> Doc:
+def _document(project: str, done: Sequence[DismissalPatch], inboxes: Sequence[str]) -> Doc:
     items = [{"claim": step.key.name, "losses": step.spans} for step in done if step.spans]
     doc: Doc = {"project": project, "items": items}
     if inboxes:
@@ -99,7 +101,7 @@ def _document(project: str, done: Sequence[Step], inboxes: Sequence[str]) -> Doc
 
 
 def _lines(
-    project: str, done: Sequence[Step], inboxes: Sequence[str], *, dry_run: bool
+    project: str, done: Sequence[DismissalPatch], inboxes: Sequence[str], *, dry_run: bool
 ) -> Iterator[str]:
     verb = "would stay" if dry_run else "stays"
     for service in filter(None, (step.service for step in done)):

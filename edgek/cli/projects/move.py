@@ -95,7 +95,7 @@ def move(
 
 
 def carry_out(
-    client: Client, plan: planning.Plan, timeout_s: float, form: str, *, yes: bool
+    client: Client, plan: planning.ProjectMovePlan, timeout_s: float, form: str, *, yes: bool
 ) -> None:
     """Ask, run a plan that has been shown, and print the result. Raises Failure."""
     console = common.console_for(form)

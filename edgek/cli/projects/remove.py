@@ -24,7 +24,7 @@ def remove(name: str | None, namespace: str | None, yes: bool, dry_run: bool, fo
     volumes and images stay, and backups expire as usual. It offers to revoke the grants in the
     project's folder, which --yes accepts. After an interruption, run it again.
     """
-    from edgek.cli.compose.context import Context
+    from edgek.cli.compose.context import ComposeContext
     from edgek.cli.compose.stopping import down
     from edgek.procedures.remove import grants, planning, report, running
 
@@ -44,7 +44,7 @@ def remove(name: str | None, namespace: str | None, yes: bool, dry_run: bool, fo
         plan = planning.make(client, project)
         if report.document(plan) != shown:
             raise Failure(f"nothing was removed: {project} has just changed", "repeat this command")
-    down.remove_services(Context({"project_name": project}))
+    down.remove_services(ComposeContext({"project_name": project}))
     running.run(client, plan, console)
     common.show_result(report.after(plan), report.document(plan), form)
     grants.offer(plan.grants, console, yes=yes)

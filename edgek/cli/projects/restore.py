@@ -130,16 +130,16 @@ def _whole_project(
         plan = planning.plan(stack, client, wanted, console)
         common.show_plan(plan, form, dry_run=wanted.dry_run)
         if wanted.dry_run:
-            if isinstance(plan, rewind.Plan):
+            if isinstance(plan, rewind.PlannedRewind):
                 rewind.rehearse(client, plan, console)
-            elif not isinstance(plan, move_planning.Plan):
+            elif not isinstance(plan, move_planning.ProjectMovePlan):
                 from edgek.procedures.restore import bring_back
 
                 bring_back.asks_whether_off(plan, console)
             return
-        if isinstance(plan, move_planning.Plan):
+        if isinstance(plan, move_planning.ProjectMovePlan):
             move.carry_out(client, plan, timeout_s, form, yes=wanted.yes)
-        elif isinstance(plan, rewind.Plan):
+        elif isinstance(plan, rewind.PlannedRewind):
             restored = rewind.run(client, plan, console, timeout_s)
             try:
                 rewind.await_ready(client, restored, console)

@@ -22,7 +22,7 @@ from edgek.cli.volumes.places import session
 from edgek.client.failure import Failure, escaped
 from edgek.client.file_sessions import is_local
 from edgek.client.http import Client
-from edgek.client.volumes import Place
+from edgek.client.volumes import FilesAddress
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused
@@ -41,7 +41,7 @@ _user_option = click.option(
 _place_options = options.stacked(_container_option, _user_option, options.namespace_option)
 
 
-def _place(text: str, namespace: str, container: str, user: str) -> Place:
+def _place(text: str, namespace: str, container: str, user: str) -> FilesAddress:
     """Return the place that an argument names."""
     place = places.parse(text, namespace)
     if place.kind != "pod":
@@ -252,7 +252,7 @@ def _chown_as_root(path: str, task: Record) -> int:
         return file_access.chown_tree(directory, name, path, task["owner"])
 
 
-def _entries(verb: str, place: Place) -> list[Record]:
+def _entries(verb: str, place: FilesAddress) -> list[Record]:
     with session(verb, place) as records:
         return [{k: v for k, v in entry.items() if k != "op"} for entry in records.until("done")]
 
@@ -278,7 +278,7 @@ def own_name(path: str) -> str:
     return "" if name in (".", "..") else name
 
 
-def upload(source: str, place: Place, owner: Owner | None) -> None:
+def upload(source: str, place: FilesAddress, owner: Owner | None) -> None:
     """Copy a local file or directory into a volume."""
     os.stat(source)
     parent, name = os.path.split(os.path.realpath(source))
@@ -295,7 +295,7 @@ def upload(source: str, place: Place, owner: Owner | None) -> None:
             records.receive()
 
 
-def download(place: Place, target: str) -> None:
+def download(place: FilesAddress, target: str) -> None:
     """Copy a file or directory out of a volume."""
     parent, name = (target, ".") if os.path.isdir(target) else os.path.split(target.rstrip("/"))
     umask, shown = os.umask(0o077), options.on_terminal(sys.stderr)

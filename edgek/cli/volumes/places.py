@@ -11,7 +11,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import complete
 from edgek.client.failure import Failure
-from edgek.client.volumes import BASE, Place
+from edgek.client.volumes import BASE, FilesAddress
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
@@ -25,18 +25,18 @@ _PREFIXES = {
 }
 
 
-def parse(text: str, namespace: str) -> Place:
+def parse(text: str, namespace: str) -> FilesAddress:
     """Parse "data", "shop/data:/a", "pvc/data:a", "pv/NAME:a" or "pod/NAME:/a". Raises Failure."""
     owner, _, path = text.partition(":")
     prefix, _, name = owner.rpartition("/")
     if not name or "/" in prefix or owner.startswith((".", "/")):
         raise Failure(f"expected CLAIM[:PATH], got {text}", "for example: data:/logs")
     if prefix in _PREFIXES:
-        return Place(_PREFIXES[prefix], namespace, name, path)
-    return Place("claim", prefix or namespace, name, path)
+        return FilesAddress(_PREFIXES[prefix], namespace, name, path)
+    return FilesAddress("claim", prefix or namespace, name, path)
 
 
-def session(verb: str, place: Place, **arguments: Any) -> AbstractContextManager[Records]:
+def session(verb: str, place: FilesAddress, **arguments: Any) -> AbstractContextManager[Records]:
     """Start a verb, and yield the records of its input and output. Raises Failure."""
     from edgek.client.file_sessions import session_at  # It is slow to import.
 

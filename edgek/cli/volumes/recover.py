@@ -18,7 +18,7 @@ from edgek.client import caller
 from edgek.client.console import Choice, Question, decide, require_consent
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
-from edgek.client.volumes import Place, url
+from edgek.client.volumes import FilesAddress, url
 from edgek.procedures.points import STANDINGS
 
 Item = dict[str, Any]
@@ -122,12 +122,12 @@ def _replaces_live(chosen: Item, listing: Item) -> bool:
     return any(item["id"] != chosen["id"] for item in live)
 
 
-def _listing(place: Place, backups: bool) -> Item:
+def _listing(place: FilesAddress, backups: bool) -> Item:
     with closing(Client()) as client:
         return client.get(url("recover", place, backups=str(backups).lower()))
 
 
-def _offer(listing: Item, place: Place, asks: bool) -> str:
+def _offer(listing: Item, place: FilesAddress, asks: bool) -> str:
     """Print the copies. Return the one that a person chooses, or ""."""
     name = f"{place.namespace}/{place.name}"
     if listing["items"]:
@@ -247,7 +247,7 @@ def _newest_replica(replicas: list[Item]) -> list[Item]:
     return [newest] if newest and newest is usable[0] else replicas
 
 
-def _report(done: Item, place: Place, form: str) -> None:
+def _report(done: Item, place: FilesAddress, form: str) -> None:
     copy, claim = done["from"], f"persistentvolumeclaim/{place.name}"
     if done["risk"]:
         sys.stderr.write(f"Warning: {done['risk']}.\n")

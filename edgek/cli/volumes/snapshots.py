@@ -17,7 +17,7 @@ from edgek.cli.volumes import places
 from edgek.client import damage
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
-from edgek.client.volumes import Place, records, url
+from edgek.client.volumes import FilesAddress, records, url
 from edgek.storage.file_access import Record
 
 claim_argument = click.argument("claim", shell_complete=places.claims)
@@ -78,7 +78,7 @@ def snapshot(claim: str, name: str, freeze: int, namespace: str, form: str) -> N
 @reports.form_option
 def snapshots(claim: str, namespace: str, everywhere: bool, form: str) -> None:
     """List the snapshots of a claim or a namespace."""
-    everything = Place("claim", "" if everywhere else namespace, "", "")
+    everything = FilesAddress("claim", "" if everywhere else namespace, "", "")
     listing = _listing(parse_claim(claim, namespace) if claim else everything)
     places.warn_of_silent(listing)
     if form != "text":
@@ -141,7 +141,7 @@ def clone(claim: str, new: str, name: str, storage_class: str, freeze: int, name
     )
 
 
-def parse_claim(text: str, namespace: str) -> Place:
+def parse_claim(text: str, namespace: str) -> FilesAddress:
     place = places.parse(text, namespace)
     if place.kind != "claim" or ":" in text:
         raise Failure(f"expected a whole claim, got {text}", "for example: data, or shop/data")
@@ -156,7 +156,7 @@ def atomicity(snapshot: Record) -> str:
     return f"{text}; WITHOUT {left_out}" if left_out else text
 
 
-def trash_note(place: Place, done: Record) -> str:
+def trash_note(place: FilesAddress, done: Record) -> str:
     claim = place.name if place.namespace == "default" else f"{place.namespace}/{place.name}"
     if folder := escaped(done.get("folder", "")):
         replaced = (
@@ -174,7 +174,7 @@ def trash_note(place: Place, done: Record) -> str:
     return f"{replaced}{note}\n" if note else replaced
 
 
-def locate(place: Place, name: str) -> dict[str, str]:
+def locate(place: FilesAddress, name: str) -> dict[str, str]:
     """Return the query that names a snapshot. Of several with that name, it is the newest."""
     listing = _listing(place)
     for item in reversed(listing["items"]):
@@ -185,16 +185,16 @@ def locate(place: Place, name: str) -> dict[str, str]:
     raise Failure(f"the claim {place.name} has no snapshot {name}", f"it has: {known}{silent}")
 
 
-def exist(place: Place) -> bool:
+def exist(place: FilesAddress) -> bool:
     return bool(_listing(place)["items"])
 
 
-def _listing(place: Place) -> dict[str, Any]:
+def _listing(place: FilesAddress) -> dict[str, Any]:
     with closing(Client()) as client:
         return client.get(url("snapshots", place))
 
 
-def run(method: str, action: str, place: Place, **query: object) -> Record:
+def run(method: str, action: str, place: FilesAddress, **query: object) -> Record:
     def request() -> Record:
         with progress_bar() as bar:
             *_, done = records(method, url(action, place, **query), bar.show)

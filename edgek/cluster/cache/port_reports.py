@@ -23,7 +23,7 @@ _IS_ON = {
 
 
 @frozen
-class Report:
+class PortReport:
     """One host's finding about another."""
 
     by: str
@@ -43,18 +43,18 @@ def condition_of(name: str, snapshot: Snapshot) -> Condition | None:
     return get_condition(node.status.conditions, AGENT_REACHES_PEERS) if node else None
 
 
-def made_by(name: str, snapshot: Snapshot) -> dict[str, Report]:
+def made_by(name: str, snapshot: Snapshot) -> dict[str, PortReport]:
     """Return a host's reports by peer, as far as this release knows their faults."""
     condition, reports = condition_of(name, snapshot), {}
     for peer, fact in condition.facts.items() if condition else ():
         found = _FACT.match(fact)
         if found and found[1] in _FAULTS:
             is_confirmed, ports = found[2] == "yes", (int(found[3]), int(found[4]))
-            reports[peer] = Report(name, _FAULTS[found[1]], is_confirmed, *ports)
+            reports[peer] = PortReport(name, _FAULTS[found[1]], is_confirmed, *ports)
     return reports
 
 
-def about(name: str, snapshot: Snapshot) -> list[Report]:
+def about(name: str, snapshot: Snapshot) -> list[PortReport]:
     """Return the reports of the reachable hosts about this one. Each says that it is on."""
     nodes = snapshot.indexed(Node, UNREACHED_INDEX, name)
     reporters = sorted({node.key.name for node in nodes}.difference(snapshot.presence.away))

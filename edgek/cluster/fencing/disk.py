@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.record import VoterRecord
 from edgek.cluster.fencing.wire import decode_record, encode_record
 from edgek.errors import BadRequest, Invalid, StoreUnavailable
 from edgek.util import atomic
@@ -22,7 +22,7 @@ class Disk:
     def __init__(self, state_dir: Path) -> None:
         self._path = state_dir / NAME
 
-    def load(self) -> Record | None:
+    def load(self) -> VoterRecord | None:
         """Returns the record or None. Raises StoreUnavailable, or Invalid if it is corrupt."""
         try:
             with self._path.open("rb") as file:
@@ -39,7 +39,7 @@ class Disk:
                 hint="remove this node from the voters first, and only then delete the file",
             ) from error
 
-    def save(self, record: Record) -> None:
+    def save(self, record: VoterRecord) -> None:
         """Durable when it returns. Raises StoreUnavailable; the old record is then still there."""
         try:
             atomic.write(self._path, encode_record(record))

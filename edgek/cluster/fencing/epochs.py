@@ -166,7 +166,7 @@ def may_follow(epoch: Epoch, value: Epoch) -> bool:
 
 
 @frozen
-class Choice:
+class EpochChoice:
     """This voter's promise and accepted value for the next epoch. It is stored on disk."""
 
     promised: Ballot = NOBODY
@@ -174,7 +174,7 @@ class Choice:
     accepted: Epoch | None = None
 
 
-UNDECIDED = Choice()
+UNDECIDED = EpochChoice()
 
 
 @frozen
@@ -188,7 +188,7 @@ class Refusal:
 class AcceptorState:
     """One voter's memory of epochs. `epoch` and `choice` must be durable before any answer."""
 
-    def __init__(self, epoch: Epoch, choice: Choice, now: float) -> None:
+    def __init__(self, epoch: Epoch, choice: EpochChoice, now: float) -> None:
         self.epoch = epoch
         self.choice = choice
         self._known_at = now  # when this process learned of the current epoch
@@ -215,7 +215,7 @@ class AcceptorState:
             return Refusal(self.choice.promised, wait_s)
         if not may_follow(self.epoch, value):
             return Refusal(self.choice.promised)
-        self.choice = Choice(ballot, ballot, value)
+        self.choice = EpochChoice(ballot, ballot, value)
         return None
 
     def wait_s(self, value: Epoch, now: float) -> float:

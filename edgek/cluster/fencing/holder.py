@@ -24,7 +24,7 @@ from enum import Enum
 from edgek.cluster.fencing import messages as m
 from edgek.cluster.fencing.claim import NEVER, Grants, deadline
 from edgek.cluster.fencing.epochs import NONE, Epoch
-from edgek.cluster.fencing.messages import Verdict
+from edgek.cluster.fencing.messages import Ruling
 from edgek.cluster.fencing.times import RandomSource
 from edgek.util.classes import define, field, frozen
 
@@ -263,7 +263,7 @@ class Holder:
             state = self._states.get(item.identity)
             if state is None or answer.round <= state.since_round:
                 continue
-            if reply.verdict is Verdict.GRANTED:
+            if reply.verdict is Ruling.GRANTED:
                 state.grants.granted(voter, round_.sent_at, item.token, reply.high)
             else:
                 wait_s = reply.wait_s or self.epoch.lengths.retry_s

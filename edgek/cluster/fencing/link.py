@@ -24,7 +24,7 @@ from pathlib import Path
 import trio
 
 from edgek.fencer import killer, packets
-from edgek.fencer.deadlines import KILLED, TERMED, DeadlineTable, Pod, Refused
+from edgek.fencer.deadlines import KILLED, TERMED, DeadlineRefused, DeadlineTable, Pod
 from edgek.util.backoff import next_backoff_s
 
 log = logging.getLogger(__name__)
@@ -86,7 +86,7 @@ class Link:
         born = tuple((pid, at) for pid in pids if (at := killer.born_at(pid)))
         try:
             self.mirror.arm(Pod(uid, deadline, grace_s, groups, born), boottime())
-        except Refused as error:
+        except DeadlineRefused as error:
             raise FencerUnavailable(str(error)) from error
         self._armed_again.set()
         fields = (uid, packets.format_seconds(deadline), packets.format_seconds(grace_s), *groups)

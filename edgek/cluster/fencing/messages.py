@@ -15,7 +15,7 @@ ITEMS_MAX = 64  # identities in one message; a node with more asks in several
 IDENTITY_BYTES_MAX = 512  # "StatefulSet/namespace/name-0": 253 + 253 and their separators
 
 
-class Verdict(IntEnum):
+class Ruling(IntEnum):
     GRANTED = 0
     HELD = 1  # another node has it
     SILENT = 2  # this voter has just started and does not know what it granted before
@@ -54,7 +54,7 @@ class Release:
 
 
 @frozen
-class Query:
+class EpochQuery:
     """Asks which epoch the receiver knows to be in effect."""
 
 
@@ -85,7 +85,7 @@ class Accept:
 class Reply:
     """The result for one item. `wait_s` is the retry delay, and `high` the highest token seen."""
 
-    verdict: Verdict
+    verdict: Ruling
     wait_s: float = 0.0
     high: int = 0
 
@@ -124,7 +124,7 @@ class Accepted:
 
 
 @frozen
-class Refused:
+class BallotRefused:
     """To Prepare and Accept: a higher ballot was promised, or it is too early by `wait_s`."""
 
     epoch: int
@@ -133,6 +133,6 @@ class Refused:
     wait_s: float = 0.0
 
 
-Request = Ask | Release | Query | Learn | Prepare | Accept
-Response = Answer | Known | Promise | Accepted | Refused
+Request = Ask | Release | EpochQuery | Learn | Prepare | Accept
+Response = Answer | Known | Promise | Accepted | BallotRefused
 Message = Request | Response

@@ -113,7 +113,7 @@ class Proposer:
                 self._accepted.add(voter)
                 if majority(self.epoch.voters, self._accepted):
                     self._decided(now)
-            case m.Refused(epoch, ballot) if epoch == self.epoch.number:
+            case m.BallotRefused(epoch, ballot) if epoch == self.epoch.number:
                 self._highest = max(self._highest, response.promised.number)
                 if ballot == self._ballot and self._phase is not Phase.IDLE:
                     pause_s = response.wait_s or self._rng.uniform(0, BACKOFF_S)

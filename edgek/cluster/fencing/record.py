@@ -16,15 +16,15 @@ forgotten grant. The stored epoch supplies that duration.
 
 from __future__ import annotations
 
-from edgek.cluster.fencing.epochs import NONE, UNDECIDED, Choice, Epoch
+from edgek.cluster.fencing.epochs import NONE, UNDECIDED, Epoch, EpochChoice
 from edgek.util.classes import frozen
 
 TOKENS_RESERVED = 256  # a write per so many new holders; a restart skips as many tokens
 
 
 @frozen
-class Record:
+class VoterRecord:
     life: int = 0
     epoch: Epoch = NONE
-    choice: Choice = UNDECIDED
+    choice: EpochChoice = UNDECIDED
     ceiling: int = 0

@@ -32,7 +32,7 @@ from edgek.cluster.fencing.holder import Held, Holder, Lease, Lost, Stopping
 from edgek.cluster.fencing.lines import Dial, VoterConnections
 from edgek.cluster.fencing.link import FencerUnavailable, Link, boottime
 from edgek.cluster.fencing.proposer import Proposer
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.record import VoterRecord
 from edgek.cluster.fencing.voter import Voter, restarted
 from edgek.errors import BadRequest, EdgekError, Unavailable
 from edgek.util.classes import field, frozen
@@ -89,8 +89,8 @@ class Fencing:
         self._names = names
         self._fencer = fencer
         self._link = Link(fencer, self._on_link)
-        self._saved: Record | None = None
-        self._begin(Record())
+        self._saved: VoterRecord | None = None
+        self._begin(VoterRecord())
         self._pods: dict[str, Fenced] | None = None  # uid -> pod; None before `set_pods`
         self._armed: dict[str, tuple[Fenced, float]] = {}  # uid -> what the fencer knows
         self._refused: dict[str, str] = {}  # uid -> the fencer's error message
@@ -234,7 +234,7 @@ class Fencing:
         just become live, so that a node learns of a change that it missed."""
         for member in members:
             if member != self.me:
-                self._connections.put(member, m.Query())
+                self._connections.put(member, m.EpochQuery())
 
     async def change_voters(
         self, voters: Iterable[str], lease_s: float | None = None, *, yields: bool = False
@@ -280,7 +280,7 @@ class Fencing:
         """Until cancelled. Raises StoreUnavailable or Invalid when the record cannot be read, or
         not be written at the start: without it this node must not take part."""
         found = await trio.to_thread.run_sync(self._disk.load)
-        record = restarted(found or Record())
+        record = restarted(found or VoterRecord())
         self._begin(record)
         self._saved = record if found is None else found  # not created until needed
         async with trio.open_nursery() as nursery:
@@ -292,7 +292,7 @@ class Fencing:
             task_status.started()
             await self._drive()
 
-    def _begin(self, record: Record) -> None:
+    def _begin(self, record: VoterRecord) -> None:
         now = self._now()
         self._voter = Voter(self.me, record, now)
         self._holder = Holder(self.me, record.life, now, SystemRandom())

@@ -20,8 +20,8 @@ from attrs import define
 
 from edgek.cluster.fencing import messages as m
 from edgek.cluster.fencing.epochs import AcceptorState, Ballot, Epoch, Refusal, taken_over
-from edgek.cluster.fencing.messages import Verdict
-from edgek.cluster.fencing.record import TOKENS_RESERVED, Record
+from edgek.cluster.fencing.messages import Ruling
+from edgek.cluster.fencing.record import TOKENS_RESERVED, VoterRecord
 
 GRANTS_MAX = 4096  # identities remembered; about 300 bytes each
 
@@ -41,7 +41,7 @@ class Grant:
 class Voter:
     """The voting half of a node. A node that is not in the epoch's lists grants nothing."""
 
-    def __init__(self, me: str, record: Record, now: float) -> None:
+    def __init__(self, me: str, record: VoterRecord, now: float) -> None:
         self.me = me
         self._acceptor = AcceptorState(record.epoch, record.choice, now)
         self._life = record.life
@@ -52,9 +52,9 @@ class Voter:
         self._silent_until = now + record.epoch.quiet_s if record.epoch.number else now
 
     @property
-    def record(self) -> Record:
+    def record(self) -> VoterRecord:
         """Must be on disk before what `answer` returned is sent."""
-        return Record(self._life, self._acceptor.epoch, self._acceptor.choice, self._ceiling)
+        return VoterRecord(self._life, self._acceptor.epoch, self._acceptor.choice, self._ceiling)
 
     @property
     def epoch(self) -> Epoch:
@@ -114,23 +114,23 @@ class Voter:
 
     def _item(self, ask: m.Ask, item: m.Item, now: float) -> m.Reply:
         if now < self._silent_until:
-            return m.Reply(Verdict.SILENT, self._silent_until - now)
+            return m.Reply(Ruling.SILENT, self._silent_until - now)
         grant = self._grants.get(item.identity)
         if grant is None:
             if not self._make_room(now):
-                return m.Reply(Verdict.FULL)
+                return m.Reply(Ruling.FULL)
         elif grant.until > now:
             if grant.holder != ask.holder:
-                return m.Reply(Verdict.HELD, grant.until - now)
+                return m.Reply(Ruling.HELD, grant.until - now)
             if ask.life < grant.life:
-                return m.Reply(Verdict.STALE)
+                return m.Reply(Ruling.STALE)
         token, sealed_by = (grant.token, grant.sealed_by) if grant else (self._floor, "")
         if item.token > token:
             token, sealed_by = item.token, ask.holder
         self._grant(ask, item.identity, token, sealed_by, now)
         # If two nodes chose the same token, the first to announce it keeps it.
         taken = item.token == token and sealed_by != ask.holder
-        return m.Reply(Verdict.GRANTED, high=token + taken)
+        return m.Reply(Ruling.GRANTED, high=token + taken)
 
     def _grant(self, ask: m.Ask, identity: str, token: int, sealed_by: str, now: float) -> None:
         until = now + self.epoch.lengths.grants_s
@@ -163,12 +163,12 @@ class Voter:
         return len(self._grants) < GRANTS_MAX
 
 
-def restarted(record: Record) -> Record:
+def restarted(record: VoterRecord) -> VoterRecord:
     """The record for the next agent run. Save it before that run sends its first message."""
     return attrs.evolve(record, life=record.life + 1)
 
 
-def _refused(epoch: int, ballot: Ballot, refusal: Refusal | None) -> m.Refused | None:
+def _refused(epoch: int, ballot: Ballot, refusal: Refusal | None) -> m.BallotRefused | None:
     if refusal is None:
         return None
-    return m.Refused(epoch, ballot, refusal.promised, refusal.wait_s)
+    return m.BallotRefused(epoch, ballot, refusal.promised, refusal.wait_s)

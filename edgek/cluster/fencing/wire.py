@@ -30,12 +30,12 @@ from edgek.cluster.fencing.epochs import (
     UNDECIDED,
     VOTERS_MAX,
     Ballot,
-    Choice,
     Epoch,
+    EpochChoice,
     check,
 )
-from edgek.cluster.fencing.messages import Verdict
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.messages import Ruling
+from edgek.cluster.fencing.record import VoterRecord
 from edgek.errors import BadRequest
 
 VERSION = 1
@@ -79,7 +79,7 @@ def decode(cluster: str, body: bytes) -> m.Message:
     return _read(body[_HEAD.size :], reader, "fencing message")
 
 
-def encode_record(record: Record) -> bytes:
+def encode_record(record: VoterRecord) -> bytes:
     out = _Writer()
     out.u8(RECORD_VERSION)
     out.u64(record.life)
@@ -91,18 +91,18 @@ def encode_record(record: Record) -> bytes:
     return b"".join(out.parts)
 
 
-def decode_record(raw: bytes) -> Record:
+def decode_record(raw: bytes) -> VoterRecord:
     """Raises BadRequest."""
     return _read(raw, _read_record, "fencing record")
 
 
-def _read_record(r: _Reader) -> Record:
+def _read_record(r: _Reader) -> VoterRecord:
     version = r.u8()
     if version != RECORD_VERSION:
         raise ValueError(f"format {version}, this edgek reads {RECORD_VERSION}")
     life, ceiling, epoch = r.u64(), r.u64(), r.epoch(none=True)
-    choice = Choice(r.ballot(), r.ballot(), r.optional())
-    return Record(life, epoch, UNDECIDED if choice == UNDECIDED else choice, ceiling)
+    choice = EpochChoice(r.ballot(), r.ballot(), r.optional())
+    return VoterRecord(life, epoch, UNDECIDED if choice == UNDECIDED else choice, ceiling)
 
 
 def _read(raw: bytes, read: Callable[[_Reader], _T], what: str) -> _T:
@@ -282,7 +282,7 @@ def _write_answer(w: _Writer, answer: m.Answer) -> None:
 def _read_answer(r: _Reader) -> m.Answer:
     life, round_, epoch = r.u64(), r.u64(), r.u32()
     count = r.count(r.u8(), m.ITEMS_MAX)
-    replies = (m.Reply(Verdict(r.u8()), r.duration(), r.token()) for _ in range(count))
+    replies = (m.Reply(Ruling(r.u8()), r.duration(), r.token()) for _ in range(count))
     return m.Answer(life, round_, epoch, tuple(replies))
 
 
@@ -311,7 +311,7 @@ def _read_promise(r: _Reader) -> m.Promise:
     return promise
 
 
-def _write_refused(w: _Writer, refused: m.Refused) -> None:
+def _write_refused(w: _Writer, refused: m.BallotRefused) -> None:
     w.u32(refused.epoch)
     w.ballot(refused.ballot)
     w.ballot(refused.promised)
@@ -323,7 +323,7 @@ _Codec = tuple[Callable[[_Writer, Any], None], Callable[[_Reader], m.Message]]
 _CODECS: dict[type, _Codec] = {
     m.Ask: (_write_ask, _read_ask),
     m.Release: (_write_release, _read_release),
-    m.Query: (lambda w, query: None, lambda r: m.Query()),
+    m.EpochQuery: (lambda w, query: None, lambda r: m.EpochQuery()),
     m.Learn: (lambda w, learn: w.epoch(learn.epoch), lambda r: m.Learn(r.epoch())),
     m.Prepare: (_write_prepare, lambda r: m.Prepare(r.u32(), r.ballot())),
     m.Accept: (_write_accept, lambda r: m.Accept(r.u32(), r.ballot(), r.epoch())),
@@ -331,6 +331,9 @@ _CODECS: dict[type, _Codec] = {
     m.Known: (lambda w, known: w.epoch(known.epoch), lambda r: m.Known(r.epoch(none=True))),
     m.Promise: (_write_promise, _read_promise),
     m.Accepted: (_write_prepare, lambda r: m.Accepted(r.u32(), r.ballot())),
-    m.Refused: (_write_refused, lambda r: m.Refused(r.u32(), r.ballot(), r.ballot(), r.duration())),
+    m.BallotRefused: (
+        _write_refused,
+        lambda r: m.BallotRefused(r.u32(), r.ballot(), r.ballot(), r.duration()),
+    ),
 }
 _KINDS = tuple(_CODECS)

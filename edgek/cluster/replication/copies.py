@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from edgek.cluster.replication.registers import Record, seen
+from edgek.cluster.replication.registers import ObjectRecord, seen
 from edgek.cluster.replication.topology import wanted
 from edgek.util.classes import field, frozen
 
@@ -28,7 +28,7 @@ class Copies:
     live: int | None = field(default=None, eq=False)
 
 
-def copies(record: Record | None, exchange: Exchange, view: View) -> Copies:
+def copies(record: ObjectRecord | None, exchange: Exchange, view: View) -> Copies:
     """Sort the peers. `record` is None if the caller's copy of the object is out of date."""
     source, others = exchange.source, view.others()
     me = source.origin.partition(".")[0]

@@ -30,7 +30,7 @@ from attrs import evolve
 
 from edgek.cluster.replication.merge import covers, join
 from edgek.cluster.replication.registers import (
-    Record,
+    ObjectRecord,
     Register,
     Vector,
     WriteStamp,
@@ -47,13 +47,13 @@ def created(stamp: WriteStamp, dead: Vector) -> Register:
     return Register(None, stamp, {o: seq for o, seq in dead.items() if o != stamp.origin})
 
 
-def known_dead(record: Record) -> dict[str, int]:
+def known_dead(record: ObjectRecord) -> dict[str, int]:
     """What this incarnation's creators knew of earlier ones, or {} if they did not record it."""
     register = record.registers.get(CREATED)
     return {} if register is None else seen(register)
 
 
-def witnessed(record: Record) -> dict[str, int]:
+def witnessed(record: ObjectRecord) -> dict[str, int]:
     """Every write to the object that a holder of this record has seen, sorted by origin."""
     out: dict[str, int] = {}
     for register in record.registers.values():
@@ -61,19 +61,19 @@ def witnessed(record: Record) -> dict[str, int]:
     return dict(sorted(out.items()))
 
 
-def is_seen(record: Record, by: Vector) -> bool:
+def is_seen(record: ObjectRecord, by: Vector) -> bool:
     """Whether `by` has seen all of its creations; False if none is known."""
     births = _births(record)
     return bool(births) and all(covers(by, stamp) for stamp in births)
 
 
-def is_new(record: Record, by: Vector) -> bool:
+def is_new(record: ObjectRecord, by: Vector) -> bool:
     """Whether `by` has seen none of its creations; False if none is known."""
     births = _births(record)
     return bool(births) and not any(covers(by, stamp) for stamp in births)
 
 
-def unseen(record: Record, by: Vector) -> Record | None:
+def unseen(record: ObjectRecord, by: Vector) -> ObjectRecord | None:
     """The part of an object that survives when its incarnation is ended by a write that has seen
     only `by`. The caller assigns uid and n. None if nothing survives. An empty `by` carries no
     information."""
@@ -93,7 +93,7 @@ def unseen(record: Record, by: Vector) -> Record | None:
     return evolve(record, generations=generations, registers=registers, suspects=suspects)
 
 
-def _births(record: Record) -> Collection[WriteStamp]:
+def _births(record: ObjectRecord) -> Collection[WriteStamp]:
     register = record.registers.get(CREATED)
     return () if register is None else [m for _, m in register.versions() if m.seq]
 

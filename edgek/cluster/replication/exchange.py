@@ -29,13 +29,13 @@ from edgek.cluster.replication.comparisons import Comparisons
 from edgek.cluster.replication.feeds import Feeds
 from edgek.cluster.replication.foreign import (
     Absorb,
+    AdoptOutcome,
     Flag,
     ForeignWrite,
     Forget,
-    Outcome,
     Progress,
+    ReplicationSource,
     ShowStatus,
-    Source,
 )
 from edgek.cluster.replication.forks import Forks
 from edgek.cluster.replication.ownlog import OwnLog
@@ -57,8 +57,8 @@ from edgek.cluster.replication.wire import (
     Ping,
     Pong,
     Repair,
-    Snapshot,
     SnapshotAck,
+    SnapshotBatch,
     Status,
     Trace,
     Traced,
@@ -91,7 +91,7 @@ class Exchange:
 
     def __init__(
         self,
-        source: Source,
+        source: ReplicationSource,
         cluster: str,
         rng: Rng,
         *,
@@ -124,7 +124,7 @@ class Exchange:
             Entries: self._feeds.take,
             Status: self._statuses.take,
             WantSnapshot: self._snapshots.give,
-            Snapshot: self._snapshots.take,
+            SnapshotBatch: self._snapshots.take,
             SnapshotAck: self._snapshots.acknowledged,
             Trace: self._own.trace,
             Traced: self._own.traced,
@@ -246,7 +246,7 @@ class Exchange:
         self._end_snapshot()
 
     def committed(
-        self, peer: str, write: ForeignWrite, outcome: Outcome | None, now: float
+        self, peer: str, write: ForeignWrite, outcome: AdoptOutcome | None, now: float
     ) -> list[ForeignWrite]:
         """Handle a committed write from `receive`. `outcome` is the result of an Adopt or Absorb.
         Returns further writes: clock-skew flags, and statuses that arrived before their objects."""

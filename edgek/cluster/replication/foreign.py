@@ -16,9 +16,9 @@ from edgek.util.classes import field, frozen
 
 @frozen
 class Adopt:
-    """Consecutive entries of one foreign log, from a peer's `Source.entries`. They are stored and
-    merged, and known entries are skipped. A missing entry or a wrong hash raises Diverged, and
-    nothing is adopted."""
+    """Consecutive entries of one foreign log, from a peer's `ReplicationSource.entries`. They are
+    stored and merged, and known entries are skipped. A missing entry or a wrong hash raises
+    Diverged, and nothing is adopted."""
 
     origin: str  # "node.epoch"
     entries: tuple[tuple[int, bytes], ...]  # seq, bytes
@@ -122,7 +122,7 @@ class Forget:
 ForeignWrite = Adopt | Absorb | Purge | Repeat | Reconcile | ShowStatus | Flag | Reopen | Forget
 
 
-class Outcome(Protocol):
+class AdoptOutcome(Protocol):
     """The result of an Adopt or Absorb (store.api.Adopted)."""
 
     @property
@@ -144,7 +144,7 @@ Cursor = tuple[int, bytes]  # where a snapshot continues
 START: Cursor = (0, b"")
 
 
-class Source(Protocol):
+class ReplicationSource(Protocol):
     """The part of a store that replication uses (`store.replica`). Reads are inline and hold
     nothing. What replication reports to it is saved with the next commit."""
 

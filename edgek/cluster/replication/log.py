@@ -38,7 +38,7 @@ NOWHERE = Position()
 
 
 @frozen
-class Entry:
+class ReplicatedEntry:
     """`key` is the store's encoded object key, `delta` the bytes of `registers.encode`."""
 
     hash: bytes
@@ -57,16 +57,18 @@ def append(before: bytes, seq: int, key: bytes, delta: bytes) -> tuple[bytes, by
     return head, _HEAD.pack(FORMAT, head, len(key)) + content
 
 
-def decode_entry(data: bytes) -> Entry:
+def decode_entry(data: bytes) -> ReplicatedEntry:
     """Raises ValueError for a format version this code does not know."""
     version, hash_, key_len = _HEAD.unpack_from(data)
     if version != FORMAT:
         raise ValueError(f"read replication log: format {version} is newer than {FORMAT}")
     body = _HEAD.size + key_len
-    return Entry(hash_, bytes(data[_HEAD.size : body]), bytes(data[body:]))
+    return ReplicatedEntry(hash_, bytes(data[_HEAD.size : body]), bytes(data[body:]))
 
 
-def verify(entries: Iterable[tuple[int, Entry]], base_seq: int, base_hash: bytes) -> bytes:
+def verify(
+    entries: Iterable[tuple[int, ReplicatedEntry]], base_seq: int, base_hash: bytes
+) -> bytes:
     """Check entries `base_seq + 1 ...` in order; returns the head's hash. Raises Broken."""
     head, expected = base_hash, base_seq + 1
     for seq, entry in entries:

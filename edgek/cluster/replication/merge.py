@@ -22,7 +22,7 @@ from attrs import evolve
 
 from edgek.cluster.replication.registers import (
     NO_STAMP,
-    Record,
+    ObjectRecord,
     Register,
     State,
     Tombstone,
@@ -59,7 +59,7 @@ def covers(vector: Vector, stamp: WriteStamp) -> bool:
     return stamp.seq <= vector.get(stamp.origin, 0)
 
 
-def suspect(record: Record, stamps: Collection[WriteStamp]) -> Record:
+def suspect(record: ObjectRecord, stamps: Collection[WriteStamp]) -> ObjectRecord:
     """The record with those of its live dots flagged as far in the future, and re-ranked."""
     flags = record.suspects | (live_stamps(record.registers) & set(stamps))
     if flags == record.suspects:
@@ -70,7 +70,7 @@ def suspect(record: Record, stamps: Collection[WriteStamp]) -> Record:
     return evolve(record, registers=registers, suspects=frozenset(flags))
 
 
-def prune(record: Record, adopted: Callable[[WriteStamp], bool]) -> Record:
+def prune(record: ObjectRecord, adopted: Callable[[WriteStamp], bool]) -> ObjectRecord:
     """The record without the flags of dots that have arrived (`adopted`) and been replaced. A flag
     stays if its dot has not arrived, or if this record has not seen the dot, because it may still
     come from an ended incarnation (`creations.py`)."""
@@ -95,7 +95,7 @@ def _age(tombstone: Tombstone) -> tuple[WriteStamp, int]:
     return (tombstone.stamp, tombstone.at_ms)
 
 
-def _merge_records(a: Record, b: Record) -> Record:
+def _merge_records(a: ObjectRecord, b: ObjectRecord) -> ObjectRecord:
     flags = a.suspects | b.suspects
     registers: dict[str, Register] = {}
     for name in sorted(a.registers.keys() | b.registers.keys()):
@@ -105,7 +105,7 @@ def _merge_records(a: Record, b: Record) -> Record:
         else:
             registers[name] = _merge_register(name, ours, theirs, flags)
     generations = join(a.generations, b.generations)
-    return Record(a.uid, a.n, min(a.born, b.born), generations, registers, flags)
+    return ObjectRecord(a.uid, a.n, min(a.born, b.born), generations, registers, flags)
 
 
 def _merge_register(

@@ -20,7 +20,7 @@ from typing import Any
 from edgek.cluster.replication.creations import CREATED
 from edgek.cluster.replication.merge import merge
 from edgek.cluster.replication.registers import (
-    Record,
+    ObjectRecord,
     Register,
     State,
     Tombstone,
@@ -45,7 +45,7 @@ def has_orphans(state: State, other: State | None, reach: SeqOf) -> bool:
         return False
     if isinstance(merged, Tombstone):
         return isinstance(state, Tombstone) and is_passed(state.stamp)
-    if not isinstance(other, Record):
+    if not isinstance(other, ObjectRecord):
         return any(map(is_passed, live_stamps(merged.registers)))
     news = [_news(r, other.registers.get(name)) for name, r in merged.registers.items()]
     changes = [stamps for stamps in news if stamps is not None]
@@ -54,7 +54,7 @@ def has_orphans(state: State, other: State | None, reach: SeqOf) -> bool:
     return any(not stamps or any(map(is_passed, stamps)) for stamps in changes)
 
 
-def overtaken(ours: Record, merged: Record, origin: str) -> dict[str, Any]:
+def overtaken(ours: ObjectRecord, merged: ObjectRecord, origin: str) -> dict[str, Any]:
     """This node's (`origin`) values, by register, that a merge replaced with its own earlier
     writes. Those writes come from an abandoned branch of its log, where they had higher seqs."""
 

@@ -83,7 +83,7 @@ class Register(NamedTuple):
 
 
 @frozen
-class Record:
+class ObjectRecord:
     """One incarnation of one object, or a delta that holds the registers one write changed.
 
     `generations` counts by origin, and its sum is metadata.generation. `suspects` are stamps that a
@@ -120,7 +120,7 @@ class Tombstone:
     dismissed: Vector = NOTHING
 
 
-State = Record | Tombstone
+State = ObjectRecord | Tombstone
 
 
 @frozen
@@ -138,7 +138,7 @@ USER_REGISTERS = ("spec", "scale", "labels/", "annotations/")  # users are shown
 _GOOD_IMAGES = "annotations/record.edgek.dev/images-"
 
 
-def conflicts(record: Record) -> tuple[Conflict, ...]:
+def conflicts(record: ObjectRecord) -> tuple[Conflict, ...]:
     """The conflicts that users are shown, sorted by register."""
     return tuple(
         Conflict(name, Version(r.value, r.stamp), lost)
@@ -172,27 +172,27 @@ def overwrite(old: Register | None, value: Any, stamp: WriteStamp) -> Register:
 
 
 def write(
-    record: Record, values: Mapping[str, Any], stamp: WriteStamp, *, raise_generation: bool
-) -> tuple[Record, Record]:
+    record: ObjectRecord, values: Mapping[str, Any], stamp: WriteStamp, *, raise_generation: bool
+) -> tuple[ObjectRecord, ObjectRecord]:
     """Set registers by one write. Returns the new record and the delta (what the write changed)."""
     changed = {n: overwrite(record.registers.get(n), v, stamp) for n, v in values.items()}
     generations = record.generations
     if raise_generation:
         origin = stamp.origin
         generations = {**generations, origin: generations.get(origin, 0) + 1}
-    delta = Record(record.uid, record.n, record.born, generations, changed)
+    delta = ObjectRecord(record.uid, record.n, record.born, generations, changed)
     registers = {**record.registers, **changed}
     suspects = record.suspects
     if suspects:  # flags of versions that this write replaced are forgotten
         suspects -= live_stamps(record.registers) - live_stamps(registers)
-    return Record(record.uid, record.n, record.born, generations, registers, suspects), delta
+    return ObjectRecord(record.uid, record.n, record.born, generations, registers, suspects), delta
 
 
 def live_stamps(registers: Mapping[str, Register]) -> set[WriteStamp]:
     return {m for r in registers.values() for _, m in r.versions()}
 
 
-def replaced_stamp(record: Record, names: Iterable[str]) -> Stamp:
+def replaced_stamp(record: ObjectRecord, names: Iterable[str]) -> Stamp:
     """The highest stamp that a write of those registers would replace."""
     registers = record.registers
     top = (0, 0)
@@ -240,7 +240,7 @@ def encode(state: State) -> bytes:
     return _fitted(doc)
 
 
-def encode_whole(record: Record) -> bytes:
+def encode_whole(record: ObjectRecord) -> bytes:
     """Encode a whole object as a log entry, so a node that missed its creation shows it."""
     return encode(record)[:-1] + _WHOLE
 
@@ -279,11 +279,11 @@ def decode(data: bytes | memoryview) -> State:
             losers = tuple(Version(v, stamps[i]) for v, i in row[3]) if len(row) > 3 else ()
             regs[name] = Register(row[0], stamps[row[1]], row[2], losers)
     suspects = frozenset(WriteStamp._make(m) for m in doc.get("suspects", ()))
-    return Record(doc["uid"], doc["n"], doc["born"], doc["gen"], regs, suspects)
+    return ObjectRecord(doc["uid"], doc["n"], doc["born"], doc["gen"], regs, suspects)
 
 
-def decode_record(data: bytes | memoryview) -> Record:
+def decode_record(data: bytes | memoryview) -> ObjectRecord:
     state = decode(data)
-    if not isinstance(state, Record):
+    if not isinstance(state, ObjectRecord):
         raise ValueError("decode record: expected a record, found a tombstone")
     return state

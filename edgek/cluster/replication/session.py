@@ -24,7 +24,7 @@ from edgek.cluster.replication.foreign import (
     Cursor,
     ForeignStatus,
     ForeignWrite,
-    Source,
+    ReplicationSource,
 )
 from edgek.cluster.replication.staging import Staged
 from edgek.cluster.replication.wire import (
@@ -38,8 +38,8 @@ from edgek.cluster.replication.wire import (
     Hello,
     Message,
     Ping,
-    Snapshot,
     SnapshotAck,
+    SnapshotBatch,
     Status,
     encode,
 )
@@ -96,7 +96,7 @@ class Counters:
 class Session:
     """One stream's state. `peer` is the node id that the stream's certificate authenticated."""
 
-    source: Source
+    source: ReplicationSource
     peer: str
     now: float
     hello: Hello | None = None
@@ -339,7 +339,7 @@ class Session:
             out.cursor, count_max=SNAPSHOT_ITEMS, bytes_max=BATCH_BYTES
         )
         out.under_way += 1
-        return encode(Snapshot(tuple(items), out.positions if out.cursor is None else None))
+        return encode(SnapshotBatch(tuple(items), out.positions if out.cursor is None else None))
 
     def check_overrun(self) -> None:
         """Raises PeerError if the peer sends requests without reading the responses."""

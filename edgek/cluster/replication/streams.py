@@ -10,7 +10,7 @@ from typing import Protocol
 
 from attrs import define, field
 
-from edgek.cluster.replication.foreign import Source
+from edgek.cluster.replication.foreign import ReplicationSource
 from edgek.cluster.replication.session import Session
 from edgek.cluster.replication.wire import HASH_BYTES, At, Message
 
@@ -26,7 +26,7 @@ class Rng(Protocol):
 class Streams:
     """`rng` picks among equal peers. `held` is set while the store rejects writes."""
 
-    source: Source
+    source: ReplicationSource
     rng: Rng
     sessions: dict[str, Session] = field(factory=dict)  # by node
     woken: set[str] = field(factory=set)  # peers for whom `next_bytes` may have something

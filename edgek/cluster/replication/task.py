@@ -33,8 +33,14 @@ from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.replication.copies import Copies, copies
 from edgek.cluster.replication.dialing import Dialers
 from edgek.cluster.replication.exchange import Exchange, PeerStatistics
-from edgek.cluster.replication.foreign import ForeignWrite, Outcome, Progress, Reopen, Source
-from edgek.cluster.replication.registers import Conflict, Record
+from edgek.cluster.replication.foreign import (
+    AdoptOutcome,
+    ForeignWrite,
+    Progress,
+    Reopen,
+    ReplicationSource,
+)
+from edgek.cluster.replication.registers import Conflict, ObjectRecord
 from edgek.cluster.replication.stall import StallDetector
 from edgek.cluster.replication.topology import dials, wanted
 from edgek.cluster.replication.wire import Awaited
@@ -52,13 +58,13 @@ BYE_S_MAX = 1.0
 STREAMS_MAX = 64  # at once; a graph needs 8, a flapping view or a clone may bring more
 
 
-class Replica(Source, Protocol):
+class Replica(ReplicationSource, Protocol):
     """`store.replica`."""
 
     def listen(self, listener: Callable[[Progress], None] | None) -> None: ...
     def note_acknowledged(self, everywhere: Mapping[str, int] | None) -> None: ...
     def conflicts(self, key: ObjectKey) -> tuple[Conflict, ...]: ...
-    def record_of(self, obj: Object) -> Record | None: ...
+    def record_of(self, obj: Object) -> ObjectRecord | None: ...
     def parked(self) -> list[ObjectKey]: ...
 
 
@@ -382,7 +388,7 @@ class Replication:
                     raise
                 continue
             for write, done in zip(batch, written, strict=True):
-                outcome: Outcome | None = done if hasattr(done, "skewed") else None
+                outcome: AdoptOutcome | None = done if hasattr(done, "skewed") else None
                 if outcome is not None and outcome.conflicts:
                     await self._report_conflicts(outcome.conflicts)
                 now = trio.current_time()

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from edgek.cluster.security import tokens
-from edgek.cluster.security.tokens import Record, TokenStore
+from edgek.cluster.security.tokens import TokenRecord, TokenStore
 from edgek.util import files
 
 FILE = "tokens.json"
@@ -29,7 +29,7 @@ class TokenFile:
             self._issued = tokens.read(found) if found else TokenStore()
         return self._issued
 
-    def issue(self, *, ttl_s: int, uses: int, now: float) -> tuple[Record, bytes]:
+    def issue(self, *, ttl_s: int, uses: int, now: float) -> tuple[TokenRecord, bytes]:
         """As `tokens.issue`; raises StoreUnavailable too, and then nothing changed."""
         new, record, secret = tokens.issue(self.issued, os.urandom, ttl_s=ttl_s, uses=uses, now=now)
         self._save(new)

@@ -138,7 +138,7 @@ class Use:
 
 
 @frozen
-class Record:
+class TokenRecord:
     """A token as its issuer knows it. Seconds since the epoch."""
 
     id: str
@@ -160,15 +160,15 @@ class Record:
 
 @frozen
 class TokenStore:
-    records: tuple[Record, ...] = ()
+    records: tuple[TokenRecord, ...] = ()
 
-    def find(self, id_: str) -> Record | None:
+    def find(self, id_: str) -> TokenRecord | None:
         return next((r for r in self.records if r.id == id_), None)
 
 
 def issue(
     issued: TokenStore, random: Callable[[int], bytes], *, ttl_s: int, uses: int, now: float
-) -> tuple[TokenStore, Record, bytes]:
+) -> tuple[TokenStore, TokenRecord, bytes]:
     """Returns the updated tokens, the new record and its secret. `random(n)` must return n secure
     random bytes. Raises Invalid, or TooManyRequests if TOKENS_MAX are still usable."""
     if not 1 <= ttl_s <= TTL_S_MAX:
@@ -176,7 +176,7 @@ def issue(
     if not 1 <= uses <= USES_MAX:
         raise Invalid(f"create token: uses must be from 1 to {USES_MAX}")
     secret, at = random(SECRET_BYTES), int(now)
-    made = Record(random(ID_BYTES).hex(), _hash(secret), at, at + ttl_s, uses)
+    made = TokenRecord(random(ID_BYTES).hex(), _hash(secret), at, at + ttl_s, uses)
     kept = issued.records
     while len(kept) >= TOKENS_MAX:
         spent = next((r for r in kept if r.state(now) != "usable"), None)
@@ -212,7 +212,7 @@ def redeem(
     return _replaced(issued, counted)
 
 
-def _unusable(record: Record, now: float) -> EdgekError | None:
+def _unusable(record: TokenRecord, now: float) -> EdgekError | None:
     if len(record.used) >= record.uses:
         by = ", ".join(use.node_name for use in record.used[-3:])
         return TokenRefused(
@@ -244,7 +244,7 @@ def revoke(issued: TokenStore, id_: str) -> TokenStore:
     return _replaced(issued, evolve(record, revoked=True))
 
 
-def _replaced(issued: TokenStore, record: Record) -> TokenStore:
+def _replaced(issued: TokenStore, record: TokenRecord) -> TokenStore:
     return TokenStore(tuple(record if r.id == record.id else r for r in issued.records))
 
 
@@ -279,7 +279,7 @@ def read(found: dict[str, Any]) -> TokenStore:
     try:
         return TokenStore(
             tuple(
-                Record(
+                TokenRecord(
                     id=str(r["id"]),
                     secret_hash=str(r["secretHash"]),
                     created_s=int(r["created"]),

@@ -33,11 +33,11 @@ from edgek.cluster.replication.foreign import (
     SnapshotItem,
 )
 from edgek.cluster.replication.hlc import is_far_future
-from edgek.cluster.replication.log import Entry, Position
+from edgek.cluster.replication.log import Position, ReplicatedEntry
 from edgek.cluster.replication.merge import covers, join, suspect
 from edgek.cluster.replication.orphaned_writes import has_orphans
 from edgek.cluster.replication.registers import (
-    Record,
+    ObjectRecord,
     Register,
     State,
     Tombstone,
@@ -101,7 +101,7 @@ def adopt(batch: Batch, w: Adopt) -> Adopted:
     return touched.outcome()
 
 
-def _is_complete(batch: Batch, entry: Entry, state: State) -> bool:
+def _is_complete(batch: Batch, entry: ReplicatedEntry, state: State) -> bool:
     """Whether that entry alone is enough to show the object. A repeated object is not, if it may
     have been deleted so long ago that its tombstone is gone."""
     return state.n >= batch.view.floor() if is_whole(entry.delta) else is_creation(state)
@@ -114,7 +114,7 @@ def absorb(batch: Batch, w: Absorb) -> Adopted:
         try:
             state, whole = decode(item.body), not item.parked
             known = _deleted_writes(batch, item.key, state, w.doubtful) if whole else set()
-            if known and isinstance(state, Record) and known >= live_stamps(state.registers):
+            if known and isinstance(state, ObjectRecord) and known >= live_stamps(state.registers):
                 continue
             orphaned = _any_orphans(batch, item.key, state, w.reach)
             touched.merge(item.key, state, whole=whole and not known)
@@ -176,7 +176,7 @@ def reconcile(batch: Batch, w: Reconcile) -> Adopted:
     return touched.outcome()
 
 
-def _both_values(batch: Batch, ours: Record, theirs: Record) -> Record | None:
+def _both_values(batch: Batch, ours: ObjectRecord, theirs: ObjectRecord) -> ObjectRecord | None:
     """One write with two values means damage, on either side. Returns a new write that holds both
     as a conflict. Only the node with the greater value makes it."""
     damaged = {
@@ -327,12 +327,12 @@ class _Touched:
         stamps = [state.stamp] if isinstance(state, Tombstone) else live_stamps(state.registers)
         for stamp in stamps:
             self._batch.hlc.observe(stamp.hlc, self._wall_ms, self._batch.mono_ms)
-        if isinstance(state, Record):
+        if isinstance(state, ObjectRecord):
             self._note_skew(key, state)
         if merge_in(self._batch, key, key_bytes, state, whole=whole):
             self._conflicts[key] = None
 
-    def _note_skew(self, key: ObjectKey, state: Record) -> None:
+    def _note_skew(self, key: ObjectKey, state: ObjectRecord) -> None:
         stamps = {
             m
             for name, r in state.registers.items()
@@ -359,7 +359,7 @@ def is_edit(data: bytes) -> bool:
     try:
         entry = log.decode_entry(data)
         delta = decode(entry.delta)
-        if not isinstance(delta, Record):
+        if not isinstance(delta, ObjectRecord):
             return bool(delta.seen)  # Only the tombstone of a user's object has that.
         return authors.is_edit(decode_key(entry.key).kind, delta)
     except (*_GARBAGE, struct.error):  # Its commit will report that.
@@ -373,7 +373,7 @@ def claims_by_volume(write: ForeignWrite) -> dict[ObjectKey, ObjectKey]:
         for item in _items(write):
             key = decode_key(item.key)
             state = decode(item.body) if key.kind == "PersistentVolume" else None
-            if not isinstance(state, Record) or "spec" not in state.registers:
+            if not isinstance(state, ObjectRecord) or "spec" not in state.registers:
                 continue
             ref = state.value("spec")["spec"].get("claimRef")
             if ref:
@@ -396,7 +396,7 @@ def _check_origin(origin: str) -> bytes:
         raise Diverged(f"adopt log: {error}") from error
 
 
-def _verified(w: Adopt, position: Position) -> list[tuple[int, Entry]]:
+def _verified(w: Adopt, position: Position) -> list[tuple[int, ReplicatedEntry]]:
     """The entries after `position`, checked. Raises Diverged."""
     try:
         entries = [(seq, log.decode_entry(data)) for seq, data in w.entries]

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextvars import ContextVar
 
-from edgek.cluster.replication.registers import USER_REGISTERS, Record, WriteStamp
+from edgek.cluster.replication.registers import USER_REGISTERS, ObjectRecord, WriteStamp
 from edgek.cluster.store.api import Author
 from edgek.cluster.store.documents import is_user_object
 
@@ -37,7 +37,7 @@ def edit_marks(writer: str, changed: Iterable[str]) -> dict[str, None]:
     return {EDITED + name: None for name in changed if is_person(writer) and _is_stated(name)}
 
 
-def is_by_person(record: Record, register: str, stamp: WriteStamp) -> bool:
+def is_by_person(record: ObjectRecord, register: str, stamp: WriteStamp) -> bool:
     """Return whether a person wrote that version. Older members stamp only `by/`."""
     return _is_stated(register) and any(
         version.stamp == stamp
@@ -54,7 +54,9 @@ def _is_stated(register: str) -> bool:
     return register.startswith(USER_REGISTERS) and not (head == "annotations" and is_added)
 
 
-def register_for(writer: str, kind: str, record: Record, changed: Iterable[str]) -> str | None:
+def register_for(
+    writer: str, kind: str, record: ObjectRecord, changed: Iterable[str]
+) -> str | None:
     """Return the register that a write of the `changed` registers also stamps, if any.
 
     A controller's routine work is not recorded: only its changes to the spec of a user's object,
@@ -74,14 +76,14 @@ def register_for(writer: str, kind: str, record: Record, changed: Iterable[str])
     return f"{_BY}{writer.partition('/')[0]}/"
 
 
-def is_edit(kind: str, delta: Record) -> bool:
+def is_edit(kind: str, delta: ObjectRecord) -> bool:
     """Return whether a client or a file made that change, or it sets a user's object's spec."""
     if any(name.startswith((_BY + CLIENT, _BY + FILE)) for name in delta.registers):
         return True
     return "spec" in delta.registers and is_user_object(kind, delta.value("spec"))
 
 
-def author_of(old: Record, new: Record) -> Author | None:
+def author_of(old: ObjectRecord, new: ObjectRecord) -> Author | None:
     """Return the newest write that `new` shows and `old` does not."""
     before = old.registers
     changed = {

@@ -22,7 +22,7 @@ from edgek.cluster.replication.log import Position
 from edgek.cluster.replication.merge import join, merge, prune
 from edgek.cluster.replication.registers import (
     LOST,
-    Record,
+    ObjectRecord,
     Register,
     State,
     Tombstone,
@@ -47,7 +47,7 @@ class Live(NamedTuple):
     """An existing object: its record, local revision, creating revision and document. While its
     status is provisional (has no dot yet), `under` is the last stored status."""
 
-    record: Record
+    record: ObjectRecord
     revision: int
     created: int
     doc: Document
@@ -60,7 +60,7 @@ class Live(NamedTuple):
         return status if status is not None and not status.stamp.seq else None
 
     @property
-    def dotted(self) -> Record:
+    def dotted(self) -> ObjectRecord:
         """The record as it is stored and compared: without a provisional status."""
         if self.provisional is None:
             return self.record
@@ -98,7 +98,7 @@ class NewTombstone(NamedTuple):
 
 
 @frozen
-class Origin:
+class WriterOrigin:
     """The identity of the local writer, which is fixed while the store is open."""
 
     node: str
@@ -128,7 +128,7 @@ class View(Protocol):
         """All tombstones that any node has dropped had incarnation numbers below this."""
         ...
 
-    def get_parked(self, key_bytes: bytes) -> Record | None:
+    def get_parked(self, key_bytes: bytes) -> ObjectRecord | None:
         """The parked record of that key, which is stored but not visible."""
         ...
 
@@ -172,7 +172,7 @@ class Batch:
     """The staged changes of one commit. `now` and `mono_ms` are the time of planning."""
 
     view: View
-    origin: Origin
+    origin: WriterOrigin
     hlc: Hlc
     now: float
     mono_ms: int
@@ -187,8 +187,8 @@ class Batch:
     must_sync: bool = False
     merged: bool = False  # a record has changed by a merge: only statuses may wait in memory
     tombstones: list[NewTombstone] = field(factory=list)
-    parked: dict[bytes, Record | None] = field(factory=dict)  # None: remove it
-    deleted_edits: list[tuple[ObjectKey, Record]] = field(factory=list)
+    parked: dict[bytes, ObjectRecord | None] = field(factory=dict)  # None: remove it
+    deleted_edits: list[tuple[ObjectKey, ObjectRecord]] = field(factory=list)
     positions: dict[str, Position] = field(factory=dict)  # of foreign logs
     rows: list[tuple[bytes, bytes]] = field(factory=list)  # of the replication log, foreign
     dropped: list[tuple[str, int, int]] = field(factory=list)  # to drop: origin, after, until
@@ -244,7 +244,7 @@ class Batch:
     def tombstone(self, uid: str) -> Tombstone | None:
         return merged_tombstone(self.view.tombstone(uid), self.tombstones, uid)
 
-    def get_parked(self, key_bytes: bytes) -> Record | None:
+    def get_parked(self, key_bytes: bytes) -> ObjectRecord | None:
         if key_bytes in self.parked:
             return self.parked[key_bytes]
         return self.view.get_parked(key_bytes)
@@ -252,7 +252,7 @@ class Batch:
     def position(self, origin: str) -> Position:
         return self.positions.get(origin) or self.view.position(origin)
 
-    def prune(self, record: Record) -> Record:
+    def prune(self, record: ObjectRecord) -> ObjectRecord:
         """The record without obsolete clock-skew flags."""
         return prune(record, lambda m: m.seq <= self.position(m.origin).seq)
 
@@ -276,12 +276,12 @@ class Batch:
                 registers[CREATED] = created(stamp, dead.seen if dead else {})
             if is_person(self.writer):
                 registers[EDITED] = Register(None, stamp)
-        record = Record(self.uid(key, n), n, born or self.born, {stamp.origin: 1}, registers)
+        record = ObjectRecord(self.uid(key, n), n, born or self.born, {stamp.origin: 1}, registers)
         parked = self.get_parked(key_bytes) if durable else None
         if parked is None:
             return self._stage(key, key_bytes, None, record, None, stamp)
         merged = merge(parked, record)  # remote changes that arrived before any creation
-        assert isinstance(merged, Record)
+        assert isinstance(merged, ObjectRecord)
         self.parked[key_bytes] = None
         return self._stage(key, key_bytes, None, self.prune(merged), record, stamp)
 
@@ -330,7 +330,7 @@ class Batch:
         return {LOST: kept.as_value()}
 
     def delete(
-        self, key: ObjectKey, old: Live, last: Record, stamp: WriteStamp | None = None
+        self, key: ObjectKey, old: Live, last: ObjectRecord, stamp: WriteStamp | None = None
     ) -> Written:
         """Remove the object. Durable kinds get a tombstone, and volatile kinds do not."""
         key_bytes = encode_key(key)
@@ -356,7 +356,7 @@ class Batch:
         )
         return Written(revision, doc, deleted=True)
 
-    def earlier_edits(self, key: ObjectKey, record: Record) -> Iterable[Row]:
+    def earlier_edits(self, key: ObjectKey, record: ObjectRecord) -> Iterable[Row]:
         """The edits that lost to the deletions of the record's earlier incarnations."""
         has_earlier = record.n > 0 and is_user_object(key.kind, record.value("spec"))
         return self.view.deleted_edits(key) if has_earlier else ()
@@ -390,8 +390,8 @@ class Batch:
         key: ObjectKey,
         key_bytes: bytes,
         old: Live | None,
-        record: Record,
-        delta: Record | None,
+        record: ObjectRecord,
+        delta: ObjectRecord | None,
         stamp: WriteStamp,
     ) -> Written:
         self.revision += 1
@@ -455,7 +455,7 @@ class Batch:
                 self.delete(oldest, live, live.record)
 
 
-def succeed(old: Live, record: Record, revision: int, doc: Document) -> Live:
+def succeed(old: Live, record: ObjectRecord, revision: int, doc: Document) -> Live:
     """The object after a local write. It keeps the stored status in `under`."""
     new = Live(record, revision, old.created, doc)
     if new.provisional is None:
@@ -484,13 +484,13 @@ def shape_for(key: ObjectKey) -> Shape:
     return shape
 
 
-def held(record: Record) -> bool:
+def held(record: ObjectRecord) -> bool:
     return any(
         r.value is not None for n, r in record.registers.items() if n.startswith("finalizers/")
     )
 
 
-def is_due(record: Record, now: float) -> bool:
+def is_due(record: ObjectRecord, now: float) -> bool:
     """Whether its deletion is due and no finalizer blocks it."""
     deletion = record.value("deletion")
     if deletion is None or held(record):
@@ -498,7 +498,7 @@ def is_due(record: Record, now: float) -> bool:
     return bool(deletion["grace"] == 0 or deletion["at"] <= now * 1000)
 
 
-def _completes_deletion(record: Record, values: Mapping[str, Any], now: float) -> bool:
+def _completes_deletion(record: ObjectRecord, values: Mapping[str, Any], now: float) -> bool:
     """Whether this write removed the last finalizer of an object whose deletion is due."""
     if not any(v is None and n.startswith("finalizers/") for n, v in values.items()):
         return False

@@ -32,12 +32,18 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.replication import log as replication_log
 from edgek.cluster.replication.hlc import Hlc
 from edgek.cluster.replication.log import Position
-from edgek.cluster.replication.registers import SUSPECTS, Record, Tombstone, decode, decode_record
+from edgek.cluster.replication.registers import (
+    SUSPECTS,
+    ObjectRecord,
+    Tombstone,
+    decode,
+    decode_record,
+)
 from edgek.cluster.store import layout, rows
-from edgek.cluster.store.batch import Batch, Live, Origin, merged_tombstone
+from edgek.cluster.store.batch import Batch, Live, WriterOrigin, merged_tombstone
 from edgek.cluster.store.deleted_edits import Row, undismissed
 from edgek.cluster.store.documents import materialise
-from edgek.cluster.store.group import Group, Pending, Request, note_pending
+from edgek.cluster.store.group import CommitRequest, Group, Pending, note_pending
 from edgek.cluster.store.history import (
     REVISION_BLOCK,
     Meta,
@@ -107,7 +113,7 @@ class Core:
     def plan(
         self,
         reader: Reader,
-        requests: Sequence[Request],
+        requests: Sequence[CommitRequest],
         now: float,
         mono_ms: int,
         refusal: EdgekError | None = None,
@@ -260,7 +266,7 @@ class Core:
             if live.provisional is not None and live.provisional.stamp.node == self.origin.node:
                 self.held.add(key)
 
-    def _reopen(self, origin: Origin) -> None:
+    def _reopen(self, origin: WriterOrigin) -> None:
         """Switch to a new origin, and drop cached objects because they have the old prefix."""
         self.origin = origin
         self._recent.clear()
@@ -319,7 +325,7 @@ class _GroupView:
         row = self.reader.get(layout.INCARNATIONS, key_bytes)
         return -1 if row is None else layout.decode_deletion(row)[0]
 
-    def get_parked(self, key_bytes: bytes) -> Record | None:
+    def get_parked(self, key_bytes: bytes) -> ObjectRecord | None:
         if key_bytes in self.group.parked:
             return self.group.parked[key_bytes]
         data = self.reader.get(layout.PARKED, key_bytes)

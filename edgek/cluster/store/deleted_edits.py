@@ -15,7 +15,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.merge import covers, join, merge
 from edgek.cluster.replication.registers import (
     LOST,
-    Record,
+    ObjectRecord,
     Register,
     State,
     Tombstone,
@@ -47,7 +47,7 @@ class Row(NamedTuple):
     edits: list[tuple[str, Version]]
 
 
-def put(txn: Txn, key: ObjectKey, edit: Record) -> None:
+def put(txn: Txn, key: ObjectKey, edit: ObjectRecord) -> None:
     """Add to the incarnation's row. It is dropped together with the tombstone."""
     row = layout.DELETED_EDIT_ROWS + edit.uid.encode()
     before = txn.get(layout.META, row)
@@ -90,7 +90,7 @@ def undismissed(reader: Reader, only: ObjectKey | None = None) -> Iterator[Row]:
             yield Row(key, dead, edits)
 
 
-def made_again(row: Row, present: Record) -> list[WriteStamp]:
+def made_again(row: Row, present: ObjectRecord) -> list[WriteStamp]:
     """The row's writes that a newer object of that name holds. A dismissal also covers its host's
     earlier writes, so none of those may be missing."""
     missing = [it.stamp for name, it in row.edits if not _is_held(it, present.registers.get(name))]
@@ -101,7 +101,7 @@ def made_again(row: Row, present: Record) -> list[WriteStamp]:
     ]
 
 
-def _versions(edit: Record) -> Iterator[tuple[str, Version]]:
+def _versions(edit: ObjectRecord) -> Iterator[tuple[str, Version]]:
     """The row's edits by register, and then those that had lost to another edit before."""
     for name, register in sorted(edit.registers.items()):
         if name != LOST:

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, cast
 
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cluster.replication.registers import LOST, Record
+from edgek.cluster.replication.registers import LOST, ObjectRecord
 from edgek.cluster.store.api import MANAGERS, Document
 from edgek.util.classes import field, frozen
 
@@ -207,7 +207,7 @@ def _at(root: Any, path: list[str]) -> Any:
     return root
 
 
-def materialise(key: ObjectKey, record: Record, resource_version: int) -> dict[str, Any]:
+def materialise(key: ObjectKey, record: ObjectRecord, resource_version: int) -> dict[str, Any]:
     """The record as a document on the wire. Registers keep their order; metadata comes filled."""
     shape = shape_of(key.kind) or _foreign(key.kind)
     meta: dict[str, Any] = {"name": key.name}
@@ -257,7 +257,7 @@ def materialise(key: ObjectKey, record: Record, resource_version: int) -> dict[s
     return doc
 
 
-def applied_keys(record: Record) -> Mapping[str, list[str]]:
+def applied_keys(record: ObjectRecord) -> Mapping[str, list[str]]:
     """The keys of the labels, annotations and finalizers that the last manifest stated."""
     if not has_managers(record):
         return record.value("applied") or _EMPTY
@@ -268,7 +268,7 @@ def applied_keys(record: Record) -> Mapping[str, list[str]]:
     return {head: names for head, names in keys.items() if names}
 
 
-def has_managers(record: Record) -> bool:
+def has_managers(record: ObjectRecord) -> bool:
     """Whether the object tracks who owns its fields (`ownership.py`)."""
     applied = record.registers.get("applied")
     if applied is None:

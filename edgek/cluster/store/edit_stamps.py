@@ -8,7 +8,7 @@ from typing import NamedTuple
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication import registers
 from edgek.cluster.replication.merge import join
-from edgek.cluster.replication.registers import NOTHING, USER_REGISTERS, Record, Vector
+from edgek.cluster.replication.registers import NOTHING, USER_REGISTERS, ObjectRecord, Vector
 from edgek.cluster.store.api import Apply, Create, Delete, Document, Replace, Restore, Scale
 from edgek.cluster.store.batch import Live
 from edgek.cluster.store.plan import applied_values, replaced_values
@@ -36,7 +36,7 @@ class EditStamps(NamedTuple):
         return any(seq > other.seen.get(origin, 0) for origin, seq in self.seen.items())
 
 
-def of_record(record: Record) -> EditStamps:
+def of_record(record: ObjectRecord) -> EditStamps:
     seen: Vector = NOTHING
     last = None  # The registers of one write share one stamp, which need not be read again.
     for name, register in record.registers.items():
@@ -46,7 +46,7 @@ def of_record(record: Record) -> EditStamps:
     return EditStamps(record.n, seen)
 
 
-def changes(write: Edit, record: Record, get: Callable[[ObjectKey], Document | None]) -> bool:
+def changes(write: Edit, record: ObjectRecord, get: Callable[[ObjectKey], Document | None]) -> bool:
     """Return whether the write would change what people write in an existing object.
 
     `get` returns its document. A write that expects a revision which has passed changes nothing."""

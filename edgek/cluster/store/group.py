@@ -11,9 +11,9 @@ from typing import Protocol
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.log import Position
-from edgek.cluster.replication.registers import Record
+from edgek.cluster.replication.registers import ObjectRecord
 from edgek.cluster.store.api import AnyWrite, Event, EventType, Written
-from edgek.cluster.store.batch import Batch, Change, Live, NewTombstone, Origin
+from edgek.cluster.store.batch import Batch, Change, Live, NewTombstone, WriterOrigin
 from edgek.cluster.store.documents import shape_of
 from edgek.cluster.store.history import Meta
 from edgek.cluster.store.layout import u64
@@ -21,7 +21,7 @@ from edgek.errors import EdgekError
 from edgek.util.classes import define, field, frozen
 
 
-class Request(Protocol):
+class CommitRequest(Protocol):
     """A waiting commit: its writes and its outcome."""
 
     writes: Sequence[AnyWrite]
@@ -49,7 +49,7 @@ class Group:
     now: float
     durable: bool = False
     own: bool = False  # it writes to this node's log, and so persists the volatile state
-    planned: list[Request] = field(factory=list)
+    planned: list[CommitRequest] = field(factory=list)
     staged: dict[bytes, Live | None] = field(factory=dict)
     incarnations: dict[bytes, int] = field(factory=dict)
     changes: list[Change] = field(factory=list)
@@ -59,10 +59,10 @@ class Group:
     held: bool = False  # own statuses without a dot remain; set by accept
     grown: int = 0  # changes since the last compaction; set by put
     log_from: int = 0  # where the next compaction begins; set by put
-    origin: Origin | None = None  # a new one, when this group opened an epoch
+    origin: WriterOrigin | None = None  # a new one, when this group opened an epoch
     tombstones: list[NewTombstone] = field(factory=list)
-    parked: dict[bytes, Record | None] = field(factory=dict)
-    deleted_edits: list[tuple[ObjectKey, Record]] = field(factory=list)
+    parked: dict[bytes, ObjectRecord | None] = field(factory=dict)
+    deleted_edits: list[tuple[ObjectKey, ObjectRecord]] = field(factory=list)
     positions: dict[str, Position] = field(factory=dict)  # of the foreign logs that changed
     rows: list[tuple[bytes, bytes]] = field(factory=list)
     dropped: list[tuple[str, int, int]] = field(factory=list)

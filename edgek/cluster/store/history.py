@@ -23,7 +23,7 @@ from edgek.cluster.replication.log import Position
 from edgek.cluster.replication.registers import Tombstone, WriteStamp, decode, decode_record
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import Document, Event, EventType, Revision
-from edgek.cluster.store.batch import Origin
+from edgek.cluster.store.batch import WriterOrigin
 from edgek.cluster.store.documents import materialise
 from edgek.cluster.store.layout import LogEntry, Reader, Txn
 from edgek.errors import Compacted, StoreUnavailable
@@ -109,7 +109,7 @@ class Meta(NamedTuple):
 
 @frozen
 class Opened:
-    origin: Origin
+    origin: WriterOrigin
     meta: Meta
     ring: dict[ObjectKey, None]  # Event objects, oldest first
     positions: dict[str, Position]  # of foreign logs, by origin
@@ -121,7 +121,7 @@ def open_meta(txn: Txn, *, cluster_id: str, node_key: str, new_epoch: int) -> Op
     epoch = _open_identity(txn, cluster_id, node_key, new_epoch)
     node = layout.node_id(node_key)
     seed = uuid5(NAMESPACE_URL, f"edgek:{cluster_id}").bytes
-    origin = Origin(node, epoch, layout.revision_prefix(node, epoch), seed)
+    origin = WriterOrigin(node, epoch, layout.revision_prefix(node, epoch), seed)
     data = txn.get(layout.META, b"state")
     meta = Meta() if data is None else Meta.load(data)
     if meta.ceiling > meta.revision:  # after a crash, skip revisions that may have been issued
@@ -205,7 +205,7 @@ class Compaction(NamedTuple):
 def compact(
     txn: Txn,
     meta: Meta,
-    origin: Origin,
+    origin: WriterOrigin,
     positions: Mapping[str, Position],
     *,
     revisions_kept: int,

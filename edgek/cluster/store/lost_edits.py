@@ -28,7 +28,7 @@ from edgek.cluster.replication.registers import (
     LOST,
     NOTHING,
     Conflict,
-    Record,
+    ObjectRecord,
     Register,
     Vector,
     Version,
@@ -95,7 +95,7 @@ class LostEdits:
         }
 
 
-def of(record: Record) -> LostEdits:
+def of(record: ObjectRecord) -> LostEdits:
     """Return what the record's register LOST holds, in all its concurrent versions."""
     register = record.registers.get(LOST)
     edits: dict[tuple[str, WriteStamp], LostEdit] = {}
@@ -112,7 +112,7 @@ def of(record: Record) -> LostEdits:
     return LostEdits(left, tuple(ended), dropped, dismissed)
 
 
-def shown(record: Record) -> tuple[Conflict, ...]:
+def shown(record: ObjectRecord) -> tuple[Conflict, ...]:
     """Return the record's conflicts and the lost edits that it keeps, sorted by register."""
     kept = [
         Conflict(name, record.registers[name].versions()[0], Version(value, stamp), is_earlier=True)
@@ -132,13 +132,13 @@ def without_values(register: Register) -> Register:
     return register._replace(value=first.value, losers=tuple(others))
 
 
-def is_concerned(record: Record, names: Iterable[str]) -> bool:
+def is_concerned(record: ObjectRecord, names: Iterable[str]) -> bool:
     """A quick test of whether a write of those registers could change the lost edits."""
     registers = record.registers
     return LOST in registers or any(registers[n].losers for n in names if n in registers)
 
 
-def erased_by(record: Record, values: Mapping[str, Any]) -> list[LostEdit]:
+def erased_by(record: ObjectRecord, values: Mapping[str, Any]) -> list[LostEdit]:
     """Return people's edits that a write of `values` removes from their registers, unfulfilled."""
     return [
         LostEdit(conflict.register, *conflict.lost)
@@ -149,7 +149,7 @@ def erased_by(record: Record, values: Mapping[str, Any]) -> list[LostEdit]:
     ]
 
 
-def fulfilled_by(record: Record, values: Mapping[str, Any]) -> list[LostEdit]:
+def fulfilled_by(record: ObjectRecord, values: Mapping[str, Any]) -> list[LostEdit]:
     """Return the kept edits whose value a write of `values` sets again, or finds in effect."""
     return [
         edit
@@ -160,14 +160,14 @@ def fulfilled_by(record: Record, values: Mapping[str, Any]) -> list[LostEdit]:
     ]
 
 
-def removal_mark(record: Record, values: Mapping[str, Any]) -> dict[str, None]:
+def removal_mark(record: ObjectRecord, values: Mapping[str, Any]) -> dict[str, None]:
     """Return the register REMOVED if this write is the first to remove a field of the spec."""
     if "spec" not in values or REMOVED in record.registers:
         return {}
     return {REMOVED: None} if _lacks_field(values["spec"], record.value("spec")) else {}
 
 
-def _fulfils(value: Any, lost: Any, record: Record) -> bool:
+def _fulfils(value: Any, lost: Any, record: ObjectRecord) -> bool:
     return bool(value == lost) or (REMOVED not in record.registers and _includes(value, lost))
 
 

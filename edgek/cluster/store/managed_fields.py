@@ -19,14 +19,14 @@ import orjson
 from edgek.api.patch import fieldsets, managers
 from edgek.api.patch.fieldsets import Path
 from edgek.api.patch.managers import NOTHING, Manager, Owned, Owners
-from edgek.cluster.replication.registers import USER_REGISTERS, Record
+from edgek.cluster.replication.registers import USER_REGISTERS, ObjectRecord
 from edgek.cluster.store.api import MANAGERS, Document
 
 UNKNOWN = Manager("unknown")
 _OWNABLE = (*USER_REGISTERS, "finalizers/")
 
 
-def managed_fields(record: Record, doc: Document) -> Sequence[Document]:
+def managed_fields(record: ObjectRecord, doc: Document) -> Sequence[Document]:
     """The managedFields of `doc`, which is the record's document."""
     versions = versions_of(record)
     if len(versions) == 1 and versions[0]["digest"] == digest_of(values_of(record)):
@@ -63,12 +63,12 @@ def _reconciled(versions: Sequence[Document], doc: Document) -> Owners:
     return result
 
 
-def versions_of(record: Record) -> list[Document]:
+def versions_of(record: ObjectRecord) -> list[Document]:
     register = record.registers.get("applied")
     return [v for v, _ in register.versions() if v and MANAGERS in v] if register else []
 
 
-def values_of(record: Record) -> dict[str, Any]:
+def values_of(record: ObjectRecord) -> dict[str, Any]:
     return {name: register.value for name, register in record.registers.items()}
 
 

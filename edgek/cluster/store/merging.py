@@ -31,7 +31,7 @@ from edgek.cluster.replication.orphaned_writes import overtaken
 from edgek.cluster.replication.registers import (
     LOST,
     NO_STAMP,
-    Record,
+    ObjectRecord,
     Register,
     State,
     Tombstone,
@@ -83,7 +83,7 @@ def merge_in(batch: Batch, key: ObjectKey, key_bytes: bytes, state: State, *, wh
     if whole and parked is not None and parked.n > state.n:
         parked = None  # It stays parked, as it would if it had arrived second.
     merged = state if parked is None else merge(parked, state)
-    assert isinstance(merged, Record)
+    assert isinstance(merged, ObjectRecord)
     if not whole:
         batch.parked[key_bytes] = merged  # keep all flags: their writes may arrive later
         return False
@@ -100,7 +100,7 @@ def merge_in(batch: Batch, key: ObjectKey, key_bytes: bytes, state: State, *, wh
     return _keep_unseen(batch, key, key_bytes, left) or bool(conflicts(merged))
 
 
-def _note_lost_edits(batch: Batch, key: ObjectKey, record: Record, known: Vector) -> None:
+def _note_lost_edits(batch: Batch, key: ObjectKey, record: ObjectRecord, known: Vector) -> None:
     """Stage the edits in a record or delta whose deletion had seen only the writes `known`."""
     if not known:  # It was a controller's object.
         return
@@ -122,7 +122,7 @@ def _note_lost_edits(batch: Batch, key: ObjectKey, record: Record, known: Vector
         batch.merged = True
 
 
-def _repeat_tombstone(batch: Batch, key_bytes: bytes, state: Record) -> None:
+def _repeat_tombstone(batch: Batch, key_bytes: bytes, state: ObjectRecord) -> None:
     """Re-broadcast a tombstone. The writer missed an old deletion: it was offline, or lost its disk
     and reused the incarnation number. Nodes that have dropped the tombstone would otherwise keep
     the object, or wait forever for the rest of it."""
@@ -176,7 +176,7 @@ def _put(batch: Batch, key_bytes: bytes, live: Live | None) -> None:
 # --- what happens to it ----------------------------------------------------------------------
 
 
-def _appear(batch: Batch, key: ObjectKey, key_bytes: bytes, record: Record) -> None:
+def _appear(batch: Batch, key: ObjectKey, key_bytes: bytes, record: ObjectRecord) -> None:
     batch.revision += 1
     doc = materialise(key, record, batch.origin.prefix | batch.revision)
     live = Live(record, batch.revision, batch.revision, doc)
@@ -185,10 +185,12 @@ def _appear(batch: Batch, key: ObjectKey, key_bytes: bytes, record: Record) -> N
         batch.delete(key, live, record)
 
 
-def _merge_live(batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, state: Record) -> bool:
+def _merge_live(
+    batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, state: ObjectRecord
+) -> bool:
     stored = live.dotted
     merged = merge(stored, state)
-    assert isinstance(merged, Record)
+    assert isinstance(merged, ObjectRecord)
     merged = batch.prune(merged)
     if merged == stored:
         return False
@@ -208,7 +210,9 @@ def _write_again(batch: Batch, key: ObjectKey, values: dict[str, Any]) -> None:
     batch.update(key, live, values, raise_generation="spec" in values or "scale" in values)
 
 
-def restage(batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, merged: Record) -> None:
+def restage(
+    batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, merged: ObjectRecord
+) -> None:
     """Stage the object with a merged record, and emit an event only if its document changed."""
     shown, under = lay_over(batch, merged, live.provisional)
     doc = materialise(key, shown, batch.origin.prefix | live.revision)
@@ -222,8 +226,8 @@ def restage(batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live, merged: 
 
 
 def lay_over(
-    batch: Batch, merged: Record, status: Register | None
-) -> tuple[Record, Register | None]:
+    batch: Batch, merged: ObjectRecord, status: Register | None
+) -> tuple[ObjectRecord, Register | None]:
     """The record with the provisional status on top if that is newer, and the status it hides."""
     under = merged.registers.get("status")
     if status is None or (under is not None and status.stamp[:4] <= under.stamp[:4]):
@@ -235,7 +239,7 @@ def lay_over(
     return evolve(merged, registers={**merged.registers, "status": over}), under
 
 
-def _completes(before: Record | None, after: Record, now: float) -> bool:
+def _completes(before: ObjectRecord | None, after: ObjectRecord, now: float) -> bool:
     if not is_due(after, now):
         return False
     was_held = before is None or held(before)
@@ -260,7 +264,7 @@ def _merge_tombstone(batch: Batch, key: ObjectKey, key_bytes: bytes, dead: Tombs
     return _keep_unseen(batch, key, key_bytes, left)
 
 
-def _keep_unseen(batch: Batch, key: ObjectKey, key_bytes: bytes, left: Record | None) -> bool:
+def _keep_unseen(batch: Batch, key: ObjectKey, key_bytes: bytes, left: ObjectRecord | None) -> bool:
     """Continue the writes that a deletion did not see as the next incarnation. It is also written
     to this node's log, because nodes that already saw the deletion ignore the old incarnation.
     Every node that has the object writes the same state."""
@@ -286,7 +290,7 @@ def end(batch: Batch, key: ObjectKey, key_bytes: bytes, live: Live) -> None:
     )
 
 
-def outlived(batch: Batch, key_bytes: bytes, loser: Record) -> None:
+def outlived(batch: Batch, key_bytes: bytes, loser: ObjectRecord) -> None:
     """Write a tombstone for an incarnation that a newer one replaced, so that its containers stop.
     Every node does this independently. A real tombstone that arrives later replaces this one."""
     if batch.view.tombstoned(loser.uid):

@@ -19,7 +19,7 @@ from typing import Any
 from edgek.api.meta import ObjectKey
 from edgek.api.patch import fieldsets, managers
 from edgek.api.patch.managers import NOTHING, Manager, Owners
-from edgek.cluster.replication.registers import NO_STAMP, Record, Register
+from edgek.cluster.replication.registers import NO_STAMP, ObjectRecord, Register
 from edgek.cluster.store.api import MANAGERS, Apply, Create, Document, Replace, Restore, Scale
 from edgek.cluster.store.authors import CLIENT, FILE
 from edgek.cluster.store.batch import Batch, Live
@@ -89,4 +89,4 @@ def _describe(
 
 def _document(key: ObjectKey, values: Mapping[str, Any]) -> Document:
     registers = {name: Register(v, NO_STAMP) for name, v in values.items() if name != "applied"}
-    return materialise(key, Record("", 0, "", {}, registers), 0)
+    return materialise(key, ObjectRecord("", 0, "", {}, registers), 0)

@@ -23,7 +23,7 @@ from edgek.cluster.replication.foreign import (
     Repeat,
     ShowStatus,
 )
-from edgek.cluster.replication.registers import Record
+from edgek.cluster.replication.registers import ObjectRecord
 from edgek.cluster.store.adopt import (
     absorb,
     adopt,
@@ -175,7 +175,7 @@ def _apply(batch: Batch, w: Apply) -> Written:
     return batch.update(w.key, old, values, durable=not shape.volatile, raise_generation=raises)
 
 
-def applied_values(w: Apply, record: Record) -> tuple[dict[str, Any], bool]:
+def applied_values(w: Apply, record: ObjectRecord) -> tuple[dict[str, Any], bool]:
     """The registers that the write changes, except allocations, and whether the generation
     increases."""
     parts = split(w.doc, shape_for(w.key))
@@ -229,12 +229,12 @@ def _reallocated(
             yield f"allocation/{path}", now.get(path)
 
 
-def _allocations(record: Record) -> Iterator[str]:
+def _allocations(record: ObjectRecord) -> Iterator[str]:
     head = "allocation/"
     return (name[len(head) :] for name in record.registers if name.startswith(head))
 
 
-def _apply_payload(values: dict[str, Any], parts: RegisterValues, record: Record) -> bool:
+def _apply_payload(values: dict[str, Any], parts: RegisterValues, record: ObjectRecord) -> bool:
     """Stage the payload if it differs, keeping the owners, generateName and last restart time if
     the manifest omits them. Returns whether the generation increases."""
     current = record.value("spec") or {}

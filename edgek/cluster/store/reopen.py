@@ -14,9 +14,9 @@ from attrs import evolve
 
 from edgek.cluster.replication.foreign import Reopen
 from edgek.cluster.replication.hlc import ZERO
-from edgek.cluster.replication.log import GENESIS, Entry, Position, decode_entry
+from edgek.cluster.replication.log import GENESIS, Position, ReplicatedEntry, decode_entry
 from edgek.cluster.replication.registers import (
-    Record,
+    ObjectRecord,
     Register,
     Tombstone,
     Version,
@@ -52,12 +52,12 @@ def reopen(batch: Batch, w: Reopen) -> Written:
     return Written(Revision(batch.origin.prefix | batch.revision), {})
 
 
-def _entry(batch: Batch, seq: int) -> Entry | None:
+def _entry(batch: Batch, seq: int) -> ReplicatedEntry | None:
     data = batch.view.entry(batch.origin.name, seq)
     return None if data is None else decode_entry(data)
 
 
-def _write_again(batch: Batch, cut: list[Entry], old: str, common: int) -> None:
+def _write_again(batch: Batch, cut: list[ReplicatedEntry], old: str, common: int) -> None:
     created: dict[bytes, bool] = {}  # key -> whether it was created after the fork
     repeated: list[tuple[bytes, str]] = []  # key and uid of objects that we only repeated
     for entry in cut:
@@ -107,7 +107,9 @@ def _stamp_again(batch: Batch, key_bytes: bytes, live: Live, old: str, common: i
         generations[dot.origin] = 1  # other origins keep their counts
     registers = {**record.registers, **changed}
     again = evolve(record, registers=registers, generations=generations)
-    delta = Record(record.uid, record.n, record.born, generations, changed if common else registers)
+    delta = ObjectRecord(
+        record.uid, record.n, record.born, generations, changed if common else registers
+    )
     batch.notes.append((dot.seq, key_bytes, encode(delta)))
     status = live.provisional
     shown = again

@@ -23,7 +23,7 @@ from edgek.cluster.replication.foreign import (
     SnapshotItem,
 )
 from edgek.cluster.replication.log import NOWHERE, Position
-from edgek.cluster.replication.registers import HAS_LOST, Conflict, Record, decode_record
+from edgek.cluster.replication.registers import HAS_LOST, Conflict, ObjectRecord, decode_record
 from edgek.cluster.store import adopt, edit_stamps, layout, lost_edits
 from edgek.cluster.store.api import Document, Write
 from edgek.cluster.store.batch import Live, shape_for
@@ -190,7 +190,7 @@ class ReplicaSide:
             if found := lost_edits.shown(record):
                 yield key, found
 
-    def with_lost_values(self) -> Iterator[tuple[ObjectKey, Record]]:
+    def with_lost_values(self) -> Iterator[tuple[ObjectKey, ObjectRecord]]:
         """Users' objects that may have conflicts or lost edits, in key order."""
         reader, _, _ = self._present()
         for key, data in reader.range(layout.RECORDS, b"", b"\xff" * 8):
@@ -205,7 +205,7 @@ class ReplicaSide:
         """People's edits that lost to a deletion, in key order."""
         return sorted(outstanding(self._present()[0]), key=lambda edit: edit.key)
 
-    def record(self, key: ObjectKey) -> Record | None:
+    def record(self, key: ObjectKey) -> ObjectRecord | None:
         """The stored record, without in-memory changes."""
         reader, _, _ = self._present()
         data = reader.get(layout.RECORDS, layout.encode_key(key))
@@ -230,7 +230,7 @@ class ReplicaSide:
         row = self._present()[0].get(layout.INCARNATIONS, layout.encode_key(key))
         return EditStamps(-1 if row is None else layout.decode_deletion(row)[0], None)
 
-    def record_of(self, obj: Object) -> Record | None:
+    def record_of(self, obj: Object) -> ObjectRecord | None:
         """The stored record, or None if the object's uid or annotations are out of date."""
         meta = (self._get(obj.key) or {}).get("metadata", {})
         stored = meta.get("uid"), meta.get("annotations") or {}

@@ -14,13 +14,13 @@ from edgek.cluster.replication import log as replication_log
 from edgek.cluster.replication.merge import join, merge
 from edgek.cluster.replication.registers import Register, decode, encode, seen
 from edgek.cluster.store import deleted_edits, layout
-from edgek.cluster.store.batch import Change, Live, Origin
+from edgek.cluster.store.batch import Change, Live, WriterOrigin
 from edgek.cluster.store.group import Group, Pending, note_pending
 from edgek.cluster.store.layout import Txn, encode_log_entry, u64
 
 
 def assign_dots(
-    group: Group, staged: Mapping[bytes, Live | None], origin: Origin
+    group: Group, staged: Mapping[bytes, Live | None], origin: WriterOrigin
 ) -> dict[bytes, Live]:
     """Records whose volatile status gets its dot now, with that dot. Another node's status gets
     none, because that node persists it. Nor does a local status while the group only adopts remote
@@ -124,7 +124,7 @@ def put_log(txn: Txn, group: Group, before: Mapping[bytes, Pending], prefix: int
 
 
 def put_replication(
-    txn: Txn, group: Group, persisted: Mapping[bytes, Live], origin: Origin, head: bytes
+    txn: Txn, group: Group, persisted: Mapping[bytes, Live], origin: WriterOrigin, head: bytes
 ) -> bytes:
     """Write this origin's new log entries after `head`, and return the new head."""
     entries = [(c.seq, c.key_bytes, c.delta) for c in group.changes if c.delta is not None]

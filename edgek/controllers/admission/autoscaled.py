@@ -9,10 +9,10 @@ from edgek.api.autoscalers import autoscalers_of, is_paused, obstacle
 from edgek.api.kinds.horizontalpodautoscaler import HorizontalPodAutoscaler
 from edgek.api.meta import ObjectKey
 from edgek.api.workload import WORKLOADS
-from edgek.controllers.admission.request import Request, View
+from edgek.controllers.admission.request import AdmissionRequest, View
 
 
-def keep_scale(request: Request) -> Request:
+def keep_scale(request: AdmissionRequest) -> AdmissionRequest:
     """An apply that omits `replicas` keeps the current scale. A new workload keeps the field."""
     if not request.apply or request.old is None or not _scales(request.doc["kind"]):
         return request
@@ -28,7 +28,7 @@ def keep_scale(request: Request) -> Request:
     return evolve(request, doc=doc, warnings=(*request.warnings, warning))
 
 
-def warn_of_undoing(request: Request) -> Request:
+def warn_of_undoing(request: AdmissionRequest) -> AdmissionRequest:
     """A number that is set by hand is written, but lasts only until the autoscaler's next step."""
     if request.apply or request.old is None or not _scales(request.doc["kind"]):
         return request

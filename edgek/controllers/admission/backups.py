@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from edgek.api.kinds.backupschedule import FOLDERS, BackupSchedule
 from edgek.api.stored.home import HOME
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 
 
-def include_folders(request: Request) -> Request:
+def include_folders(request: AdmissionRequest) -> AdmissionRequest:
     """A schedule that arrives with a home node is not new: a restore or a join has brought it."""
     if request.doc["kind"] != BackupSchedule.KIND or request.delete or request.subresource:
         return request

@@ -23,7 +23,7 @@ from edgek.cluster.cache.node_liveness import EVERYBODY, NodeLiveness
 from edgek.cluster.store.api import Document, Store
 from edgek.config import Config
 from edgek.controllers.admission import chain, home
-from edgek.controllers.admission.request import Request, T, Tally
+from edgek.controllers.admission.request import AdmissionRequest, T, Tally
 from edgek.controllers.admission.service_addresses import record_node_ports, requests_addresses
 from edgek.util.timeslice import offload
 
@@ -79,7 +79,7 @@ class Batch:
         was_stored: bool = False,
     ) -> Document:
         """The document to store. `old` is the stored one, if any. Raises as the chain does."""
-        request = Request(
+        request = AdmissionRequest(
             doc,
             old,
             self,
@@ -112,7 +112,7 @@ class Batch:
 
     def admit_delete(self, old: Document, *, subresource: str = "") -> None:
         """Raises as the chain does if the stored document may not be deleted."""
-        request = Request(
+        request = AdmissionRequest(
             old, old, self, self._config, subresource, delete=True, rights=self._rights
         )
         chain.run(request, chain.STEPS)

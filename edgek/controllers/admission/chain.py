@@ -38,9 +38,9 @@ from edgek.controllers.admission import (
     storage,
 )
 from edgek.controllers.admission.request import (
+    AdmissionRequest,
     Denied,
     NamespaceNotFound,
-    Request,
     Tally,
     View,
     field_errors,
@@ -49,7 +49,7 @@ from edgek.controllers.admission.reserved import ENSURED
 from edgek.errors import EdgekError, FieldError
 from edgek.util.classes import frozen
 
-Step = Callable[[Request], Request]
+Step = Callable[[AdmissionRequest], AdmissionRequest]
 # A change of a quota's status wakes the workloads that wait for room. They also retry this often,
 # because that status may arrive before the deletion that made the room.
 ROOM_RETRY_S = 15.0
@@ -57,7 +57,7 @@ ROOM_RETRY_S = 15.0
 POD_RULES = (WorkloadPolicy, ResourceQuota, LimitRange, Namespace)
 
 
-def validate(request: Request) -> Request:
+def validate(request: AdmissionRequest) -> AdmissionRequest:
     """Decodes the document strictly, fills in defaults and validates it.
 
     Controllers and subresource handlers build their document from parts that are already valid.
@@ -81,7 +81,7 @@ def validate(request: Request) -> Request:
     return evolve(request, doc=doc, validated=None, warnings=(*request.warnings, *found))
 
 
-def _keep_applied_fields(request: Request, old: Mapping[str, Any]) -> Request:
+def _keep_applied_fields(request: AdmissionRequest, old: Mapping[str, Any]) -> AdmissionRequest:
     """A manifest replaces the object, but does not remove what a server-side apply has set."""
     from edgek.api.patch.managers import with_applied_fields
 
@@ -90,7 +90,7 @@ def _keep_applied_fields(request: Request, old: Mapping[str, Any]) -> Request:
     return evolve(request, doc=with_applied_fields(decode.tidy(request.doc), old), validated=None)
 
 
-def refuse_unhonoured(request: Request) -> Request:
+def refuse_unhonoured(request: AdmissionRequest) -> AdmissionRequest:
     """Refuses the values that edgek cannot honour, apart from those that are stored already."""
     if request.by_controller or request.subresource or request.delete or request.was_stored:
         return request
@@ -103,7 +103,7 @@ def refuse_unhonoured(request: Request) -> Request:
     return request
 
 
-def limit_privileges(request: Request) -> Request:
+def limit_privileges(request: AdmissionRequest) -> AdmissionRequest:
     """Keeps a client that is no cluster administrator from gaining permissions."""
     if request.rights is not None:
         from edgek.controllers.admission import privileges
@@ -112,7 +112,7 @@ def limit_privileges(request: Request) -> Request:
     return request
 
 
-def record_approval(request: Request) -> Request:
+def record_approval(request: AdmissionRequest) -> AdmissionRequest:
     """Notes whether an administrator wrote a route's references to what is outside its namespace.
 
     What an administrator states is kept, so that an import or a copy approves nothing.
@@ -130,7 +130,7 @@ def record_approval(request: Request) -> Request:
     return request.annotated({**stated, APPROVED: "true" if trusted else "false"})
 
 
-def namespace_lifecycle(request: Request) -> Request:
+def namespace_lifecycle(request: AdmissionRequest) -> AdmissionRequest:
     """A new object needs a namespace that exists and is not terminating, as in Kubernetes.
 
     The built-in namespaces count as existing before their controller has created them. Controllers
@@ -153,14 +153,14 @@ def namespace_lifecycle(request: Request) -> Request:
     return request
 
 
-def collect_warnings(request: Request) -> Request:
+def collect_warnings(request: AdmissionRequest) -> AdmissionRequest:
     """Adds the kind's warnings about what edgek accepts but will not act on."""
     unwanted = request.by_controller or request.subresource or request.delete
     found = () if unwanted else tuple(warnings(request.doc))
     return evolve(request, warnings=(*request.warnings, *found)) if found else request
 
 
-def one_pod_on_lan(request: Request) -> Request:
+def one_pod_on_lan(request: AdmissionRequest) -> AdmissionRequest:
     """Refuses several pods for one LAN address."""
     key, spec = request.key, request.doc.get("spec")
     if request.by_controller or request.delete or (request.old or {}).get("spec") == spec:
@@ -174,7 +174,7 @@ def one_pod_on_lan(request: Request) -> Request:
     return request
 
 
-def undo_with_data(request: Request) -> Request:
+def undo_with_data(request: AdmissionRequest) -> AdmissionRequest:
     """Turns a request to restore a workload's data into a record."""
     if request.delete or RESTORE_DATA not in (request.doc["metadata"].get("annotations") or ()):
         return request
@@ -183,7 +183,7 @@ def undo_with_data(request: Request) -> Request:
     return undo.record(request)
 
 
-def undo_images(request: Request) -> Request:
+def undo_images(request: AdmissionRequest) -> AdmissionRequest:
     """Turns a request for an earlier revision's digests into a record."""
     if request.delete or RESTORE_IMAGES not in (request.doc["metadata"].get("annotations") or ()):
         return request
@@ -192,7 +192,7 @@ def undo_images(request: Request) -> Request:
     return undo.record_images(request)
 
 
-def record_decision(request: Request) -> Request:
+def record_decision(request: AdmissionRequest) -> AdmissionRequest:
     """Turns a request to accept or extend an update into a record."""
     stated = request.doc["metadata"].get("annotations") or ()
     if request.delete or request.by_controller or not (ACCEPT in stated or EXTEND in stated):
@@ -202,7 +202,7 @@ def record_decision(request: Request) -> Request:
     return decisions.record(request)
 
 
-def number_job(request: Request) -> Request:
+def number_job(request: AdmissionRequest) -> AdmissionRequest:
     """Records the order in which users create Jobs."""
     if request.key.kind != "Job" or request.by_controller or request.delete:
         return request
@@ -211,7 +211,7 @@ def number_job(request: Request) -> Request:
     return job_order.record(request)
 
 
-def limit_range(request: Request) -> Request:
+def limit_range(request: AdmissionRequest) -> AdmissionRequest:
     """Applies the namespace's LimitRanges to a pod or a claim."""
     key = request.key
     if key.kind not in ("Pod", "PersistentVolumeClaim") or request.delete or request.subresource:
@@ -223,7 +223,7 @@ def limit_range(request: Request) -> Request:
     return request
 
 
-def resource_quota(request: Request) -> Request:
+def resource_quota(request: AdmissionRequest) -> AdmissionRequest:
     """Checks the namespace's quotas, and notes the write in the request's tally."""
     key, tally = request.key, request.tally
     if not key.namespace or request.delete or request.subresource:
@@ -274,7 +274,7 @@ STEPS: tuple[Step, ...] = (
 )
 
 
-def run(request: Request, steps: Iterable[Step]) -> Request:
+def run(request: AdmissionRequest, steps: Iterable[Step]) -> AdmissionRequest:
     """The request after the steps. Raises the error of the first step that refuses it."""
     for step in steps:
         request = step(request)
@@ -293,7 +293,7 @@ def controller_writes(writes: Sequence[Write], view: View) -> Iterator[Write]:
         if isinstance(write, Create):
             replaced = view.find(write.key) if write.key in deleted else None
             old = None if replaced is None else unstructure(replaced)
-            request = Request(write.doc, old, view, by_controller=True, tally=tally)
+            request = AdmissionRequest(write.doc, old, view, by_controller=True, tally=tally)
             yield Create(write.key, run(request, STEPS).doc)
         else:
             yield write
@@ -319,7 +319,7 @@ def refusal(obj: Object, view: View) -> Refusal | None:
 
     Quotas are left to `Room`, because their answer depends on how many objects are created.
     """
-    request = Request(unstructure(obj), None, view, by_controller=True, validated=obj)
+    request = AdmissionRequest(unstructure(obj), None, view, by_controller=True, validated=obj)
     return _refusal(request, STEPS[:-1])
 
 
@@ -335,7 +335,9 @@ class Room:
         if not view.list(ResourceQuota, namespace) and not view.list(LimitRange, namespace):
             return None
         old = None if instead_of is None else unstructure(instead_of)
-        request = Request(unstructure(obj), old, view, by_controller=True, tally=self._tally)
+        request = AdmissionRequest(
+            unstructure(obj), old, view, by_controller=True, tally=self._tally
+        )
         return _refusal(request, (limit_range, resource_quota))
 
 
@@ -345,7 +347,7 @@ def refusal_of_next_pod(workload: Workload, view: View) -> Refusal | None:
     return refusal(pod, view) or Room(view).take(pod)
 
 
-def _refusal(request: Request, steps: Iterable[Step]) -> Refusal | None:
+def _refusal(request: AdmissionRequest, steps: Iterable[Step]) -> Refusal | None:
     try:
         run(request, steps)
     except EdgekError as error:

@@ -12,11 +12,11 @@ from edgek.api.stored.group_record import REVERTING, WAITING
 from edgek.api.stored.update_record import Update, update_of
 from edgek.api.workload import WORKLOADS
 from edgek.controllers.access import powers
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 
-def record(request: Request) -> Request:
+def record(request: AdmissionRequest) -> AdmissionRequest:
     """Return the request with a record in place of each decision that it asks for."""
     stated = dict(request.doc["metadata"]["annotations"])
     if ACCEPT in stated:
@@ -32,7 +32,7 @@ def record(request: Request) -> Request:
     return request.annotated(stated)
 
 
-def _check(request: Request, annotation: str, number: str) -> None:
+def _check(request: AdmissionRequest, annotation: str, number: str) -> None:
     """Refuse unless the attempt with this number is open, and the client may decide about it."""
     if request.apply:
         _deny(request, annotation, "only `edgek rollout` can ask for that, and no manifest")
@@ -48,7 +48,7 @@ def _check(request: Request, annotation: str, number: str) -> None:
     _require_members(request, update)
 
 
-def _require_members(request: Request, update: Update) -> None:
+def _require_members(request: AdmissionRequest, update: Update) -> None:
     """Raise Forbidden unless the client may change every member, since it decides for them all."""
     if request.rights is None or update.group is None:
         return
@@ -59,7 +59,7 @@ def _require_members(request: Request, update: Update) -> None:
                 powers.refuse(member.key, request.rights)
 
 
-def _deny(request: Request, annotation: str, why: str) -> NoReturn:
+def _deny(request: AdmissionRequest, annotation: str, why: str) -> NoReturn:
     hint = f"see `{command('why', request.key)}`"
     cause = FieldError(f"metadata.annotations[{annotation}]", why, hint)
     raise Denied(f"{annotation.partition('/')[2]} the update of {request.key}: {why}", cause)

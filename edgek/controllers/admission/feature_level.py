@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from edgek.api import levels
 from edgek.api.cluster import Member
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 
-def check(request: Request) -> Request:
+def check(request: AdmissionRequest) -> AdmissionRequest:
     """Only what a write adds is checked, so a stored object can always be changed or deleted.
 
     Controllers copy from templates that have passed this check.

@@ -17,7 +17,7 @@ from edgek.api.stored import project_record
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Apply, Create, Delete, Replace, Store, Write, Written
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request, Tally
+from edgek.controllers.admission.request import AdmissionRequest, Tally
 
 _TURNS: WeakKeyDictionary[Cache, trio.Lock] = WeakKeyDictionary()
 
@@ -42,7 +42,7 @@ async def commit(store: Store, cache: Cache | None, writes: Sequence[Write]) -> 
         for write in charged.values():
             stored = view.find(write.key)
             old = None if stored is None else unstructure(stored)
-            chain.resource_quota(Request(write.doc, old, view, tally=tally))
+            chain.resource_quota(AdmissionRequest(write.doc, old, view, tally=tally))
         written = await store.commit(writes)
         changed = (int(written[n].revision) for n in charged if written[n].changed)
         await cache.wait_revision(max(changed, default=0))

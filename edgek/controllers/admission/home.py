@@ -12,7 +12,7 @@ from edgek.api.stored.home import HOME, HOME_KEYS, HOME_PINNED
 from edgek.cluster.cache import hosts
 from edgek.cluster.cache.node_liveness import NodeLiveness
 from edgek.cluster.cache.part_time import pinning, preferred_home
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 
@@ -38,7 +38,7 @@ def choose(
     return {HOME: home, HOME_PINNED: home} if is_pinned else {HOME: home}
 
 
-def record(request: Request) -> Request:
+def record(request: AdmissionRequest) -> AdmissionRequest:
     """A new object gets the writer's choice, even if it is a copy that names another node.
 
     An update can hand the object over by naming another node. An apply cannot, because an exported
@@ -60,7 +60,7 @@ def record(request: Request) -> Request:
     return request.annotated({**others, **home})
 
 
-def _check_node(request: Request, name: str) -> None:
+def _check_node(request: AdmissionRequest, name: str) -> None:
     member = request.view.find(ObjectKey(Member.KIND, "", name))
     if request.view.find(ObjectKey(Node.KIND, "", name)) is None:
         message = f"there is no node named {name!r}"

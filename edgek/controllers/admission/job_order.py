@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from edgek.api.kinds.job import ORDER, Job, order_in
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 
 
-def record(request: Request) -> Request:
+def record(request: AdmissionRequest) -> AdmissionRequest:
     """A new Job follows those before it, even if it is a copy. An update keeps the number."""
     stated = request.doc["metadata"].get("annotations") or {}
     old = request.old
@@ -17,7 +17,7 @@ def record(request: Request) -> Request:
     return request if wanted == stated else request.annotated(wanted)
 
 
-def _next(request: Request) -> int:
+def _next(request: AdmissionRequest) -> int:
     """Count on from the Jobs of this commit or, since kubectl sends each alone, the namespace."""
     admitted = (doc for key, doc in request.tally.admitted.items() if key.kind == Job.KIND)
     earlier = [doc["metadata"].get("annotations") for doc in admitted]

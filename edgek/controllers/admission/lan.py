@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.workload import WORKLOADS, OnNodeLost, Workload
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 
-def check(request: Request, policies: list[WorkloadPolicy]) -> None:
+def check(request: AdmissionRequest, policies: list[WorkloadPolicy]) -> None:
     """`policies` are those of the namespace that have `lan`."""
     new = request.typed()
     if isinstance(new, WorkloadPolicy):
@@ -30,7 +30,7 @@ def check(request: Request, policies: list[WorkloadPolicy]) -> None:
             raise Denied(f"{request.operation} {request.key}: {message}", cause)
 
 
-def _workloads(request: Request) -> Iterator[Workload]:
+def _workloads(request: AdmissionRequest) -> Iterator[Workload]:
     for cls in WORKLOADS.values():
         for stored in request.view.list(cls, request.key.namespace):
             if stored.key not in request.tally.admitted:

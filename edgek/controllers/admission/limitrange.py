@@ -22,7 +22,7 @@ from edgek.api.pod import Pod
 from edgek.api.quantity import Resources
 from edgek.controllers.admission import amounts
 from edgek.controllers.admission.amounts import canonical
-from edgek.controllers.admission.request import OverLimit, Request
+from edgek.controllers.admission.request import AdmissionRequest, OverLimit
 from edgek.controllers.scheduling.demand import requests
 
 _SET = "LimitRanger plugin set: "
@@ -30,7 +30,7 @@ _ENTRY = re.compile(r"(.+) (request|limit) for (init )?container (\S+)")
 _HINT = "`edgek describe limits` shows the namespace's bounds and defaults"
 
 
-def enforce(request: Request, ranges: Sequence[LimitRange]) -> Request:
+def enforce(request: AdmissionRequest, ranges: Sequence[LimitRange]) -> AdmissionRequest:
     """Raises OverLimit. A pod that exists or fails over is left alone, and so is a claim's size."""
     items = [item for each in ranges for item in each.spec.limits]
     obj = request.typed()
@@ -73,7 +73,7 @@ def keep_defaults(doc: Mapping[str, Any], old: Mapping[str, Any]) -> Mapping[str
     return doc
 
 
-def _starts_anew(request: Request, old: Pod) -> bool:
+def _starts_anew(request: AdmissionRequest, old: Pod) -> bool:
     """Whether a controller replaces a pod that has ended by one of the same name."""
     return request.by_controller and is_terminal(old)
 

@@ -15,7 +15,7 @@ from edgek.api.meta import ObjectKey, StrMap
 from edgek.api.pod import Pod, PodSpec
 from edgek.api.podspec import sysctls
 from edgek.api.podspec.validation_security import BASELINE_CAPABILITIES, capability
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 ENFORCE = POD_SECURITY
@@ -23,7 +23,7 @@ VERSION = "pod-security.kubernetes.io/enforce-version"
 _NOBODY = SecurityContext()
 
 
-def enforce(request: Request) -> Request:
+def enforce(request: AdmissionRequest) -> AdmissionRequest:
     """Raises Denied for a new pod or debug container that the namespace's level forbids."""
     key = request.key
     adds = request.operation == "create" or request.subresource == "ephemeralcontainers"

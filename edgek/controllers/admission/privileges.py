@@ -22,7 +22,7 @@ from edgek.controllers.access.authorizer import (
     rules_of,
 )
 from edgek.controllers.admission import certificates, host_names
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.controllers.admission.reserved import is_record, is_replacement_note
 from edgek.errors import FieldError
 
@@ -52,7 +52,7 @@ RESERVED = {
 Refusals = Iterator[FieldError]
 
 
-def check(request: Request, rights: Rights) -> None:
+def check(request: AdmissionRequest, rights: Rights) -> None:
     """Raises Forbidden."""
     key = request.key
     if request.operation == "create":  # An apply creates with the verb patch.
@@ -65,7 +65,7 @@ def check(request: Request, rights: Rights) -> None:
         raise Denied(message, cause).with_facts(field=cause.path, message=why)
 
 
-def _refusals(request: Request, rights: Rights) -> Refusals:
+def _refusals(request: AdmissionRequest, rights: Rights) -> Refusals:
     kind = request.key.kind
     if kind in RESERVED:
         yield _reserved("kind", f"write or delete a {kind}", RESERVED[kind])
@@ -127,7 +127,7 @@ def _pod_security(namespace: Object) -> dict[str, str]:
     return {k: v for k, v in namespace.metadata.labels.items() if k.startswith(_POD_SECURITY)}
 
 
-def _owners(request: Request, new: Object, old: Object | None, rights: Rights) -> Refusals:
+def _owners(request: AdmissionRequest, new: Object, old: Object | None, rights: Rights) -> Refusals:
     """An owner's controller acts on the object, and the object is deleted with its owner."""
     had = old.metadata.owner_references if old is not None else ()
     for index, ref in enumerate(new.metadata.owner_references):
@@ -156,7 +156,7 @@ def _role(role: Role | ClusterRole, old: Object | None, rights: Rights) -> Refus
     yield from _not_held("rules", role, role.key.namespace, rights)
 
 
-def _binding(request: Request, binding: Binding, rights: Rights) -> Refusals:
+def _binding(request: AdmissionRequest, binding: Binding, rights: Rights) -> Refusals:
     namespace = binding.key.namespace
     key = role_key(binding.role_ref, namespace)
     if rights.may("bind", key._replace(namespace=namespace)):

@@ -26,7 +26,7 @@ from edgek.api.registry import KINDS, Kind
 from edgek.cluster.cache.claims import default_among
 from edgek.controllers.admission import amounts
 from edgek.controllers.admission.amounts import ZERO, added, canonical, spelled
-from edgek.controllers.admission.request import OverLimit, Request, Tally, View
+from edgek.controllers.admission.request import AdmissionRequest, OverLimit, Tally, View
 from edgek.controllers.scheduling.demand import requests
 
 ONE = Quantity.parse("1")
@@ -43,7 +43,7 @@ _COUNTED_BY_PLURAL = (
 _HINT = "`edgek describe quota` shows what is used; delete something or raise the quota"
 
 
-def enforce(request: Request, quotas: Sequence[ResourceQuota], tally: Tally) -> None:
+def enforce(request: AdmissionRequest, quotas: Sequence[ResourceQuota], tally: Tally) -> None:
     """Add the write to `tally`, or raise OverLimit and leave it as it is.
 
     Only an increase is refused, so objects can be changed in a namespace that is over its quota.

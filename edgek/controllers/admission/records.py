@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from edgek.api.records import records_in
 from edgek.api.stored import project_record, saved_config
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 
-def keep(request: Request) -> Request:
+def keep(request: AdmissionRequest) -> AdmissionRequest:
     """A copy of an object starts without records, and an update keeps the stored ones.
 
     An apply leaves annotations that it does not name alone, so it needs none.
@@ -38,5 +38,5 @@ def keep(request: Request) -> Request:
     return request.annotated({**others, **kept})
 
 
-def _has_its_values(request: Request) -> bool:
+def _has_its_values(request: AdmissionRequest) -> bool:
     return request.old is not None and request.old.get("data") == request.doc.get("data")

@@ -49,7 +49,7 @@ class Tally:
 
 
 @frozen
-class Request:
+class AdmissionRequest:
     """One write of one object. After the first step, `doc` is the valid document to store.
 
     For a deletion, `doc` and `old` are both the stored document.
@@ -83,7 +83,7 @@ class Request:
         """The object in typed form. This may decode it again, so call it only when needed."""
         return self.validated or structure_lenient(self.doc)
 
-    def annotated(self, annotations: Mapping[str, str]) -> Request:
+    def annotated(self, annotations: Mapping[str, str]) -> AdmissionRequest:
         """The request with these annotations in place of those that its document has."""
         meta = {**self.doc["metadata"], "annotations": annotations}
         return evolve(self, doc={**self.doc, "metadata": meta}, validated=None)

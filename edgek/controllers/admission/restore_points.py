@@ -13,13 +13,13 @@ from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint
 from edgek.api.meta import ObjectKey
 from edgek.api.stored import update_record
 from edgek.api.workload import WORKLOADS
-from edgek.controllers.admission.request import Denied, Request, View
+from edgek.controllers.admission.request import AdmissionRequest, Denied, View
 from edgek.errors import FieldError
 
 _KINDS = (RestorePoint.KIND, ProjectHistory.KIND)
 
 
-def protect(request: Request) -> Request:
+def protect(request: AdmissionRequest) -> AdmissionRequest:
     """Refuse a client's write of a point, a history or a Secret of theirs, and check a deletion."""
     key = request.key
     if request.by_controller:
@@ -44,7 +44,7 @@ def _owners(secret: Document) -> Iterator[ObjectKey]:
             yield ObjectKey(owner["kind"], meta.get("namespace", ""), owner["name"])
 
 
-def _check_deletion(request: Request) -> None:
+def _check_deletion(request: AdmissionRequest) -> None:
     """Raise Forbidden if the client may not delete the object, or work under way needs it."""
     project = request.key.namespace
     obj = request.typed()
@@ -82,6 +82,6 @@ def _points_in_use(project: str, view: View) -> Iterator[str]:
             yield attempt.group.target
 
 
-def _deny(request: Request, why: str, hint: str) -> NoReturn:
+def _deny(request: AdmissionRequest, why: str, hint: str) -> NoReturn:
     cause = FieldError("metadata.name", why, hint)
     raise Denied(f"{request.operation} {request.key}: {why}", cause)

@@ -27,7 +27,7 @@ from edgek.api.kinds.service import (
 )
 from edgek.api.machinery.dualstack import DUAL, IPV6, ipv4_of, ipv6_of, origin
 from edgek.config import Config
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.errors import FieldError
 
 HEADLESS = "None"
@@ -54,7 +54,7 @@ def requests_addresses(doc: Mapping[str, Any]) -> bool:
     return any(p.get("nodePort") for p in spec.get("ports", ()))
 
 
-def check(request: Request) -> Request:
+def check(request: AdmissionRequest) -> AdmissionRequest:
     """Raises Invalid with an error for each value that the Service cannot have."""
     config = request.config
     if config is None or not requests_addresses(request.doc):
@@ -72,7 +72,7 @@ def check(request: Request) -> Request:
     return request
 
 
-def check_pool(request: Request) -> Request:
+def check_pool(request: AdmissionRequest) -> AdmissionRequest:
     """Refuses an IPAddressPool that overlaps the cluster's own ranges."""
     if request.doc["kind"] != IPAddressPool.KIND or request.config is None or request.delete:
         return request
@@ -84,7 +84,7 @@ def check_pool(request: Request) -> Request:
     return request
 
 
-def check_own_address(request: Request) -> Request:
+def check_own_address(request: AdmissionRequest) -> AdmissionRequest:
     """Refuses a Service's own address if the cluster uses it for something else."""
     is_asked = OWN_ADDRESS in (request.doc["metadata"].get("annotations") or {})
     if not is_asked or request.delete or not isinstance(service := request.typed(), Service):
@@ -97,7 +97,7 @@ def check_own_address(request: Request) -> Request:
     return request
 
 
-def _uses_of(ip: str, request: Request) -> Iterator[str]:
+def _uses_of(ip: str, request: AdmissionRequest) -> Iterator[str]:
     for node in request.view.list(Node):
         if any(each.address == ip for each in node.status.addresses):
             yield f"is the address of the host {node.key.name}"
@@ -111,7 +111,7 @@ def _uses_of(ip: str, request: Request) -> Iterator[str]:
             yield f"belongs to the project {other.key.namespace}"
 
 
-def record_node_ports(request: Request) -> Request:
+def record_node_ports(request: AdmissionRequest) -> AdmissionRequest:
     """Notes which node ports the writer chose, so that `edgek export` keeps only those.
 
     An allocated port does not count as chosen when a client sends back what it has read.
@@ -125,7 +125,7 @@ def record_node_ports(request: Request) -> Request:
     return request.annotated({**annotations, STATED_NODE_PORTS: ",".join(sorted(stated))})
 
 
-def record_move(request: Request) -> Request:
+def record_move(request: AdmissionRequest) -> AdmissionRequest:
     """Marks a LoadBalancer whose writer asks for another address or pool than it has.
 
     Without the mark it would keep its address, like one whose request an older agent ignored.
@@ -163,7 +163,7 @@ def _requested(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
             yield f"spec.ports[{index}].nodePort", f"{port.protocol or 'TCP'}/{port.node_port}"
 
 
-def _problem(field: str, value: str, request: Request, config: Config) -> str | None:
+def _problem(field: str, value: str, request: AdmissionRequest, config: Config) -> str | None:
     if field == "clusterIP":
         first, last, dns = service_range(config)
         address = ip_address(origin(config.ipv6_prefix, value) or value)

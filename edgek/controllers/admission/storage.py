@@ -14,7 +14,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
 from edgek.api.meta import DISMISSED, ObjectKey
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 FINALIZERS = {PersistentVolume.KIND: pv.PROTECTION, PersistentVolumeClaim.KIND: pvc.PROTECTION}
@@ -23,7 +23,7 @@ _CLAIM_MARKS = (pvc.BIND_COMPLETED, pvc.BOUND_BY_CONTROLLER, pvc.SELECTED_NODE, 
 _CLAIM_FOLDER = (pvc.FOLDER, pvc.FOLDER_NODE, pv.ONLY)
 
 
-def protect(request: Request) -> Request:
+def protect(request: AdmissionRequest) -> AdmissionRequest:
     """Add the protection finalizer. Only an update of an object being deleted can remove it."""
     finalizer = FINALIZERS.get(request.doc["kind"])
     if finalizer is None or request.delete or request.subresource:
@@ -36,7 +36,7 @@ def protect(request: Request) -> Request:
     return _with(request, "metadata", finalizers=[*have, finalizer])
 
 
-def keep_binding(request: Request) -> Request:
+def keep_binding(request: AdmissionRequest) -> AdmissionRequest:
     """Keep what edgek recorded when it bound the object, and refuse changes that endanger data."""
     if request.doc["kind"] not in FINALIZERS or request.old is None:
         return request
@@ -61,7 +61,7 @@ def keep_binding(request: Request) -> Request:
     return _with(request, "spec", claimRef=stored_spec["claimRef"])
 
 
-def await_retention(request: Request) -> Request:
+def await_retention(request: AdmissionRequest) -> AdmissionRequest:
     """Hold a provisioned volume that becomes Retain until its node knows. See `pv.RETAINING`."""
     if request.doc["kind"] != PersistentVolume.KIND or request.old is None:
         return request
@@ -78,7 +78,7 @@ def await_retention(request: Request) -> Request:
     return request
 
 
-def check_results(request: Request) -> Request:
+def check_results(request: AdmissionRequest) -> AdmissionRequest:
     """Refuse a host's folder as the claim for results, and for a new Job a deleted claim."""
     if request.key.kind not in ("Job", "CronJob") or request.by_controller or request.delete:
         return request
@@ -100,7 +100,9 @@ def check_results(request: Request) -> Request:
     raise Denied(f"{request.operation} {request.key}: {message}", FieldError(at, message, hint))
 
 
-def _keep(request: Request, stored: Mapping[str, str], names: tuple[str, ...]) -> Request:
+def _keep(
+    request: AdmissionRequest, stored: Mapping[str, str], names: tuple[str, ...]
+) -> AdmissionRequest:
     """An update may change these annotations but not drop them. A manifest can do neither."""
     kept = {name: stored[name] for name in names if name in stored}
     stated = request.doc["metadata"].get("annotations") or {}
@@ -109,8 +111,8 @@ def _keep(request: Request, stored: Mapping[str, str], names: tuple[str, ...]) -
 
 
 def _keep_history(
-    request: Request, old: PersistentVolumeClaim, new: PersistentVolumeClaim
-) -> Request:
+    request: AdmissionRequest, old: PersistentVolumeClaim, new: PersistentVolumeClaim
+) -> AdmissionRequest:
     """No user changes a claim's epoch or its losses, except that a dismissal removes the losses."""
     stored, stated = old.metadata.annotations, new.metadata.annotations
     own = (pvc.EPOCH_PREFIX, pvc.LOSS_PREFIX)
@@ -120,7 +122,9 @@ def _keep_history(
     return request if marks == stated else _with(request, "metadata", annotations=marks)
 
 
-def _check_size(request: Request, old: PersistentVolumeClaim, new: PersistentVolumeClaim) -> None:
+def _check_size(
+    request: AdmissionRequest, old: PersistentVolumeClaim, new: PersistentVolumeClaim
+) -> None:
     """A request that is not fulfilled yet can be lowered again, down to the volume's size."""
     volume = request.view.find(ObjectKey(PersistentVolume.KIND, "", old.spec.volume_name or ""))
     if not isinstance(volume, PersistentVolume) or volume.claim_uid() != old.metadata.uid:
@@ -138,9 +142,9 @@ def _check_size(request: Request, old: PersistentVolumeClaim, new: PersistentVol
             _deny(request, at, "the claim cannot be expanded", problem)
 
 
-def _deny(request: Request, path: str, message: str, hint: str) -> None:
+def _deny(request: AdmissionRequest, path: str, message: str, hint: str) -> None:
     raise Denied(f"update {request.key}: {message}", FieldError(path, message, hint))
 
 
-def _with(request: Request, part: str, **fields: Any) -> Request:
+def _with(request: AdmissionRequest, part: str, **fields: Any) -> AdmissionRequest:
     return evolve(request, doc={**request.doc, part: {**request.doc[part], **fields}})

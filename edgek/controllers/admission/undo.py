@@ -21,13 +21,13 @@ from edgek.api.stored.update_record import OFF, failed_digests, group_of, update
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache import update_marks
 from edgek.controllers.access.authorizer import Access
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from edgek.errors import FieldError
 
 BY_HAND = "undo it without the data; `edgek volume snapshots` lists what you can restore by hand"
 
 
-def record(request: Request) -> Request:
+def record(request: AdmissionRequest) -> AdmissionRequest:
     """Refuse unless every claim that another revision has used can be restored."""
     stated = dict(request.doc["metadata"]["annotations"])
     revision, workload = stated.pop(RESTORE_DATA), request.typed()
@@ -56,7 +56,7 @@ def record(request: Request) -> Request:
     return request.annotated(stated)
 
 
-def record_images(request: Request) -> Request:
+def record_images(request: AdmissionRequest) -> AdmissionRequest:
     workload, stated = request.typed(), dict(request.doc["metadata"]["annotations"])
     stamp = stated.pop(RESTORE_IMAGES)
     if (
@@ -80,7 +80,7 @@ def record_images(request: Request) -> Request:
     return request.annotated(stated)
 
 
-def _shares_data(request: Request, workload: Workload) -> bool:
+def _shares_data(request: AdmissionRequest, workload: Workload) -> bool:
     """For a member with a group's record, `edgek rollout undo` has warned already."""
     namespace, labels = request.key.namespace, workload.template().metadata.labels
     together = (p for p in request.view.list(WorkloadPolicy, namespace) if p.spec.together)
@@ -88,7 +88,7 @@ def _shares_data(request: Request, workload: Workload) -> bool:
     return is_member and bool(request.view.list(PersistentVolumeClaim, namespace))
 
 
-def _check_group(request: Request, group: Group, *, is_last: bool) -> None:
+def _check_group(request: AdmissionRequest, group: Group, *, is_last: bool) -> None:
     """The group's leader checks the snapshots (`projects/updates/leaders/group_undo.py`)."""
     namespace, see = request.key.namespace, f"see `{command('why', request.key)}`"
     if not (group.claims or group.is_led):
@@ -110,7 +110,7 @@ def _check_group(request: Request, group: Group, *, is_last: bool) -> None:
             request.rights.require(Access.to("update", key, "files"))
 
 
-def _require_restore(request: Request, group: Group) -> None:
+def _require_restore(request: AdmissionRequest, group: Group) -> None:
     """Require the rights for restoring the update's point, which affects the whole project."""
     from edgek.controllers.access import project_rights
 
@@ -121,6 +121,6 @@ def _require_restore(request: Request, group: Group) -> None:
         project_rights.require_snapshot(request.key.namespace, request.rights)
 
 
-def _deny(request: Request, why: str, hint: str = BY_HAND) -> NoReturn:
+def _deny(request: AdmissionRequest, why: str, hint: str = BY_HAND) -> NoReturn:
     cause = FieldError(f"metadata.annotations[{RESTORE_DATA}]", why, hint)
     raise Denied(f"undo {request.key} with its data: {why}", cause)

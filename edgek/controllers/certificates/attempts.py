@@ -44,7 +44,7 @@ class Failure:
 
 
 @frozen(kw_only=True)
-class Record:
+class AttemptRecord:
     """Times are those of the writing node's wall clock."""
 
     serial: int = 0  # Of the records of all nodes, the highest counts.
@@ -80,22 +80,22 @@ class Record:
             wait_s = backoff_s(4 * self.early - 3, HOUR_S, most_s) if self.early else 0
         return self.at + max(wait_s, self.retry_after_s if wanted == self.wanted else 0)
 
-    def begun(self, wanted: str, inputs: str, now: float) -> Record:
+    def begun(self, wanted: str, inputs: str, now: float) -> AttemptRecord:
         last = self if wanted == self.wanted else self.cleared(issued_at=0, early=0)
         failures = last.failures + 1
         return evolve(last, at=now, open=True, wanted=wanted, inputs=inputs, failures=failures)
 
-    def failed(self, failure: Failure, now: float) -> Record:
+    def failed(self, failure: Failure, now: float) -> AttemptRecord:
         wait_s = min(failure.retry_after_s, 7 * DAY_S)
         said = {"error": failure.message[:1000], "hint": failure.hint}
         return self.cleared(at=now, failures=self.failures, retry_after_s=wait_s, **said)
 
-    def issued(self, life_s: float, now: float) -> Record:
+    def issued(self, life_s: float, now: float) -> AttemptRecord:
         soon = now - self.issued_at < min(self.life_s / 3, 7 * DAY_S)
         early = self.early + 1 if soon else 0
         return self.cleared(at=now, issued_at=now, life_s=life_s, early=early)
 
-    def cleared(self, **changes: Any) -> Record:
+    def cleared(self, **changes: Any) -> AttemptRecord:
         blank = evolve(self, open=False, failures=0, error="", hint="", retry_after_s=0)
         return evolve(blank, **changes)
 
@@ -104,11 +104,11 @@ def digest(*parts: object) -> str:
     return sha256(orjson.dumps(parts, option=orjson.OPT_SORT_KEYS)).hexdigest()[:16]
 
 
-def read(obj: Object) -> Record:
+def read(obj: Object) -> AttemptRecord:
     docs = map(orjson.loads, records_in(obj.metadata.annotations).values())
-    known = fields_dict(Record)
-    found = (Record(**{name: doc[name] for name in doc if name in known}) for doc in docs)
-    return max(found, key=lambda record: (record.serial, record.node), default=Record())
+    known = fields_dict(AttemptRecord)
+    found = (AttemptRecord(**{name: doc[name] for name in doc if name in known}) for doc in docs)
+    return max(found, key=lambda record: (record.serial, record.node), default=AttemptRecord())
 
 
 def retry_command(obj: Object) -> str:
@@ -138,7 +138,7 @@ class Attempts:
     def wakes(self, wake: Wake) -> None:
         self._wake = wake
 
-    def write(self, obj: Object, record: Record) -> tuple[Write, ...]:
+    def write(self, obj: Object, record: AttemptRecord) -> tuple[Write, ...]:
         doc = asdict(self._next(record), filter=lambda _, value: bool(value))
         marks: Any = {PREFIX + short_hash(self.me, length=10): orjson.dumps(doc).decode()}
         return edit(obj, with_annotations(obj, marks))
@@ -176,5 +176,5 @@ class Attempts:
             errand.started = True
             self._perform(errand.job, done)
 
-    def _next(self, record: Record) -> Record:
+    def _next(self, record: AttemptRecord) -> AttemptRecord:
         return evolve(record, serial=record.serial + 1, node=self.me)

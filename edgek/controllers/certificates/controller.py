@@ -31,7 +31,7 @@ from edgek.controllers.certificates.attempts import (
     digest,
 )
 from edgek.controllers.certificates.issuers import READY, Unusable, encoded
-from edgek.controllers.certificates.renewal import Plan
+from edgek.controllers.certificates.renewal import RenewalPlan
 from edgek.controllers.certificates.signing import Bundle
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
@@ -85,7 +85,7 @@ def _ask(
     mine: Attempts,
     asked: dict[ObjectKey, Errand],
     key: ObjectKey,
-    plan: Plan,
+    plan: RenewalPlan,
     age_s: float,
     now: float,
 ) -> float | None:
@@ -148,7 +148,7 @@ def _with_template(secret: Secret, certificate: Certificate) -> Secret:
 
 
 def _status(
-    certificate: Certificate, plan: Plan | None, snapshot: Snapshot, now: float
+    certificate: Certificate, plan: RenewalPlan | None, snapshot: Snapshot, now: float
 ) -> CertificateStatus:
     """A renewal that fails leaves it Ready until the old certificate expires."""
     found, record = renewal.verdict(certificate, snapshot, now), attempts.read(certificate)

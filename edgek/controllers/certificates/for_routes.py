@@ -33,7 +33,7 @@ from edgek.controllers.certificates import renewal
 from edgek.controllers.certificates.issuers import Unusable
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result
 from edgek.controllers.runtime.writes import controller_of, create, delete, edit
-from edgek.controllers.settled import SETTLING, Settled
+from edgek.controllers.settled import SETTLING, Verdict
 from edgek.network.routes import gateways, ingress, ingressroutes
 
 Route = Ingress | Gateway | IngressRoute
@@ -123,7 +123,7 @@ def _tuning(route: Route) -> dict[str, Any]:
     }
 
 
-def awaited(secret: ObjectKey, snapshot: Snapshot, now: float) -> Settled | None:
+def awaited(secret: ObjectKey, snapshot: Snapshot, now: float) -> Verdict | None:
     """Judge a route that waits for a certificate in this Secret. None means that none will come."""
     _, namespace, name = secret
     reason = f"Secret {name} waits for a certificate"
@@ -131,7 +131,7 @@ def awaited(secret: ObjectKey, snapshot: Snapshot, now: float) -> Settled | None
         its = renewal.verdict(maker, snapshot, now)
         return evolve(its, reason=f"{reason}: {its.reason}", causes=(maker.key,))
     try:
-        return Settled(SETTLING, reason) if wanted(namespace, name, snapshot) else None
+        return Verdict(SETTLING, reason) if wanted(namespace, name, snapshot) else None
     except Unusable as error:
         return error.verdict
 

@@ -26,7 +26,7 @@ from edgek.controllers.certificates.attempts import RECHECK_S, RETRY, Attempts, 
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import create, put_status
-from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Verdict
 from edgek.errors import EdgekError
 from edgek.network.routes.certificates import pem_of, store_command, validity
 
@@ -46,7 +46,7 @@ class Unusable(EdgekError):
     ) -> None:
         super().__init__(message)
         causes = (cause,) if cause else ()
-        self.verdict = Settled(UNSETTLED, message, remedy=remedy, causes=causes, about=about)
+        self.verdict = Verdict(UNSETTLED, message, remedy=remedy, causes=causes, about=about)
 
 
 def decoded(value: str) -> str:
@@ -134,12 +134,12 @@ def authority_of(issuer: AnyIssuer, snapshot: Snapshot, now: float) -> signing.B
     return signing.Bundle(chain, private, root)
 
 
-def verdict(issuer: AnyIssuer, snapshot: Snapshot, now: float) -> Settled:
+def verdict(issuer: AnyIssuer, snapshot: Snapshot, now: float) -> Verdict:
     try:
         if issuer.spec.acme:
             return _acme_verdict(issuer, snapshot, now)
         if issuer.spec.ca is None:
-            return Settled(SETTLED)
+            return Verdict(SETTLED)
         dates = validity(encoded(authority_of(issuer, snapshot, now).chain))
     except Unusable as error:
         return error.verdict
@@ -147,10 +147,10 @@ def verdict(issuer: AnyIssuer, snapshot: Snapshot, now: float) -> Settled:
     soon, end = now >= dates.warn_at(), epoch_to_wire(dates.not_after)
     warnings = (Caution(f"its CA expires at {end}", "renew the CA's certificate"),) if soon else ()
     left_s = (dates.not_after if soon else dates.warn_at()) - now
-    return Settled(SETTLED, f"its CA is valid until {end}", changes_in_s=left_s, warnings=warnings)
+    return Verdict(SETTLED, f"its CA is valid until {end}", changes_in_s=left_s, warnings=warnings)
 
 
-def _acme_verdict(issuer: AnyIssuer, snapshot: Snapshot, now: float) -> Settled:
+def _acme_verdict(issuer: AnyIssuer, snapshot: Snapshot, now: float) -> Verdict:
     if _missing_key(issuer, snapshot):
         return progress(issuer, "making the account's key", "", snapshot, now)
     record, digests = attempts.read(issuer), _digests(issuer, account_of(issuer, snapshot))
@@ -163,23 +163,23 @@ def _acme_verdict(issuer: AnyIssuer, snapshot: Snapshot, now: float) -> Settled:
                 dns_of(issuer, solver.dns01, snapshot)
         except Unusable as error:
             warnings.append(Caution(error.message, error.verdict.remedy))
-    return Settled(SETTLED, "the account is registered", warnings=tuple(dict.fromkeys(warnings)))
+    return Verdict(SETTLED, "the account is registered", warnings=tuple(dict.fromkeys(warnings)))
 
 
-def progress(obj: Object, doing: str, wanted: str, snapshot: Snapshot, now: float) -> Settled:
+def progress(obj: Object, doing: str, wanted: str, snapshot: Snapshot, now: float) -> Verdict:
     """Judge an object that needs an attempt. A failure stands until an attempt succeeds."""
     record = attempts.read(obj)
     since_s, retry = max(0.0, now - record.at), f"to try again now: {attempts.retry_command(obj)}"
     if record.wanted == wanted and record.error:
         remedy = f"{record.hint or 'correct what the message names'}; {retry}"
-        return Settled(UNSETTLED, f"{doing} failed: {record.error}", since_s, remedy=remedy)
+        return Verdict(UNSETTLED, f"{doing} failed: {record.error}", since_s, remedy=remedy)
     if waits := home.waiting(obj, snapshot):
         reason, _, remedy = waits.partition("; ")
-        return Settled(UNSETTLED, f"{doing}: {reason}", remedy=remedy or "bring the hosts back")
+        return Verdict(UNSETTLED, f"{doing}: {reason}", remedy=remedy or "bring the hosts back")
     if record.open and (since_s >= PATIENCE_S or record.failures > 3):
         remedy = f"look at its events, and at the log of node {record.node}; {retry}"
-        return Settled(UNSETTLED, f"{doing} does not finish", since_s, remedy=remedy)
-    return Settled(SETTLING, doing, changes_in_s=PATIENCE_S - since_s if record.open else None)
+        return Verdict(UNSETTLED, f"{doing} does not finish", since_s, remedy=remedy)
+    return Verdict(SETTLING, doing, changes_in_s=PATIENCE_S - since_s if record.open else None)
 
 
 def _missing_key(issuer: AnyIssuer, snapshot: Snapshot) -> IssuerSecretKey | None:

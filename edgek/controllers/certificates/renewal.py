@@ -22,10 +22,10 @@ from edgek.api.stored.home import oldest
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.certificates import attempts, issuers
 from edgek.controllers.certificates.acme.model import Dns01, Http01, Order
-from edgek.controllers.certificates.attempts import DAY_S, RETRY, SKEW_S, Record, digest
+from edgek.controllers.certificates.attempts import DAY_S, RETRY, SKEW_S, AttemptRecord, digest
 from edgek.controllers.certificates.issuers import Unusable, decoded
 from edgek.controllers.certificates.signing import Bundle, Issue
-from edgek.controllers.settled import SETTLED, UNSETTLED, Settled
+from edgek.controllers.settled import SETTLED, UNSETTLED, Verdict
 from edgek.network.routes.certificates import Validity, pair, validity
 from edgek.network.routes.issued import solvers
 from edgek.network.routes.model import HTTP
@@ -37,7 +37,7 @@ EARLIEST = 1_735_689_600  # 2025; a clock that is before it has not been set
 
 
 @frozen
-class Plan:
+class RenewalPlan:
     job: Issue
     wanted: str
     inputs: str
@@ -87,7 +87,7 @@ def secret_of(certificate: Certificate, snapshot: Snapshot) -> Secret | None:
     return secret
 
 
-def plan(certificate: Certificate, snapshot: Snapshot, now: float) -> Plan:
+def plan(certificate: Certificate, snapshot: Snapshot, now: float) -> RenewalPlan:
     """Raises Unusable."""
     if now < EARLIEST:
         raise Unusable(f"this host's clock says {epoch_to_wire(now)}", "set the clock")
@@ -135,10 +135,10 @@ def plan(certificate: Certificate, snapshot: Snapshot, now: float) -> Plan:
         dates = None
     due_at = renew_at(spec, dates, _suggested(attempts.read(certificate), stored)) if dates else 0
     job = Issue(spec, signer, decoded(data.get("tls.key", "")))
-    return Plan(job, wanted, inputs, stored, dates, due_at)
+    return RenewalPlan(job, wanted, inputs, stored, dates, due_at)
 
 
-def _suggested(record: Record, stored: str) -> float | None:
+def _suggested(record: AttemptRecord, stored: str) -> float | None:
     return record.suggested_at if record.suggested_for == digest(stored) else None
 
 
@@ -174,7 +174,7 @@ def _order(certificate: Certificate, issuer: AnyIssuer, snapshot: Snapshot) -> O
     return Order(account, "", chosen, acme.preferred_chain or "", acme.profile or "")
 
 
-def verdict(certificate: Certificate, snapshot: Snapshot, now: float) -> Settled:
+def verdict(certificate: Certificate, snapshot: Snapshot, now: float) -> Verdict:
     try:
         found = plan(certificate, snapshot, now)
     except Unusable as error:
@@ -184,16 +184,16 @@ def verdict(certificate: Certificate, snapshot: Snapshot, now: float) -> Settled
         if now < dates.not_before - SKEW_S:
             reason = f"it is not valid before {epoch_to_wire(dates.not_before)}"
             wait_s = dates.not_before - SKEW_S - now
-            return Settled(UNSETTLED, reason, changes_in_s=wait_s, remedy="check this host's clock")
+            return Verdict(UNSETTLED, reason, changes_in_s=wait_s, remedy="check this host's clock")
         reason = f"it is valid until {epoch_to_wire(dates.not_after)}"
         since_s = max(0.0, now - dates.not_before)
-        return Settled(SETTLED, reason, since_s, changes_in_s=found.due_at - now)
+        return Verdict(SETTLED, reason, since_s, changes_in_s=found.due_at - now)
     wait_s = record.next_at(found.wanted, found.inputs, limited=found.limited) - now
     if record.early and not record.failures and wait_s > 10:
         reason = f"it was issued {record.early + 1} times in a short while, so the next one waits"
         remedy = "check the clock and renewBefore, and what changes its Secret; to go on now"
         remedy = f"{remedy}: {attempts.retry_command(certificate)}"
-        return Settled(UNSETTLED, reason, changes_in_s=wait_s, remedy=remedy)
+        return Verdict(UNSETTLED, reason, changes_in_s=wait_s, remedy=remedy)
     doing = "getting a certificate"
     if dates:
         tense = "expires" if now < dates.not_after else "expired"

@@ -44,7 +44,7 @@ NAME_CHARS_MAX = 253
 
 
 @frozen
-class Choice:
+class VolumeChoice:
     """A volume for an unbound claim. `room_bytes` is set only if the volume is a new, empty one."""
 
     claim: PersistentVolumeClaim
@@ -82,7 +82,7 @@ class VolumeFit:
 
     blocked: str = ""  # why no node will do, whatever the nodes are like
     refused: Mapping[str, str] = field(factory=dict)  # node -> reason
-    choices: Mapping[str, tuple[Choice, ...]] = field(factory=dict)  # node -> volumes to bind
+    choices: Mapping[str, tuple[VolumeChoice, ...]] = field(factory=dict)  # node -> volumes to bind
     preferred: frozenset[str] = frozenset()  # nodes with volumes that the new ones are used with
 
     def scores(self, nodes: Sequence[str]) -> dict[str, int]:
@@ -107,7 +107,7 @@ class VolumePlanner:
     def __init__(self, snapshot: Snapshot, *, dry_run: bool = False) -> None:
         self._snapshot = snapshot
         self._dry_run = dry_run
-        self._taken: dict[ObjectKey, Choice] = {}  # by claim
+        self._taken: dict[ObjectKey, VolumeChoice] = {}  # by claim
 
     def fit(self, pod: Pod, rooms: Sequence[NodeUsage]) -> VolumeFit:
         found = claims.claims_of(pod, self._snapshot)
@@ -127,7 +127,7 @@ class VolumePlanner:
                 unbound.append(claim)
             else:
                 refused |= _refusals(claim, volume, rooms, self._snapshot)
-        choices: dict[str, tuple[Choice, ...]] = {}
+        choices: dict[str, tuple[VolumeChoice, ...]] = {}
         for room in rooms:
             if unbound and room.name not in refused:
                 chosen = self.choose(unbound, room.node)
@@ -157,9 +157,9 @@ class VolumePlanner:
 
     def choose(
         self, unbound: Sequence[PersistentVolumeClaim], node: Node
-    ) -> tuple[Choice, ...] | str:
+    ) -> tuple[VolumeChoice, ...] | str:
         """Return a volume on the node for each claim, or the reason why one gets none."""
-        chosen: list[Choice] = []
+        chosen: list[VolumeChoice] = []
         for claim in sorted(unbound, key=lambda claim: -claim.requested_bytes()):
             choice = self._choose(claim, node, (*self._taken.values(), *chosen))
             if isinstance(choice, str):
@@ -167,7 +167,7 @@ class VolumePlanner:
             chosen.append(choice)
         return tuple(chosen)
 
-    def take(self, choices: Sequence[Choice]) -> None:
+    def take(self, choices: Sequence[VolumeChoice]) -> None:
         """Record choices that will be written."""
         self._taken |= {choice.claim.key: choice for choice in choices}
 
@@ -206,18 +206,18 @@ class VolumePlanner:
         return ""
 
     def _choose(
-        self, claim: PersistentVolumeClaim, node: Node, earlier: Sequence[Choice]
-    ) -> Choice | str:
+        self, claim: PersistentVolumeClaim, node: Node, earlier: Sequence[VolumeChoice]
+    ) -> VolumeChoice | str:
         snapshot, name = self._snapshot, node.metadata.name
         taken = {choice.volume.key for choice in earlier}
         free = [v for v in matching.candidates(claim, snapshot) if v.key not in taken]
         for volume in free:
             if not matching.refusal(volume, node):
-                return Choice(claim, pinned(volume, name))
+                return VolumeChoice(claim, pinned(volume, name))
         if not free and folder_claims.is_new(claim):
             volume, replaced = folder_claims.volume(claim), folder_claims.replaced(claim, snapshot)
             why = folder_claims.obstacle(claim, snapshot) or matching.refusal(volume, node)
-            return why or Choice(claim, volume, replaces=replaced)
+            return why or VolumeChoice(claim, volume, replaces=replaced)
         storage_class = matching.provisioner(claim, snapshot)
         if storage_class is None:
             if len(free) == 1:
@@ -233,7 +233,7 @@ class VolumePlanner:
             return f"node(s) hadn't reported on storage class {class_name} yet"
         planned = (choice.volume for choice in earlier if choice.room_bytes is not None)
         left = room_bytes(node, storage, snapshot, planned) - claim.requested_bytes()
-        return Choice(claim, _provisioned(claim, storage_class, name, storage.path), left)
+        return VolumeChoice(claim, _provisioned(claim, storage_class, name, storage.path), left)
 
 
 def pinned(volume: PersistentVolume, node: str) -> PersistentVolume:

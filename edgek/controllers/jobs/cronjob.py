@@ -32,7 +32,7 @@ from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.admission import chain
-from edgek.controllers.jobs.records import RECHECK_S, CronRecord, JobRecord, Outcome
+from edgek.controllers.jobs.records import RECHECK_S, CronRecord, JobOutcome, JobRecord
 from edgek.controllers.partition import home
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, in_namespace
 from edgek.controllers.runtime.writes import controller_of, create, delete, put_status
@@ -113,7 +113,7 @@ class _Pass:
         """Record the outcomes of finished Jobs, and delete those beyond the history limits."""
         history: dict[bool, list[tuple[bool, float, Job]]] = {True: [], False: []}
         for job in jobs_of(self.cron, self.snapshot):
-            if (outcome := Outcome.of(job)) is not None:
+            if (outcome := JobOutcome.of(job)) is not None:
                 self.record = self.record.with_outcome(outcome, self.now)
                 is_past = outcome.at <= self.now + times.SKEW_S  # Others are from a wrong clock.
                 history[not outcome.failure].append((is_past, outcome.at, job))

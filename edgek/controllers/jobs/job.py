@@ -53,10 +53,10 @@ from edgek.controllers.jobs.records import (
     RECHECK_S,
     Backoff,
     CronRecord,
+    JobOutcome,
     JobRecord,
-    Outcome,
+    JobVerdict,
     Start,
-    Verdict,
 )
 from edgek.controllers.partition import home
 from edgek.controllers.partition.lease_slots import unmark
@@ -234,7 +234,7 @@ class _Pass:
         if action == "FailIndex" or (limit is not None and jobpods.earlier_failures(pod) >= limit):
             self.record = evolve(self.record, abandoned=self.record.abandoned | 1 << slot_of(pod))
         if action == "FailJob" and self.record.verdict is None:
-            verdict = Verdict(self.now, False, "PodFailurePolicy", message)
+            verdict = JobVerdict(self.now, False, "PodFailurePolicy", message)
             self.record = evolve(self.record, verdict=verdict)
 
     def _is_excused(self, pod: Pod) -> bool:
@@ -262,7 +262,7 @@ class _Pass:
             start = Start(start.number + 1, False, self.now)
         self.record = evolve(self.record, start=start)
 
-    def _verdict(self, *, deadline: bool) -> Verdict | None:
+    def _verdict(self, *, deadline: bool) -> JobVerdict | None:
         spec, record = self.spec, self.record
         succeeded, abandoned = _succeeded(spec, record), _abandoned(spec, record).bit_count()
         limit, ended = spec.backoff_limit or 0, succeeded.bit_count() + abandoned
@@ -277,15 +277,15 @@ class _Pass:
         for n, rule in enumerate(spec.success_policy.rules if spec.success_policy else ()):
             among = indexset.parse(rule.succeeded_indexes) if rule.succeeded_indexes else succeeded
             if (succeeded & among).bit_count() >= (rule.succeeded_count or among.bit_count()):
-                return Verdict(self.now, True, "SuccessPolicy", f"Matched rules at index {n}")
+                return JobVerdict(self.now, True, "SuccessPolicy", f"Matched rules at index {n}")
         drained = bool(succeeded) and not self._holders()
         if drained if spec.completions is None else ended >= spec.completions:
             message = "Reached expected number of succeeded pods"
-            return Verdict(self.now, True, "CompletionsReached", message)
+            return JobVerdict(self.now, True, "CompletionsReached", message)
         return None
 
-    def _failure(self, reason: str, message: str) -> Verdict:
-        return Verdict(self.now, False, reason, message)
+    def _failure(self, reason: str, message: str) -> JobVerdict:
+        return JobVerdict(self.now, False, reason, message)
 
     def _restarts(self) -> int:
         if self.spec.template.spec.restart_policy != "OnFailure":
@@ -312,7 +312,7 @@ class _Pass:
         ttl_s, finished_at = self.spec.ttl_seconds_after_finished, self.record.finished_at
         if ttl_s is None or finished_at is None or not self._is_over(finished_at, ttl_s):
             return False
-        cron, outcome = cron_job_of(self.job, self.snapshot), Outcome.of(self.job)
+        cron, outcome = cron_job_of(self.job, self.snapshot), JobOutcome.of(self.job)
         if cron is None or outcome is None:
             return True
         known = CronRecord.of(cron)
@@ -326,7 +326,7 @@ class _Pass:
             self.waits.append(left_s)
         return left_s <= 0
 
-    def _finish(self, verdict: Verdict) -> None:
+    def _finish(self, verdict: JobVerdict) -> None:
         """Stop the remaining pods. The Job has finished when all that can be reached have."""
         copying = list(filter(is_copying, self.active))
         for pod in list(filterfalse(is_copying, self.active)):

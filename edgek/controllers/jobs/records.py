@@ -44,7 +44,7 @@ class Backoff(NamedTuple):
     at: float = 0.0
 
 
-class Verdict(NamedTuple):
+class JobVerdict(NamedTuple):
     """Whether a Job succeeded. It has finished once its pods have stopped too."""
 
     at: float
@@ -63,7 +63,7 @@ class JobRecord:
     failures: Mapping[int, int] = field(factory=dict)  # by slot
     backoff: Backoff = field(factory=Backoff)
     start: Start = field(factory=Start)
-    verdict: Verdict | None = None
+    verdict: JobVerdict | None = None
     finished_at: float | None = None
     interruptions: Mapping[int, int] = field(factory=dict)  # by slot
 
@@ -75,7 +75,7 @@ class JobRecord:
         return merged
 
     def _merged(self, doc: Mapping[str, Any]) -> JobRecord:
-        verdicts = (self.verdict, Verdict(*doc["verdict"]) if doc["verdict"] else None)
+        verdicts = (self.verdict, JobVerdict(*doc["verdict"]) if doc["verdict"] else None)
         ends = (self.finished_at, doc["finished"])
         return JobRecord(
             max(self.created, doc["created"]),
@@ -112,7 +112,7 @@ class JobRecord:
         return sum(self.failures.values())
 
 
-class Outcome(NamedTuple):
+class JobOutcome(NamedTuple):
     """How a Job finished."""
 
     at: float
@@ -120,7 +120,7 @@ class Outcome(NamedTuple):
     failure: str  # empty after a success
 
     @classmethod
-    def of(cls, job: Job) -> Outcome | None:
+    def of(cls, job: Job) -> JobOutcome | None:
         record = JobRecord.of(job)
         if record.verdict is None or record.finished_at is None:
             return None
@@ -137,7 +137,7 @@ class CronRecord:
     ahead: tuple[float, ...] = ()
     scheduled: float | None = None  # the schedule time of the last run
     succeeded: float | None = None
-    last: Outcome | None = None
+    last: JobOutcome | None = None
     version: int = 0
     schedule: str = ""  # the one last seen, with its time zone; an old record has none
 
@@ -154,7 +154,7 @@ class CronRecord:
             _later(marks, doc["handled"]),
             doc["scheduled"],
             doc["succeeded"],
-            Outcome(*doc["last"]) if doc["last"] else None,
+            JobOutcome(*doc["last"]) if doc["last"] else None,
             doc["version"],
             doc.get("schedule", ""),
         )
@@ -175,7 +175,7 @@ class CronRecord:
         record = self.moved_to(max(self.handled_at(now), now // 1)) if is_changed else self
         return evolve(record, schedule=schedule)
 
-    def with_outcome(self, outcome: Outcome, now: float) -> CronRecord:
+    def with_outcome(self, outcome: JobOutcome, now: float) -> CronRecord:
         """Keep the newest outcome. A time in the future is from a wrong clock, and never wins."""
 
         def is_newer(than: float | None) -> bool:

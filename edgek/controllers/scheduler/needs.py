@@ -90,7 +90,7 @@ def refusal(wanted: Iterable[Need], node: Node) -> str:
 
 
 @frozen
-class Lack:
+class UnmetNeeds:
     """The needs that keep a pod from these nodes. Meeting them on one of the nodes is enough."""
 
     needs: tuple[Need, ...]
@@ -117,7 +117,7 @@ class Lack:
         return Step("run", line, afterwards, host=self.nodes[0], condition=condition)
 
 
-def lacking(pod: Pod, snapshot: Snapshot) -> Lack | None:
+def lacking(pod: Pod, snapshot: Snapshot) -> UnmetNeeds | None:
     """Return what the pod's node lacks or, if it has none yet, the suitable nodes that lack least.
 
     Return None if one of them lacks nothing, or if no node would suit the pod anyway.
@@ -128,7 +128,7 @@ def lacking(pod: Pod, snapshot: Snapshot) -> Lack | None:
     for node in _candidates(pod, snapshot):
         nodes.setdefault(tuple(n for n in wanted if not n.met(node)), []).append(node.key.name)
     least = min(nodes, key=lambda unmet: (sum(n.required for n in unmet), len(unmet)), default=())
-    return Lack(least, tuple(sorted(nodes[least]))) if least else None
+    return UnmetNeeds(least, tuple(sorted(nodes[least]))) if least else None
 
 
 def _candidates(pod: Pod, snapshot: Snapshot) -> Iterator[Node]:

@@ -26,7 +26,7 @@ from edgek.api.policies import PodDisruptionBudget
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import PutStatus, Write
-from edgek.controllers.claims.planner import NO_CLAIMS, Choice, VolumeFit, VolumePlanner
+from edgek.controllers.claims.planner import NO_CLAIMS, VolumeChoice, VolumeFit, VolumePlanner
 from edgek.controllers.disruption import may_evict
 from edgek.controllers.runtime.writes import revision
 from edgek.controllers.scheduler.architectures import built_for
@@ -54,7 +54,7 @@ class Placement:
     scores: tuple[Score, ...]  # best first; empty if the pod fits on no node
     refused: dict[str, tuple[str, ...]]
     preemption: Preemption | None = None  # the pods to evict so that it fits later
-    volumes: tuple[Choice, ...] = ()  # for its unbound claims, on the best node
+    volumes: tuple[VolumeChoice, ...] = ()  # for its unbound claims, on the best node
     blocked: str = ""  # a problem with a claim that rules out every node
     is_short: bool = False  # The best node is under pressure, so only a pod in need goes there.
 

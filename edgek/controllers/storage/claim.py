@@ -34,7 +34,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.ownership import AT_HOME, shard_of
 from edgek.cluster.store.api import Allocate
 from edgek.controllers.claims import matching
-from edgek.controllers.claims.planner import Choice, VolumePlanner, pinned
+from edgek.controllers.claims.planner import VolumeChoice, VolumePlanner, pinned
 from edgek.controllers.claims.problems import why_lost, why_not_expanded
 from edgek.controllers.claims.protection import consumers, holders
 from edgek.controllers.partition import home
@@ -136,7 +136,7 @@ def _was_refused(claim: PersistentVolumeClaim, snapshot: Snapshot) -> bool:
     return bool(matching.mismatch(volume, claim))
 
 
-def immediate_choice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice | None:
+def immediate_choice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> VolumeChoice | None:
     """Choose a volume if that needs no decision of the scheduler."""
     nodes, planner = snapshot.list(Node), VolumePlanner(snapshot)
     if claims.senders_to(claim, snapshot) and not consumers(claim, snapshot):
@@ -157,7 +157,7 @@ def immediate_choice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice
     return next((chosen[0] for chosen in found if not isinstance(chosen, str)), None)
 
 
-def _for_results(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice | None:
+def _for_results(claim: PersistentVolumeClaim, snapshot: Snapshot) -> VolumeChoice | None:
     """Choose the full-time host with the most room. A site without any takes another."""
     nodes = [node for node in snapshot.list(Node) if not node.is_part_time()] or snapshot.list(Node)
     found = []
@@ -171,13 +171,13 @@ def _for_results(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Choice | N
 
 def _without_pod(
     claim: PersistentVolumeClaim, volume: PersistentVolume, nodes: tuple[Node, ...]
-) -> Choice | None:
+) -> VolumeChoice | None:
     if volume.is_shared() or volume.node():
-        return Choice(claim, volume)
+        return VolumeChoice(claim, volume)
     allowed = [node.metadata.name for node in nodes if not matching.refusal(volume, node)]
     if volume.spec.node_affinity is None or len(allowed) != 1:
         return None
-    return Choice(claim, pinned(volume, allowed[0]))
+    return VolumeChoice(claim, pinned(volume, allowed[0]))
 
 
 def _hand_over(claim: PersistentVolumeClaim, snapshot: Snapshot, me: str) -> Result:

@@ -51,7 +51,7 @@ _SYSTEM = re.compile(
 
 
 @frozen(kw_only=True)
-class Place:
+class WorkloadPlace:
     namespace: str
     kind: str
     name: str  # of a claim; or a path on the host, SERVER:PATH, or a path in the container
@@ -129,13 +129,15 @@ class Place:
         return stated == "true" or (stated != "false" and by_default)
 
 
-def of(snapshot: Snapshot, only: Object | None = None, namespace: str | None = None) -> list[Place]:
+def of(
+    snapshot: Snapshot, only: Object | None = None, namespace: str | None = None
+) -> list[WorkloadPlace]:
     """Return the places of one namespace or of all, or `only` those of a workload, CronJob or pod.
 
     Sockets, devices, the system's own paths and volumes that end with their pod are not among them.
     Of the read-only mounts, only the claims are that edgek made or that hold a project's files.
     """
-    users = defaultdict[Place, set[ObjectKey]](set)
+    users = defaultdict[WorkloadPlace, set[ObjectKey]](set)
     writers = defaultdict[tuple[str, str], set[ObjectKey]](set)  # by namespace and claim
     readers = defaultdict[tuple[str, str], set[ObjectKey]](set)
     grants = [grant for each in snapshot.list(Node) for grant in each.status.grants]
@@ -171,7 +173,7 @@ def of(snapshot: Snapshot, only: Object | None = None, namespace: str | None = N
     ]
 
 
-def written_by(namespace: str, spec: PodSpec) -> list[Place]:
+def written_by(namespace: str, spec: PodSpec) -> list[WorkloadPlace]:
     """Return the places that a pod with this spec writes to, with only their kinds and names."""
     return list(_written(namespace, spec, "", []))
 
@@ -181,7 +183,7 @@ def is_system(path: str) -> bool:
     return bool(_SYSTEM.fullmatch(normal_path(path)))
 
 
-def is_left(place: Place, spec: PodSpec) -> bool:
+def is_left(place: WorkloadPlace, spec: PodSpec) -> bool:
     """Return whether a pod with this spec would no longer write to a place that is no claim."""
     if place.kind == IMAGE:
         tops = (m.mount_path.rstrip("/") for c in spec.containers for m in c.volume_mounts)
@@ -190,7 +192,7 @@ def is_left(place: Place, spec: PodSpec) -> bool:
     return place.claim is None and all(other.name != place.name for other in written)
 
 
-def of_documents(docs: Iterable[Document]) -> list[Place]:
+def of_documents(docs: Iterable[Document]) -> list[WorkloadPlace]:
     """Return the places of a backup's objects."""
     objects = Index()
     for doc in (doc for doc in docs if doc["kind"] not in ("Secret", "ConfigMap")):
@@ -216,22 +218,22 @@ def next_paths(schedule: BackupSchedule) -> list[SavedPath]:
 
 
 def gaps(
-    every: Iterable[Place], volumes: Collection[str], paths: Collection[SavedPath]
-) -> list[tuple[Place, bool]]:
+    every: Iterable[WorkloadPlace], volumes: Collection[str], paths: Collection[SavedPath]
+) -> list[tuple[WorkloadPlace, bool]]:
     """Return the places of which a backup with these volumes and paths has no consistent copy, and
     for each whether it has the files as a path. A claim without a volume has no data yet."""
     filled = (place for place in every if place.volume or place.claim is None)
     return [(place, place.is_within(paths)) for place in filled if place.volume not in volumes]
 
 
-def gaps_of(schedule: BackupSchedule, snapshot: Snapshot) -> list[tuple[Place, bool]]:
+def gaps_of(schedule: BackupSchedule, snapshot: Snapshot) -> list[tuple[WorkloadPlace, bool]]:
     """Return the `gaps` of a run that would begin now."""
     every = of(snapshot)
     saved = {p.volume for p in every if p.volume and p.is_copied_by(schedule)}
     return gaps(every, saved, next_paths(schedule))
 
 
-def inclusion(place: Place, schedule: BackupSchedule) -> str:
+def inclusion(place: WorkloadPlace, schedule: BackupSchedule) -> str:
     """Return the command that makes the schedule copy a static volume that it selects, or ""."""
     claim = place.claim if place.copyable else None
     if claim is None or not selects(schedule, place.namespace, claim.metadata.labels):
@@ -244,7 +246,7 @@ def inclusion(place: Place, schedule: BackupSchedule) -> str:
     return " && ".join(needed)
 
 
-def lack(schedule: BackupSchedule, place: Place, as_path: bool) -> str:
+def lack(schedule: BackupSchedule, place: WorkloadPlace, as_path: bool) -> str:
     """Return the `sentence` about one of the schedule's gaps, with the command that closes it."""
     remedy = inclusion(place, schedule)
     gap = sentence(place, as_path)
@@ -263,13 +265,13 @@ def back_up_command(claim: ObjectKey) -> str:
     return str(command("annotate", claim, f"{BACK_UP}=true", "--overwrite"))
 
 
-def sentence(place: Place, as_path: bool) -> str:
+def sentence(place: WorkloadPlace, as_path: bool) -> str:
     how = "saved as a path, which is not crash-consistent" if as_path else "left out"
     waived = " (waived)" if place.waived else ""
     return f"{place.title()} is {how}{waived}"
 
 
-def _each_once(found: list[Place]) -> list[Place]:
+def _each_once(found: list[WorkloadPlace]) -> list[WorkloadPlace]:
     """A project's folder that has been waived is mounted by its path, and its earlier claim stays.
     The two are one place, which has the claim's copies and the users of the path."""
     waived = {(p.namespace, p.node, p.path): p for p in found if p.kind == FOLDER and p.waived}
@@ -281,7 +283,7 @@ def _each_once(found: list[Place]) -> list[Place]:
     return [*others, *waived.values()]
 
 
-def _is_waived(place: Place, snapshot: Snapshot) -> bool:
+def _is_waived(place: WorkloadPlace, snapshot: Snapshot) -> bool:
     def is_named(policy: WorkloadPolicy) -> bool:
         tops = (f"{name.rstrip('/')}/" for name in policy.spec.unprotected or ())
         return any(f"{own}/".startswith(top) for top in tops for own in names if own)
@@ -315,7 +317,7 @@ def _pods(owner: Object, snapshot: Snapshot) -> Iterable[Pod]:
 
 def _specs(
     snapshot: Snapshot, only: Object | None, namespace: str | None
-) -> Iterator[tuple[ObjectKey, PodSpec, str, list[Place]]]:
+) -> Iterator[tuple[ObjectKey, PodSpec, str, list[WorkloadPlace]]]:
     """Yield the workload, spec, node and image volumes of each pod, and of each template. A
     workload that has no pod at present still has its data."""
     for pod in snapshot.list(Pod, namespace) if only is None else _pods(only, snapshot):
@@ -326,7 +328,7 @@ def _specs(
         elif pod.spec.volumes or paths:
             owner, node = workload_of(pod, snapshot), pod.spec.node_name or ""
             top = (owner and workload_of(owner, snapshot)) or owner or pod
-            here = Place(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)
+            here = WorkloadPlace(namespace=pod.key.namespace, kind=IMAGE, name="", node=node)
             yield top.key, pod.spec, node, [evolve(here, name=path) for path in paths]
     kinds: tuple[type[Object], ...] = (*WORKLOADS.values(), CronJob)
     workloads = (workload for cls in kinds for workload in snapshot.list(cls, namespace))
@@ -337,24 +339,30 @@ def _specs(
             yield each.key, spec, node, []
 
 
-def _written(namespace: str, spec: PodSpec, node: str, grants: list[Grant]) -> Iterator[Place]:
+def _written(
+    namespace: str, spec: PodSpec, node: str, grants: list[Grant]
+) -> Iterator[WorkloadPlace]:
     volumes = {volume.name: volume for volume in spec.volumes}
     for mount in (m for container in spec.every_container for m in container.volume_mounts):
         if mount.read_only or (volume := volumes.get(mount.name)) is None:
             continue
         if (claim := volume.persistent_volume_claim) and not claim.read_only:
-            yield Place(namespace=namespace, kind=CLAIM, name=claim.claim_name)
+            yield WorkloadPlace(namespace=namespace, kind=CLAIM, name=claim.claim_name)
         elif (nfs := volume.nfs) and not nfs.read_only:
             name, path = f"{nfs.server}:{nfs.path}", nfs_path(grants, nfs.server, nfs.path)
-            yield Place(namespace=namespace, kind=SHARE, name=name, path=path)
+            yield WorkloadPlace(namespace=namespace, kind=SHARE, name=name, path=path)
         elif (host := volume.host_path) and host.type not in _NOT_FILES:
             path = normal_path(f"{host.path}/{mount.sub_path or ''}")
             if not _SYSTEM.fullmatch(path):
-                yield Place(namespace=namespace, kind=FOLDER, name=path, node=node, path=path)
+                yield WorkloadPlace(
+                    namespace=namespace, kind=FOLDER, name=path, node=node, path=path
+                )
 
 
-def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Place:
-    place = Place(namespace=claim.key.namespace, kind=CLAIM, name=claim.key.name, claim=claim)
+def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> WorkloadPlace:
+    place = WorkloadPlace(
+        namespace=claim.key.namespace, kind=CLAIM, name=claim.key.name, claim=claim
+    )
     copies = (c for c in known_copies.of(claim, snapshot) if c.kind == known_copies.REPLICA)
     newest = max((c.time for c in copies if c.time and c.is_usable()), default=None)
     place = evolve(place, volume=claim.spec.volume_name or "", replicated_at=newest)

@@ -19,7 +19,7 @@ from edgek.util.classes import frozen
 
 
 @frozen
-class Part:
+class ClaimCopy:
     """One claim's copy."""
 
     replica: VolumeReplica
@@ -41,7 +41,7 @@ class ReplicaPoint:
 
     namespace: str
     node: str
-    parts: tuple[Part, ...]  # at least one, sorted by claim
+    parts: tuple[ClaimCopy, ...]  # at least one, sorted by claim
     lacks: tuple[str, ...]  # the places with data that it lacks, as `edgek data` names them
     spans_hosts: bool  # The project's volumes are on several hosts, which share no instant.
     is_usable: bool  # Its node is reachable, and can read the copies.
@@ -67,10 +67,10 @@ def of(namespace: str, snapshot: Snapshot, source: str = "") -> list[ReplicaPoin
     """Return the project's point on each node that has copies, the best first.
 
     With `source`, only the claims count whose volumes are on that node, or on none."""
-    by_node = defaultdict[str, list[Part]](list)
+    by_node = defaultdict[str, list[ClaimCopy]](list)
     for replica in snapshot.list(VolumeReplica, namespace):
         if replica.status.copy is not None:
-            by_node[replica.status.copy.node].append(Part(replica, replica.status.copy))
+            by_node[replica.status.copy.node].append(ClaimCopy(replica, replica.status.copy))
     points = (from_parts(parts, snapshot, source) for parts in by_node.values())
     return sorted(filter(None, points), key=_rank, reverse=True)
 
@@ -80,7 +80,9 @@ def best(namespace: str, snapshot: Snapshot, source: str = "") -> ReplicaPoint |
     return next(iter(of(namespace, snapshot, source)), None)
 
 
-def from_parts(parts: Iterable[Part], snapshot: Snapshot, source: str = "") -> ReplicaPoint | None:
+def from_parts(
+    parts: Iterable[ClaimCopy], snapshot: Snapshot, source: str = ""
+) -> ReplicaPoint | None:
     """Return the point that these copies of one project on one node make, or None if none of them
     counts. `source` is as for `of`."""
     counted = (part for part in parts if _counts(part, snapshot, source))
@@ -103,7 +105,7 @@ def from_parts(parts: Iterable[Part], snapshot: Snapshot, source: str = "") -> R
     )
 
 
-def _counts(part: Part, snapshot: Snapshot, source: str) -> bool:
+def _counts(part: ClaimCopy, snapshot: Snapshot, source: str) -> bool:
     """Return whether the part's claim exists, and has no volume on another node than `source`."""
     if replicas.claim_of(part.replica, snapshot) is None:
         return False

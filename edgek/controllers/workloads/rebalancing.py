@@ -65,7 +65,7 @@ def reconcile(snapshot: Snapshot, now: float, node_name: str) -> Result:
         return Result(tuple(map(delete, old)))  # The members have changed, so it may work now.
     wishes = (True, None) if part_time.hosts(snapshot) else (True,)
     chosen = [w for w in workloads(snapshot) if wish(w, snapshot) in wishes]
-    plan = Plan(chosen, snapshot, now, only_automatic=True)
+    plan = RebalancePlan(chosen, snapshot, now, only_automatic=True)
     for workload, move, text in plan.moves():
         pod = plan.new_pod(workload, move, node_name)
         return Result((create(pod),), (Notice(workload, "Normal", "Moving", f"Moving {text}"),))
@@ -130,14 +130,14 @@ def waiting(snapshot: Snapshot, now: float) -> tuple[str, float]:
 
 
 def why(workload: Workload, snapshot: Snapshot, now: float) -> str:
-    plan = Plan([workload], snapshot, now)
+    plan = RebalancePlan([workload], snapshot, now)
     held = waiting(snapshot, now)[0]
     for _, _, text in plan.moves():
         return f"it will move {text}, but {held}" if held else f"it will move {text}"
     return held or "; ".join(plan.staying.values()) or "no move would improve where its pods run"
 
 
-class Plan:
+class RebalancePlan:
     """The moves in their order, each judged as if those before it had been made."""
 
     def __init__(

@@ -173,7 +173,7 @@ def observe(sts: StatefulSet, snapshot: Snapshot, now: float) -> State:
 
 
 @define
-class Plan:
+class StatefulSetPlan:
     """The next step. `obstacles` explain the pods that cannot be created."""
 
     room: chain.Room
@@ -210,8 +210,8 @@ def _is_due(state: State) -> bool:
     return any(not pinned_node(pod, state.snapshot) for pod in unplaced)
 
 
-def plan(state: State, *, may_decide: bool) -> Plan:
-    step = Plan(chain.Room(state.snapshot))
+def plan(state: State, *, may_decide: bool) -> StatefulSetPlan:
+    step = StatefulSetPlan(chain.Room(state.snapshot))
     if may_decide:
         step.writes += retention_writes(state.sts, state.pods, state.snapshot)
     complete = _create_missing(state, step, may_decide)
@@ -236,7 +236,7 @@ def plan(state: State, *, may_decide: bool) -> Plan:
 # --- creation --------------------------------------------------------------------------------
 
 
-def _create_missing(state: State, step: Plan, may_decide: bool) -> bool:
+def _create_missing(state: State, step: StatefulSetPlan, may_decide: bool) -> bool:
     """Create pods in ascending order. Return True if every pod is there and healthy."""
     unhealthy = [n for n in state.sts.ordinals() if not state.is_healthy(state.pods.get(n))]
     for ordinal in unhealthy[:1] if state.ordered else unhealthy:
@@ -254,7 +254,9 @@ def _create_missing(state: State, step: Plan, may_decide: bool) -> bool:
     return not unhealthy
 
 
-def _create(state: State, step: Plan, pod: Pod, failed: Pod | None, may_decide: bool) -> None:
+def _create(
+    state: State, step: StatefulSetPlan, pod: Pod, failed: Pod | None, may_decide: bool
+) -> None:
     """Create a pod, in place of `failed` if that has its name."""
     snapshot, name = state.snapshot, pod.metadata.name
     holder = snapshot.get(Pod, pod.key.namespace, name) if failed is None else None
@@ -288,13 +290,15 @@ def _create(state: State, step: Plan, pod: Pod, failed: Pod | None, may_decide: 
         step.notices.append(Notice(state.sts, "Normal", "SuccessfulCreate", f"Created pod: {name}"))
 
 
-def _take_room(state: State, step: Plan, pod: Pod, failed: Pod | None) -> chain.Refusal | None:
+def _take_room(
+    state: State, step: StatefulSetPlan, pod: Pod, failed: Pod | None
+) -> chain.Refusal | None:
     """Count the pod and its new claims for the quotas, or return why they do not fit."""
     claims = map(step.room.take, missing_claims(state.sts, pod, state.snapshot))
     return step.room.take(pod, failed) or next(filter(None, claims), None)
 
 
-def _create_claims(state: State, step: Plan, pod: Pod) -> None:
+def _create_claims(state: State, step: StatefulSetPlan, pod: Pod) -> None:
     for made in missing_claims(state.sts, pod, state.snapshot):
         step.writes.append(create(made))
         message = f"Created claim: {made.metadata.name}"
@@ -322,7 +326,7 @@ def _next_surplus(state: State) -> list[Pod]:
     return [pod for pod in surplus if not podstate.is_deleting(pod)]
 
 
-def _next_outdated(state: State, step: Plan) -> Sequence[Pod]:
+def _next_outdated(state: State, step: StatefulSetPlan) -> Sequence[Pod]:
     """Return the outdated pods to delete now."""
     outdated = state.outdated()
     if not outdated:
@@ -351,7 +355,7 @@ def _next_outdated(state: State, step: Plan) -> Sequence[Pod]:
     return [p for p in outdated if state.is_reachable(p)][: max(0, most - len(unhealthy))]
 
 
-def _awaits_snapshot(state: State, step: Plan, pod: Pod) -> bool:
+def _awaits_snapshot(state: State, step: StatefulSetPlan, pod: Pod) -> bool:
     """Return whether the pod must stay until its node has taken a snapshot of its claims."""
     if not ((update := update_of(state.sts)) and update.data):
         return False
@@ -397,7 +401,7 @@ def _started_at(pod: Pod) -> float:
     return max(starts, default=math.inf)
 
 
-def _delete(state: State, step: Plan, pod: Pod) -> None:
+def _delete(state: State, step: StatefulSetPlan, pod: Pod) -> None:
     """An unbound pod is deleted at once, unless a node has received it meanwhile."""
     step.writes.append(delete(pod, expected=not pod.spec.node_name))
     message = f"Deleted pod: {pod.metadata.name}"

@@ -105,7 +105,7 @@ class Places:
 
 
 @frozen
-class Lack:
+class DiskShortage:
     """What one disk lacks."""
 
     reason: str  # of the condition
@@ -123,7 +123,7 @@ class Lack:
 
 
 # Returns a sentence that names the largest users of a disk, and facts for the condition.
-Users = Callable[[Lack], Awaitable[tuple[str, dict[str, str]]]]
+Users = Callable[[DiskShortage], Awaitable[tuple[str, dict[str, str]]]]
 
 
 async def run(
@@ -169,7 +169,7 @@ class Watch:
         self._threads: dict[Path, trio.CapacityLimiter] = {}
         self._lasting_thread = trio.CapacityLimiter(1)
         self._on_disks: frozenset[Path] = frozenset()  # the places that were found to last
-        self._reported: dict[str, Lack | None] = {}  # by part
+        self._reported: dict[str, DiskShortage | None] = {}  # by part
         self._unnamed: set[str] = set()  # the parts whose report does not name the users yet
         self._named_at: dict[str, float] = {}  # by part
 
@@ -227,7 +227,7 @@ class Watch:
         """Have the users of every reported disk measured again."""
         self._unnamed.update(self._reported)
 
-    def _is_outdated(self, part: str, lack: Lack) -> bool:
+    def _is_outdated(self, part: str, lack: DiskShortage) -> bool:
         """Return whether a shortage's figures and users deserve a new report."""
         before = self._reported[part]
         if before is None or lack.reason != SHORT or part not in self._named_at:
@@ -248,24 +248,24 @@ class Watch:
             facts={PATH: str(lack.path), LACKS: lack.what, **facts},
         )
 
-    def _shortage(self) -> Lack | None:
+    def _shortage(self) -> DiskShortage | None:
         before = self._reported.get(DISK)
         was_short = before is not None and before.reason == SHORT
         for path, room in self._own.items():
             least = min(SHORT_INODES_SHARE * room.inodes, SHORT_INODES)
             if short_of(room, was_short=was_short):
-                return Lack(SHORT, LACKS_BYTES, path, room)
+                return DiskShortage(SHORT, LACKS_BYTES, path, room)
             if room.free_inodes < least * (RELIEF if was_short else 1.0):
-                return Lack(SHORT, LACKS_INODES, path, room)
+                return DiskShortage(SHORT, LACKS_INODES, path, room)
         for path, room in self._own.items():
             least = min(NEARLY_FULL_SHARE * room.size, NEARLY_FULL_BYTES)
             if room.free < least * (RELIEF if before is not None else 1.0):
-                return Lack(NEARLY_FULL, LACKS_BYTES, path, room)
+                return DiskShortage(NEARLY_FULL, LACKS_BYTES, path, room)
         return None
 
-    def _full(self) -> Lack | None:
+    def _full(self) -> DiskShortage | None:
         before = self._reported.get(ROOM)
         for path, room in (self._own | self._folders).items():
             if what := exhausted(room, was_full=before is not None and before.path == path):
-                return Lack(FULL, what, path, room)
+                return DiskShortage(FULL, what, path, room)
         return None

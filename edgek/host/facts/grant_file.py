@@ -22,13 +22,13 @@ _KEEPING = "folder-with-owners"
 
 
 @frozen
-class Entry:
+class GrantEntry:
     grant: Grant
     files: tuple[str, ...] = ()  # What root made for it. A directory ends in "/".
     pending: bool = False  # It is being given or revoked, so pods must not rely on it.
 
 
-def read(path: Path) -> list[Entry]:
+def read(path: Path) -> list[GrantEntry]:
     """Return the entries, oldest first. Raises OSError, and ValueError with a remedy."""
     try:
         stored = json.loads(path.read_bytes())
@@ -41,14 +41,14 @@ def read(path: Path) -> list[Entry]:
     raise ValueError(f"{path} was written by a newer edgek. Install that version again.")
 
 
-def _entry(row: dict[str, Any]) -> Entry:
+def _entry(row: dict[str, Any]) -> GrantEntry:
     options = {key: str(value) for key, value in dict(row["options"]).items()}
     type_ = "folder" if row["type"] == _KEEPING else str(row["type"])
     grant = Grant(type=type_, name=str(row["name"]), options=options)
-    return Entry(grant, tuple(row["files"]), bool(row["pending"]))
+    return GrantEntry(grant, tuple(row["files"]), bool(row["pending"]))
 
 
-def write(path: Path, entries: Iterable[Entry]) -> None:
+def write(path: Path, entries: Iterable[GrantEntry]) -> None:
     """Replace the file. Without entries, remove it."""
     rows = [{**asdict(e.grant), "files": e.files, "pending": e.pending} for e in entries]
     rows = [row | {"type": _KEEPING} if KEEPS in row["options"] else row for row in rows]

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from edgek import LOCATION, __version__
 from edgek.host.install import sample
-from edgek.host.install.record import Record, remove
+from edgek.host.install.record import InstallRecord, remove
 from edgek.host.install.system import PREFIX, PREVIOUS_VENV, STAMP, VENV, InstallError, run
 from edgek.util import atomic
 
@@ -60,11 +60,11 @@ main()
 """
 
 
-def is_ours(record: Record) -> bool:
+def is_ours(record: InstallRecord) -> bool:
     return (record.at(VENV) / STAMP).is_file()
 
 
-def ensure(record: Record) -> bool:
+def ensure(record: InstallRecord) -> bool:
     """Install or replace the environment unless it is up to date. Return whether it changed."""
     target = record.at(VENV)
     if target.exists() and not is_ours(record):
@@ -99,11 +99,11 @@ def ensure(record: Record) -> bool:
     return True
 
 
-def has_previous(record: Record) -> bool:
+def has_previous(record: InstallRecord) -> bool:
     return (record.at(PREVIOUS_VENV) / STAMP).is_file()
 
 
-def go_forward(record: Record) -> None:
+def go_forward(record: InstallRecord) -> None:
     """Install the environment that was built, or that `go_back` has put aside."""
     target, old = record.at(VENV), record.at(PREVIOUS_VENV)
     record.need_restart()
@@ -116,7 +116,7 @@ def go_forward(record: Record) -> None:
     remove(old / "never-ran")
 
 
-def go_back(record: Record) -> None:
+def go_back(record: InstallRecord) -> None:
     record.need_restart()
     remove(record.at(_FRESH))
     record.at(VENV).rename(record.at(_FRESH))
@@ -124,7 +124,7 @@ def go_back(record: Record) -> None:
     atomic.sync_directory(record.at(PREFIX))
 
 
-def forget_previous(record: Record) -> None:
+def forget_previous(record: InstallRecord) -> None:
     """Remove all but the installed environment, which accepts its agent (`acceptance.py`).
 
     The stamp goes first, in case this is cut short."""

@@ -33,7 +33,7 @@ from edgek.host.install import (
     units,
 )
 from edgek.host.install.grants import ledger
-from edgek.host.install.record import Record, refuse_mounts_below, remove
+from edgek.host.install.record import InstallRecord, refuse_mounts_below, remove
 from edgek.host.install.system import (
     MANIFESTS,
     PREFIX,
@@ -70,7 +70,7 @@ def write_files(root: Path, report: Report) -> None:
     """Write the program and the units below `root`. Make no user and start nothing."""
     os.umask(0o022)
     root.mkdir(parents=True, exist_ok=True)
-    record, contents = Record(root), units.files()
+    record, contents = InstallRecord(root), units.files()
     _install_program(record, report)
     environment.forget_previous(record)
     units.write(record, contents)
@@ -92,7 +92,7 @@ def install(
     if packages.locate(packages.AGE) is None:
         report(f"Backups need age. To make them, run: {packages.install_command([packages.AGE])}")
     with exclusive():
-        record = Record()
+        record = InstallRecord()
         contents = units.files()  # Now: the next step may replace the directory that we run from.
         supervised.ensure_user(STATE)
         STATE.chmod(0o711)
@@ -111,7 +111,7 @@ def install(
             _start(record, contents, report)
 
 
-def _start(record: Record, contents: Units, report: Report) -> None:
+def _start(record: InstallRecord, contents: Units, report: Report) -> None:
     if has_systemd():
         report("Starting edgek.service")
         if (STATE / ".config").is_dir():  # `--root` and restored backups leave it to root.
@@ -129,7 +129,11 @@ def _start(record: Record, contents: Units, report: Report) -> None:
 
 
 def _upgrade(
-    record: Record, contents: Units, before: Before, report: Report, ready: Callable[[], object]
+    record: InstallRecord,
+    contents: Units,
+    before: Before,
+    report: Report,
+    ready: Callable[[], object],
 ) -> None:
     """Keep the new version only if its agent works, or if the previous one does not work either."""
     if error := _attempt(record, contents, report, ready):
@@ -154,14 +158,14 @@ def _upgrade(
         raise InstallError(error)
 
 
-def _doubt_unchecked(record: Record, report: Report, ready: Callable[[], object]) -> None:
+def _doubt_unchecked(record: InstallRecord, report: Report, ready: Callable[[], object]) -> None:
     """After an interrupted check, keep the previous version unless the installed one works."""
     if environment.has_previous(record) and not record.restart_needed:
         record.need_restart(bool(_attempt(record, None, report, ready)))
 
 
 def _attempt(
-    record: Record, contents: Units | None, report: Report, ready: Callable[[], object]
+    record: InstallRecord, contents: Units | None, report: Report, ready: Callable[[], object]
 ) -> str:
     """Watch the installed version, started first with `contents`. Return why it fails, or ""."""
     agent_pid = units.agent_pid if has_systemd() else partial(supervised.agent_pid, _SUPERVISED)
@@ -184,7 +188,7 @@ def _attempt(
 def uninstall(report: Report, *, purge: bool, export: plain_volumes.Export | None = None) -> None:
     """Stop edgek and its pods and remove the program. With `purge`, delete its data and user."""
     with exclusive():
-        record = Record()
+        record = InstallRecord()
         if purge and not STATE.is_symlink():
             refuse_mounts_below(STATE)
         if export:
@@ -213,7 +217,7 @@ def uninstall(report: Report, *, purge: bool, export: plain_volumes.Export | Non
             run("systemctl", "daemon-reload")
 
 
-def _install_program(record: Record, report: Report) -> None:
+def _install_program(record: InstallRecord, report: Report) -> None:
     report(f"Installing the program in {record.at(VENV)}")
     if not environment.ensure(record):
         report("It is up to date.")

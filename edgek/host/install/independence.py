@@ -13,7 +13,7 @@ import pwd
 from pathlib import Path
 
 from edgek.host.install import packages
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.host.install.system import USER
 from edgek.host.runtime import oci_runtimes
 from edgek.util import atomic
@@ -23,7 +23,7 @@ SPARE_RUNC = Path(oci_runtimes.SPARE_DIRECTORY, "runc")
 PODMAN_SETTINGS = Path("/etc/containers/containers.conf.d/10-edgek-runc.conf")
 
 
-def protect_packages(record: Record) -> None:
+def protect_packages(record: InstallRecord) -> None:
     """Exempt the packages that edgek uses from `apt autoremove`, also those installed later.
 
     `apt-mark manual` would outlast edgek, and apt overwrites it while it installs edgek's .deb."""
@@ -33,7 +33,7 @@ def protect_packages(record: Record) -> None:
         _write(record, APT_SETTINGS, text.encode(), 0o644)
 
 
-def keep_runc(record: Record) -> None:
+def keep_runc(record: InstallRecord) -> None:
     """Copy runc if a running container has it or there is no crun, and else remove the copy."""
     in_use = oci_runtimes.in_use(pwd.getpwnam(USER).pw_uid)
     wanted = sorted(path for path in in_use if os.path.basename(path) == SPARE_RUNC.name)
@@ -48,7 +48,7 @@ def keep_runc(record: Record) -> None:
         _write(record, PODMAN_SETTINGS, text.encode(), 0o644)
 
 
-def _write(record: Record, path: Path, content: bytes, mode: int) -> None:
+def _write(record: InstallRecord, path: Path, content: bytes, mode: int) -> None:
     record.own(path)
     here = record.at(path)
     if not here.is_file() or here.read_bytes() != content:

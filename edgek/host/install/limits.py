@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.util import atomic
 
 FILE = Path("/etc/sysctl.d/30-edgek.conf")  # An administrator's files come later, and win.
@@ -21,7 +21,7 @@ WANTED = {
 }
 
 
-def raise_all(record: Record) -> None:
+def raise_all(record: InstallRecord) -> None:
     """In a container the limits are read-only or absent, and they stay as they are."""
     file, lines = record.at(FILE), ""
     before = file.read_text() if file.exists() else ""

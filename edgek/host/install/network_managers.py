@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.host.facts.findings import WARNING, Finding
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.host.install.system import has_systemd, run
 from edgek.util import atomic
 
@@ -48,7 +48,7 @@ _RELOAD = {
 _CONNMAN_DEFAULT = "vmnet,vboxnet,virbr,ifb,ve-,vb-"
 
 
-def write(record: Record) -> list[str]:
+def write(record: InstallRecord) -> list[str]:
     """Write the files that differ, and return the units that read them."""
     changed = []
     for unit, (path, text) in FILES.items():
@@ -60,7 +60,7 @@ def write(record: Record) -> list[str]:
     return changed
 
 
-def exclude_devices(record: Record) -> None:
+def exclude_devices(record: InstallRecord) -> None:
     """Write the files, and have the running managers read them. That ends no connection."""
     for unit in write(record):
         if _is_active(unit):

@@ -38,7 +38,7 @@ _FOR_DISKS = tuple(map(Path, ("/mnt", "/media", "/run/media")))
 _OF_THE_SYSTEM = ("/", "/home", "/var")
 
 
-class Request(NamedTuple):
+class HomeRequest(NamedTuple):
     """What a project wants of this host."""
 
     path: str
@@ -81,7 +81,7 @@ def gives_grants() -> bool:
     return has_systemd() and record.FILE.parent.is_dir()
 
 
-def survey(request: Request) -> Survey:
+def survey(request: HomeRequest) -> Survey:
     """Say what `write` would do, and which grants are lacking. Raises InstallError or OSError."""
     path = _checked_path(request)
     nearest = _nearest(path)
@@ -106,7 +106,7 @@ def survey(request: Request) -> Survey:
     }
 
 
-def write(request: Request) -> dict[str, str]:
+def write(request: HomeRequest) -> dict[str, str]:
     """Make the folder and its files. Return the new name of each file that was in the way.
 
     Raises InstallError or OSError. It can be repeated after an interruption."""
@@ -196,7 +196,7 @@ def set_aside(paths: Sequence[str]) -> dict[str, str]:
     return renamed
 
 
-def _checked_path(request: Request) -> Path:
+def _checked_path(request: HomeRequest) -> Path:
     """Return the folder's path without links. Raises InstallError if it cannot be a home."""
     if not os.path.isabs(request.path):
         raise InstallError(f"{request.path} is not an absolute path.")
@@ -217,7 +217,7 @@ def _checked_path(request: Request) -> Path:
     return path
 
 
-def _refuse_other_files(path: Path, request: Request) -> None:
+def _refuse_other_files(path: Path, request: HomeRequest) -> None:
     """Refuse to write an editor's files into a folder that has any but them and the project's data.
 
     Even a new file, such as compose.override.yaml, changes what the files beside it mean."""
@@ -280,7 +280,7 @@ def _owner(nearest: Path) -> _Owner:
     return _Owner(int(os.environ.get("SUDO_UID") or 0), int(os.environ.get("SUDO_GID") or 0))
 
 
-def _owner_of_files(nearest: Path, request: Request) -> _Owner:
+def _owner_of_files(nearest: Path, request: HomeRequest) -> _Owner:
     """Return who gets the folder and its files. In root's place, that is their former owner, if an
     administrator has recorded one and this host has a person's login of that name."""
     usual = _owner(nearest)
@@ -391,7 +391,7 @@ def _contents(path: Path) -> tuple[float | None, int | None]:
     return newest, size_bytes
 
 
-def _folder_grants(path: Path, request: Request, granted: list[Grant]) -> list[FolderGrant]:
+def _folder_grants(path: Path, request: HomeRequest, granted: list[Grant]) -> list[FolderGrant]:
     """Return the folders to grant. One grant serves the whole project, unless that is a home."""
     data = [path / name for name in request.data]
     used = [path / name for name in request.used]

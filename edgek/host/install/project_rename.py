@@ -17,7 +17,7 @@ from edgek.host.install.grants import folder as folder_grant
 from edgek.host.install.grants import ledger
 from edgek.host.install.grants.refusals import why_not_granted
 from edgek.host.install.grants.views import opened_exactly
-from edgek.host.install.project_home import Request
+from edgek.host.install.project_home import HomeRequest
 from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import FOLDER
 from edgek.host.mounts.table import Table
@@ -34,7 +34,7 @@ class Look(TypedDict):
     oldGrants: list[str]  # the granted folders that are revoked
 
 
-def look(request: Request) -> Look:
+def look(request: HomeRequest) -> Look:
     """Say how the folder can get to its new path. Raises InstallError or OSError."""
     old, new = Path(request.former_path), Path(os.path.realpath(request.path))
     found = Look(way="rename", whyCopied="", path=str(new), files={}, oldGrants=[])
@@ -58,7 +58,7 @@ def look(request: Request) -> Look:
     return found
 
 
-def rename(request: Request) -> None:
+def rename(request: HomeRequest) -> None:
     """Revoke the folder's grants, whose mounts make it busy, and rename it.
 
     Raises InstallError or OSError, and then the folder has its path and its grants."""
@@ -79,7 +79,7 @@ def rename(request: Request) -> None:
         os.fsync(target)
 
 
-def release(request: Request) -> list[str]:
+def release(request: HomeRequest) -> list[str]:
     """Revoke the grants of a path that the folder has left. Return a line for each that stays."""
     lines = []
     for grant in _old_grants(Path(request.former_path)):
@@ -91,7 +91,7 @@ def release(request: Request) -> list[str]:
     return lines
 
 
-def _is_gone(old: Path, request: Request) -> bool:
+def _is_gone(old: Path, request: HomeRequest) -> bool:
     """Return whether the data has left the folder. A link may have been put in its place."""
     if os.path.realpath(old) != str(old):
         return os.path.realpath(old) == os.path.realpath(request.path) or not old.exists()

@@ -19,7 +19,7 @@ from edgek.util import atomic, mountinfo
 FILE = Path("/var/lib/edgek-install/record.json")
 
 
-class Record:
+class InstallRecord:
     """Paths are as the running host sees them; `root` is where that host's `/` is now."""
 
     def __init__(self, root: Path = Path("/")) -> None:

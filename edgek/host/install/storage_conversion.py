@@ -18,7 +18,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from edgek.host.install import packages, storage_driver, units
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.host.install.system import STATE, USER, VENV, InstallError, exclusive, has_systemd, run
 from edgek.host.runtime.podman.store.records import CONVERSION
 from edgek.util.systemd import ENDING_PODS
@@ -39,7 +39,7 @@ def convert(report: Callable[[str], None]) -> bool:
             return False
         if not has_systemd():
             raise InstallError("Only a host with systemd can be converted. Nothing was changed.")
-        units.start(Record())  # An interrupted run may have left edgek stopped.
+        units.start(InstallRecord())  # An interrupted run may have left edgek stopped.
         report("Waiting for Podman")
         if _driver() == "vfs":
             _replace_layers(report)
@@ -82,7 +82,7 @@ def _replace_layers(report: Callable[[str], None]) -> None:
         storage_driver.write(STATE, settings)
     finally:
         report("Starting the pods")
-        units.start(Record())
+        units.start(InstallRecord())
 
 
 def _settings() -> str:

@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.host.install.system import STATE, USER, InstallError, as_user, has_systemd, run
 from edgek.util import atomic
 
@@ -62,7 +62,7 @@ def log_end(since: float, unit: str = "edgek.service") -> str:
     return "\n".join(run("journalctl", *lines, check=False).stdout.splitlines()[-25:])
 
 
-def write(record: Record, contents: dict[Path, bytes]) -> None:
+def write(record: InstallRecord, contents: dict[Path, bytes]) -> None:
     """Write the files that differ. Those in the user's home go with its data, not by the record."""
     for path, content in contents.items():
         here = record.at(path)
@@ -76,7 +76,7 @@ def write(record: Record, contents: dict[Path, bytes]) -> None:
                 atomic.write(here, content, mode=0o666)
 
 
-def start(record: Record) -> None:
+def start(record: InstallRecord) -> None:
     """Start the user manager and the units; restart the units if anything has changed."""
     uid = pwd.getpwnam(USER).pw_uid
     # At shutdown the agent ends its pods, so it must be stopped before their user manager.

@@ -36,7 +36,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _libc.syscall.restype = ctypes.c_long
 
 
-class Refused(Exception):
+class OperationRefused(Exception):
     """Carries (errno, message), which are returned to the agent unchanged."""
 
 
@@ -133,7 +133,7 @@ def _make_dirs(root: int, path: str, mode: int = 0) -> None:
 
 
 def _beneath(root: int, path: str) -> int:
-    """An O_PATH descriptor of `path`. Raises Refused when it leads out of `root`."""
+    """An O_PATH descriptor of `path`. Raises OperationRefused when it leads out of `root`."""
     return _open(root, path, RESOLVE_BENEATH | RESOLVE_NO_MAGICLINKS, "leads out of the volume")
 
 
@@ -147,7 +147,7 @@ def _open(root: int, path: str, resolve: int, refusal: str) -> int:
         if code != errno.EAGAIN:
             break
     if code in (errno.EXDEV, errno.ELOOP):
-        raise Refused(code, f"{path} {refusal}")
+        raise OperationRefused(code, f"{path} {refusal}")
     raise OSError(code, os.strerror(code), path)
 
 
@@ -199,7 +199,7 @@ def answer(request: Mapping[str, Any]) -> dict[str, Any]:
     arguments = dict(request)
     try:
         return {"ok": VERBS[arguments.pop("do")](**arguments)}
-    except Refused as refused:
+    except OperationRefused as refused:
         return {"errno": refused.args[0], "error": refused.args[1]}
     except OSError as error:
         where = f"{error.filename}: " if error.filename else ""

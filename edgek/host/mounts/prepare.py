@@ -67,7 +67,7 @@ class Prepared:
 
 
 @frozen
-class Source:
+class MountSource:
     """Where a volume is. `read_only`: for every container."""
 
     path: Path
@@ -87,7 +87,7 @@ def prepare(
     pod_ips: tuple[str, ...],
     root: Root | None = None,
     fenced: bool = False,
-    claims: Mapping[str, Source | str] | None = None,
+    claims: Mapping[str, MountSource | str] | None = None,
     reach: Callable[[Path], Path] = Path,
     node_resolv: Path = NODE_RESOLV,
     workload: Object | None = None,
@@ -99,7 +99,7 @@ def prepare(
     existing resolv.conf as a container has written it.
 
     Raises OSError if a write fails. Containers never see a partial result."""
-    sources: dict[str, Source] = {}
+    sources: dict[str, MountSource] = {}
     missing: list[str] = []
     facts: Mapping[str, str] = {}
     retry = True
@@ -113,16 +113,16 @@ def prepare(
                 continue
             if volume.host_path is None:
                 path, read_only = _volume(pod, volume, objects, config, root)
-                sources[volume.name] = Source(path, read_only, host_path=False)
+                sources[volume.name] = MountSource(path, read_only, host_path=False)
             elif zone := system_files.generated_timezone(volume.host_path):
                 path = pod_dir(config, pod.metadata.uid or "") / "etc" / "timezone"
                 _make_private_dirs(path.parent)
                 _write_whole(path, zone)
-                sources[volume.name] = Source(path, read_only=False, host_path=False)
+                sources[volume.name] = MountSource(path, read_only=False, host_path=False)
             elif not system_files.is_left_out(volume.host_path):
                 creates = volume.name not in listed(pod.metadata.annotations, EXISTING_PATHS)
                 path = _host_path(volume.host_path, config, reach, root, workload, creates=creates)
-                sources[volume.name] = Source(path, read_only=False, host_path=True)
+                sources[volume.name] = MountSource(path, read_only=False, host_path=True)
         except ConfigError as error:
             if not missing:
                 facts = error.facts
@@ -417,12 +417,12 @@ def _write_whole(place: Path, data: bytes) -> None:
 # --- mounts --------------------------------------------------------------------------------
 
 
-def _mounts(container: Container, sources: Mapping[str, Source]) -> tuple[Mount, ...]:
+def _mounts(container: Container, sources: Mapping[str, MountSource]) -> tuple[Mount, ...]:
     """Of the volumes that are there; a missing one is in `Prepared.missing` already."""
     return tuple(_mount(m, sources[m.name]) for m in container.volume_mounts if m.name in sources)
 
 
-def _mount(spec: VolumeMount, source: Source) -> Mount:
+def _mount(spec: VolumeMount, source: MountSource) -> Mount:
     path = spec.sub_path or spec.sub_path_expr
     part = SubPath(path, bool(spec.sub_path_expr), makes=not source.read_only) if path else None
     read_only = bool(spec.read_only) or source.read_only

@@ -8,21 +8,21 @@ from collections import defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 
-from edgek.util.mountinfo import Entry
+from edgek.util.mountinfo import MountEntry
 
 
 class Table:
-    def __init__(self, entries: Sequence[Entry]) -> None:
+    def __init__(self, entries: Sequence[MountEntry]) -> None:
         self.entries = entries
         self._by_id = {entry.id: entry for entry in entries}
-        self._children = defaultdict[str, list[Entry]](list)
+        self._children = defaultdict[str, list[MountEntry]](list)
         for entry in entries:
             has_parent = entry.parent in self._by_id and entry.parent != entry.id
             self._children[entry.parent if has_parent else ""].append(entry)
 
-    def holding(self, path: Path) -> Entry:
+    def holding(self, path: Path) -> MountEntry:
         """Return the mount that a path without links is on. Hidden mounts do not count."""
-        found = Entry("", "", "", Path("/"), Path("/"), "")
+        found = MountEntry("", "", "", Path("/"), Path("/"), "")
         wanted = f"{path}/"
         while True:
             children = self._children[found.id]
@@ -31,7 +31,7 @@ class Table:
                 return found
             found = min(reversed(on_the_way), key=lambda entry: len(entry.point.parts))
 
-    def disk(self, path: Path) -> Entry:
+    def disk(self, path: Path) -> MountEntry:
         """Return the mount that a path is on, apart from directories mounted on themselves."""
         found = self.holding(path)
         while self.is_on_itself(found):
@@ -43,14 +43,14 @@ class Table:
         found = self.disk(point)
         return found.point == point and found.type != "autofs"
 
-    def below(self, path: Path) -> list[Entry]:
+    def below(self, path: Path) -> list[MountEntry]:
         """Return the mounts that can be reached below a path, parents first."""
         prefix = f"{path}".rstrip("/") + "/"
         inside = (e for e in self.entries if str(e.point).startswith(prefix) and e.point != path)
         visible = (e for e in inside if self.holding(e.point) is e and e.type != "autofs")
         return sorted(visible, key=lambda entry: entry.point)
 
-    def is_on_itself(self, entry: Entry) -> bool:
+    def is_on_itself(self, entry: MountEntry) -> bool:
         """Return whether a mount shows the very files that it covers."""
         parent = self._by_id.get(entry.parent)
         if parent is None or parent is entry or parent.device != entry.device:

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from edgek.host.mounts.table import Table
-from edgek.util.mountinfo import Entry, entries
+from edgek.util.mountinfo import MountEntry, entries
 
 _IN_MEMORY = ("tmpfs", "ramfs", "devtmpfs", "rootfs")
 REMEDY = (
@@ -42,7 +42,7 @@ def medium_of(path: Path, table: Table, *, is_container: bool) -> str:
     return f"an overlay whose changes are on {_memory(upper)}" if _memory(upper) else ""
 
 
-def _memory(mount: Entry) -> str:
+def _memory(mount: MountEntry) -> str:
     if mount.source.startswith("/dev/zram"):
         return "a zram device"
     return f"a {mount.type}" if mount.type in _IN_MEMORY else ""

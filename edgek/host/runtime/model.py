@@ -347,7 +347,7 @@ Action = (
 
 
 @frozen(kw_only=True)
-class Plan:
+class PodPlan:
     """`wake_at` is the monotonic time at which to plan again even if nothing happens."""
 
     actions: tuple[Action, ...] = ()

@@ -23,7 +23,7 @@ ETC, SHARE = Path("/etc"), Path("/usr/share")
 
 
 @frozen
-class Place:
+class TagLocation:
     host: str
     path: str  # of the repository
     tag: str
@@ -31,7 +31,7 @@ class Place:
     tls: ssl.SSLContext
 
 
-def places(name: str, own: Path) -> list[Place]:
+def places(name: str, own: Path) -> list[TagLocation]:
     """Return the mirrors of a full image name, and then its registry. `own` is the user's folder
     of Podman's settings. Raises Forbidden."""
     try:
@@ -40,7 +40,7 @@ def places(name: str, own: Path) -> list[Place]:
         raise Forbidden(f"Podman's registry settings cannot be used: {error}") from None
 
 
-def _places(name: str, own: Path) -> list[Place]:
+def _places(name: str, own: Path) -> list[TagLocation]:
     documents = (tomllib.loads(file.read_text()) for file in _files(own))
     listed = (table for document in documents for table in document.get("registry", ()))
     tables = {(table.get("prefix") or table["location"]).rstrip("/"): table for table in listed}
@@ -56,7 +56,7 @@ def _places(name: str, own: Path) -> list[Place]:
         host, _, rest = (entry.get("location", head).rstrip("/") + name[len(head) :]).partition("/")
         path, _, tag = rest.rpartition("@" if "@" in rest else ":")
         insecure = bool(entry.get("insecure"))
-        found.append(Place(host, path, tag, insecure, _tls(host, insecure, own)))
+        found.append(TagLocation(host, path, tag, insecure, _tls(host, insecure, own)))
     return found
 
 

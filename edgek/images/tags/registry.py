@@ -31,7 +31,7 @@ from edgek.errors import EdgekError
 from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import Credentials
 from edgek.images.tags import versions
-from edgek.images.tags.mirrors import Place, places
+from edgek.images.tags.mirrors import TagLocation, places
 from edgek.util.http_client import HTTPError, Response, fetch
 
 TIMEOUT_S = 15.0  # of one request
@@ -56,7 +56,7 @@ Platforms = dict[str, list[str]]  # by architecture, the digests that a host wou
 Page = tuple[list[str], str]  # some tags, and the query for the next page, or "" at the end
 
 
-class Origin(NamedTuple):
+class ImageOrigin(NamedTuple):
     created: float | None  # when the image was built, if it says so
     source: str  # a web address, or ""
 
@@ -85,7 +85,9 @@ class Registries:
         self.challenges: dict[str, str] = {}  # by host
         self.limited: dict[tuple[str, Credentials | None], float] = {}  # until when, monotonic
         self.built: dict[str, list[str]] = {}  # the architectures, by digest
-        self.origins: dict[str, Origin] = {}  # by digest. Docker Hub counts each reading as a pull.
+        self.origins: dict[
+            str, ImageOrigin
+        ] = {}  # by digest. Docker Hub counts each reading as a pull.
 
     async def look(self, name: str, logins: Sequence[Credentials], down: dict[str, str]) -> Tag:
         """`down` collects the outages of one check, by host. Raises EdgekError."""
@@ -111,7 +113,11 @@ class Tag:
     """One tag at one place, for one check. It fetches each document at most once."""
 
     def __init__(
-        self, shared: Registries, place: Place, login: Credentials | None, down: dict[str, str]
+        self,
+        shared: Registries,
+        place: TagLocation,
+        login: Credentials | None,
+        down: dict[str, str],
     ) -> None:
         self.digest = ""
         self._shared, self._place, self._login, self._down = shared, place, login, down
@@ -142,7 +148,7 @@ class Tag:
                 built[self.digest] = [name for name in names if name.isalnum()][:20]
         return built.get(self.digest, [])
 
-    async def origin(self, tag: str) -> Origin:
+    async def origin(self, tag: str) -> ImageOrigin:
         """Describe the image of any tag in this repository. Raises EdgekError or FewPulls."""
         other = Tag(self._shared, evolve(self._place, tag=tag), self._login, self._down)
         other._authorization = self._authorization
@@ -154,7 +160,7 @@ class Tag:
         self._authorization = other._authorization  # It may have been renewed.
         return self._shared.origins[other.digest]
 
-    async def _read_origin(self) -> Origin:
+    async def _read_origin(self) -> ImageOrigin:
         created, link = 0.0, ""
         with suppress(OverflowError, *_MALFORMED):
             manifest = await self._get("manifests", self.digest)
@@ -166,7 +172,7 @@ class Tag:
             labels = (config.get("config") or {}).get("Labels")
             link = link or versions.source(manifest.get("annotations")) or versions.source(labels)
             created = times.from_wire(config["created"]).timestamp()
-        return Origin(created if created > CREATED_MIN else None, link)
+        return ImageOrigin(created if created > CREATED_MIN else None, link)
 
     async def first_page(self) -> Page:
         """Begin to list the repository's tags. Raises EdgekError."""

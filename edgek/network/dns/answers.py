@@ -43,8 +43,8 @@ class Ask:
     """A query to forward; pass the reply to `finish`. If CNAMEs led to it, `behind` is the client's
     original query."""
 
-    query: m.Query
-    behind: m.Query | None = None
+    query: m.DnsQuery
+    behind: m.DnsQuery | None = None
     aliases: tuple[bytes, ...] = ()  # CNAME records
 
     def finish(self, reply: bytes, *, udp: bool) -> bytes:
@@ -126,7 +126,7 @@ class Answers:
             self._keep(data[2:], reply[2:], _source(query.lname, found))
         return reply
 
-    def _follow(self, query: m.Query, alias: bytes, udp: bool) -> bytes | Ask:
+    def _follow(self, query: m.DnsQuery, alias: bytes, udp: bool) -> bytes | Ask:
         """What the name stands for, and what that name has: resolvers of programs do not ask
         again. Of a name that is not ours, upstream says it."""
         records = [m.record(m.QUESTION_POINTER, m.CNAME, TTL_S, alias)]
@@ -148,7 +148,7 @@ class Answers:
             rcode = m.NOERROR if query.qtype in (m.CNAME, m.ANY) else m.SERVFAIL
         return render(query, rcode, records, [], [], size_max(query, udp), m.AA)
 
-    def _answer(self, query: m.Query, found: Found, udp: bool) -> bytes:
+    def _answer(self, query: m.DnsQuery, found: Found, udp: bool) -> bytes:
         rdata, qtype = found.rdata, query.qtype
         if qtype == m.ANY and found.exists:
             rdata, qtype = (_HINFO,), m.HINFO
@@ -198,12 +198,12 @@ def _size(question: bytes, reply: bytes) -> int:
     return len(question) + len(reply) + KEPT_BYTES_EACH
 
 
-def failure(query: m.Query, rcode: int) -> bytes:
+def failure(query: m.DnsQuery, rcode: int) -> bytes:
     """An answer without records: SERVFAIL, REFUSED, BADVERS, …"""
     return render(query, rcode, [], [], [], m.UDP_BYTES_PLAIN, 0)
 
 
-def size_max(query: m.Query, udp: bool) -> int:
+def size_max(query: m.DnsQuery, udp: bool) -> int:
     """The largest answer this client can take, bytes."""
     if not udp:
         return m.MESSAGE_BYTES_MAX
@@ -213,7 +213,7 @@ def size_max(query: m.Query, udp: bool) -> int:
 
 
 def render(
-    query: m.Query,
+    query: m.DnsQuery,
     rcode: int,
     answers: list[bytes],
     authority: list[bytes],

@@ -25,7 +25,7 @@ class _Entry:
     expires_at: float
 
 
-def question_key(query: m.Query) -> bytes:
+def question_key(query: m.DnsQuery) -> bytes:
     """Queries with equal keys may share one upstream response: the same question, asked with and
     without EDNS and DNSSEC apart, since the answers differ in their records."""
     edns = 0 if query.edns is None else 1 + query.edns.dnssec_ok
@@ -58,7 +58,7 @@ class ResponseCache:
             data[at : at + 4] = max(0, ttl - age).to_bytes(4, "big")
         return bytes(data)
 
-    def put(self, key: bytes, data: bytes, records: list[m.Record], now: float) -> None:
+    def put(self, key: bytes, data: bytes, records: list[m.ResourceRecord], now: float) -> None:
         """Keep a response, if it is one to keep: whole, of moderate size, an answer or a denial."""
         flags = int.from_bytes(data[2:4], "big")
         if flags & m.TC or len(data) > RESPONSE_BYTES_MAX:
@@ -73,14 +73,14 @@ class ResponseCache:
             self._entries.popitem(last=False)
 
 
-def readdress(data: bytes, query: m.Query) -> bytes:
+def readdress(data: bytes, query: m.DnsQuery) -> bytes:
     """The response as an answer to `query`: its id, its spelling of the question, its RD bit."""
     flags = int.from_bytes(data[2:4], "big") & ~(m.AA | m.RD) | query.flags & m.RD | m.RA
     head = query.id.to_bytes(2, "big") + flags.to_bytes(2, "big") + data[4:12]
     return head + query.question + data[query.end :]
 
 
-def truncated(query: m.Query, data: bytes) -> bytes:
+def truncated(query: m.DnsQuery, data: bytes) -> bytes:
     """In place of a response too large for the asker's datagram: the same without records, TC."""
     flags = int.from_bytes(data[2:4], "big") | m.TC
     tail = m.opt(dnssec_ok=query.edns.dnssec_ok) if query.edns else b""
@@ -88,7 +88,7 @@ def truncated(query: m.Query, data: bytes) -> bytes:
     return head + query.question + tail
 
 
-def _lifetime_s(data: bytes, rcode: int, records: list[m.Record]) -> int:
+def _lifetime_s(data: bytes, rcode: int, records: list[m.ResourceRecord]) -> int:
     if rcode not in (m.NOERROR, m.NXDOMAIN):
         return 0
     answers = [r.ttl & _TTL_BITS for r in records if r.section == 1]

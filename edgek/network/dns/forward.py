@@ -83,7 +83,7 @@ class Forwarder:
             refused=self._refused,
         )
 
-    def cached(self, query: m.Query, *, udp: bool) -> bytes | None:
+    def cached(self, query: m.DnsQuery, *, udp: bool) -> bytes | None:
         """An answer that needs no waiting: from the cache, or a failure that is certain now."""
         data = self._cache.get(question_key(query), self._clock())
         if data is not None:
@@ -96,7 +96,7 @@ class Forwarder:
             return failure(query, m.SERVFAIL)
         return None
 
-    async def resolve(self, query: m.Query, *, udp: bool) -> bytes:
+    async def resolve(self, query: m.DnsQuery, *, udp: bool) -> bytes:
         """The answer for this client; SERVFAIL if no upstream gave one. Never raises for what
         the network does."""
         ready = self.cached(query, udp=udp)
@@ -116,7 +116,7 @@ class Forwarder:
                 flight.landed.set()
         return failure(query, m.SERVFAIL) if data is None else _fit(query, data, udp)
 
-    async def _ask(self, query: m.Query, key: bytes) -> bytes | None:
+    async def _ask(self, query: m.DnsQuery, key: bytes) -> bytes | None:
         self._asked += 1
         upstreams = self._upstreams()
         slow, dead, refusal = 0, 0, None
@@ -154,7 +154,7 @@ class Forwarder:
                 return True
         return False
 
-    def _keep(self, key: bytes, data: bytes, records: list[m.Record]) -> bytes:
+    def _keep(self, key: bytes, data: bytes, records: list[m.ResourceRecord]) -> bytes:
         self._cache.put(key, data, records, self._clock())
         return data
 
@@ -167,7 +167,7 @@ class _Flight:
         self.data: bytes | None = None
 
 
-async def _exchange(query: m.Query, upstream: Upstream) -> tuple[bytes, list[m.Record]]:
+async def _exchange(query: m.DnsQuery, upstream: Upstream) -> tuple[bytes, list[m.ResourceRecord]]:
     ident = _random.getrandbits(16)
     flags = m.RD | query.flags & (m.CD | m.AD)
     asked = m.query(ident, query.lname, query.qtype, query.qclass, flags, query.edns)
@@ -195,7 +195,7 @@ async def _exchange(query: m.Query, upstream: Upstream) -> tuple[bytes, list[m.R
     return data, records
 
 
-def _matching(data: bytes, ident: int, query: m.Query) -> list[m.Record] | None:
+def _matching(data: bytes, ident: int, query: m.DnsQuery) -> list[m.ResourceRecord] | None:
     """The records of a response to exactly our question; None for anything else."""
     try:
         echoed, records = m.parse_response(data)
@@ -214,7 +214,7 @@ async def _receive_exactly(stream: trio.SocketStream, size: int) -> bytes:
     return data
 
 
-def _fit(query: m.Query, data: bytes, udp: bool) -> bytes:
+def _fit(query: m.DnsQuery, data: bytes, udp: bool) -> bytes:
     if len(data) > size_max(query, udp):
         return truncated(query, data)
     return readdress(data, query)

@@ -52,7 +52,7 @@ class Edns:
 
 
 @frozen(slots=True)
-class Query:
+class DnsQuery:
     """One question. `name` is as sent, `key` the lower-cased name + type + class: two queries
     with equal keys want the same records."""
 
@@ -79,7 +79,7 @@ class Query:
 
 
 @frozen(slots=True)
-class Record:
+class ResourceRecord:
     """Where one resource record lies in a message."""
 
     section: int  # 1 answer, 2 authority, 3 additional
@@ -171,7 +171,7 @@ def parents(wire: bytes) -> list[bytes]:
 # --- reading -------------------------------------------------------------------------------
 
 
-def parse_query(data: bytes) -> Query:
+def parse_query(data: bytes) -> DnsQuery:
     """A query of exactly one question. Raises Malformed for responses, for other counts of
     questions, for anything unreadable, and for two OPT records (RFC 6891 §6.1.1)."""
     ident, flags, qdcount = _read_header(data)[:3]
@@ -189,10 +189,10 @@ def parse_query(data: bytes) -> Query:
         if len(opts) > 1:
             raise Malformed("read query: more than one OPT record")
         edns = _edns(data, opts[0]) if opts else None
-    return Query(ident, flags, name, qtype, qclass, at + 4, edns)
+    return DnsQuery(ident, flags, name, qtype, qclass, at + 4, edns)
 
 
-def parse_response(data: bytes) -> tuple[Query, list[Record]]:
+def parse_response(data: bytes) -> tuple[DnsQuery, list[ResourceRecord]]:
     """What an upstream sent: its echo of our question (`flags` are the response's) and where its
     records lie. Raises Malformed, also when it is no response."""
     ident, flags, qdcount = _read_header(data)[:3]
@@ -207,10 +207,10 @@ def parse_response(data: bytes) -> tuple[Query, list[Record]]:
     records = _records(data, at + 4)
     opt = next((r for r in records if r.type == OPT), None)
     edns = _edns(data, opt) if opt else None
-    return Query(ident, flags, name, qtype, qclass, at + 4, edns), records
+    return DnsQuery(ident, flags, name, qtype, qclass, at + 4, edns), records
 
 
-def portable(data: bytes, record: Record) -> bytes | None:
+def portable(data: bytes, record: ResourceRecord) -> bytes | None:
     """The record as it may stand in another message: without pointers. None for types whose data
     may hold names, but for CNAME. Raises Malformed."""
     owner, _ = read_name(data, record.start)
@@ -222,7 +222,7 @@ def portable(data: bytes, record: Record) -> bytes | None:
     return owner + _RECORD.pack(record.type, record.rclass, record.ttl, len(rdata)) + rdata
 
 
-def soa_minimum(data: bytes, record: Record) -> int:
+def soa_minimum(data: bytes, record: ResourceRecord) -> int:
     """The last field of an SOA record: how long absence may be believed, seconds (RFC 2308)."""
     if record.end - record.data_at < 22:
         raise Malformed("read SOA: too short")
@@ -235,11 +235,11 @@ def _read_header(data: bytes) -> tuple[int, int, int, int, int, int]:
     return HEADER.unpack_from(data)
 
 
-def _records(data: bytes, at: int) -> list[Record]:
+def _records(data: bytes, at: int) -> list[ResourceRecord]:
     _, _, _, *counts = _read_header(data)
     if sum(counts) > RECORDS_MAX:
         raise Malformed("read records: more than a message can hold")
-    found: list[Record] = []
+    found: list[ResourceRecord] = []
     for section, count in enumerate(counts, start=1):
         for _ in range(count):
             start, at = at, skip_name(data, at)
@@ -249,7 +249,7 @@ def _records(data: bytes, at: int) -> list[Record]:
             end = at + _RECORD.size + length
             if end > len(data):
                 raise Malformed("read record: cut off")
-            found.append(Record(section, start, rtype, rclass, ttl, at + 4, at + 10, end))
+            found.append(ResourceRecord(section, start, rtype, rclass, ttl, at + 4, at + 10, end))
             at = end
     return found
 
@@ -269,7 +269,7 @@ def skip_name(data: bytes, at: int) -> int:
     raise Malformed("skip name: too long or cut off")
 
 
-def _edns(data: bytes, record: Record) -> Edns:
+def _edns(data: bytes, record: ResourceRecord) -> Edns:
     if data[record.start] != 0:
         raise Malformed("read OPT: its name is not the root")
     return Edns(

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network, IPv6Network
 from urllib.parse import unquote_to_bytes
 
-from edgek.api.kinds.ingress_annotations import Access, Networks
+from edgek.api.kinds.ingress_annotations import ClientRanges, Networks
 from edgek.network.ingress.matching import Level, levels
 from edgek.network.ingress.text import Put, anchored, answer, quoted, undecided
 from edgek.network.routes.model import Route
@@ -32,7 +32,7 @@ _ESCAPED_NAME = "(^|&)[^=&]*%(2[DE]|3[0-9]|[46][1-9A-F]|[57][0-9A]|5F)"
 _MAPPED = IPv6Network("::ffff:0:0/96")
 
 
-def address_rules(access: Access, put: Put) -> Iterator[str]:
+def address_rules(access: ClientRanges, put: Put) -> Iterator[str]:
     for networks in access.allow:
         yield f"{answer(403, FORBIDDEN)} unless {{ src -f {put('acl', ranges(networks))} }}"
     if access.deny:

@@ -9,7 +9,7 @@ import math
 import re
 from collections.abc import Iterator
 
-from edgek.api.kinds.ingress_annotations import Access
+from edgek.api.kinds.ingress_annotations import ClientRanges
 from edgek.network.ingress import bodies, https, logins, servers
 from edgek.network.ingress.access import address_rules
 from edgek.network.ingress.screening import encoded
@@ -34,7 +34,7 @@ def rules(route: Route, put: Put) -> Iterator[str]:
     yield from https.redirect_rules(route)
     for step in route.filters:
         match step:
-            case Access():
+            case ClientRanges():
                 yield from address_rules(step, put)
             case Redirect():
                 yield from _redirect(step)

@@ -63,7 +63,7 @@ class Missing(Unavailable):
     """HAProxy is not installed."""
 
 
-class Refused(Unavailable):
+class ConfigRefused(Unavailable):
     """HAProxy finds a fault in a configuration."""
 
 
@@ -95,8 +95,8 @@ class Proxy:
         return (self.directory / CONFIG).exists()
 
     async def apply(self, files: Files) -> None:
-        """Run HAProxy with this configuration. Raises Missing if it is not installed, Refused if
-        it rejects the configuration, and Unavailable if it does not start; a running proxy then
+        """Run HAProxy with this configuration. Raises Missing if it is not installed, ConfigRefused
+        if it rejects the configuration, and Unavailable if it does not start; a running proxy then
         keeps the old one."""
         haproxy = _program()
         worker, _, loaded = _text(self.directory / LOADED).partition("\n")
@@ -115,10 +115,10 @@ class Proxy:
         self._clean(files)
 
     async def check(self, files: Files) -> None:
-        """Raises Refused if HAProxy would not take this configuration."""
+        """Raises ConfigRefused if HAProxy would not take this configuration."""
         self._write(files)
         wanted = self.directory / f"{CONFIG}.new"
-        await _run([_program(), "-c", "-f", str(wanted)], "check the configuration", Refused)
+        await _run([_program(), "-c", "-f", str(wanted)], "check the configuration", ConfigRefused)
 
     async def stop(self) -> None:
         """It answers what it has begun, for a moment, and ends. Nothing is left of its files."""

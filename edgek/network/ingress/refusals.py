@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from attrs import evolve
 
 from edgek.network.ingress.haproxy import Files
-from edgek.network.ingress.proxy import Proxy, Refused
+from edgek.network.ingress.proxy import ConfigRefused, Proxy
 from edgek.network.routes.model import CLOSED, Certificate, Challenge, Match, Refuse, Route, Routes
 
 Part = Route | Certificate | Challenge
@@ -34,7 +34,7 @@ class Refusals:
         async def check(routes: Routes) -> str:
             try:
                 await proxy.check(render(routes))
-            except Refused as error:
+            except ConfigRefused as error:
                 return error.message
             return ""
 
@@ -42,7 +42,7 @@ class Refusals:
         self._found = {p: self._found[p] for p in parts if p in self._found}
         try:
             await proxy.apply(render(self._substituted(wanted)))
-        except Refused:
+        except ConfigRefused:
             if await check(Routes()):
                 raise
             await self._bisect([part for part in parts if part not in self._found], check)

@@ -42,7 +42,7 @@ class Wish(NamedTuple):
     gateway: str
 
 
-class Outcome(NamedTuple):
+class LanOutcome(NamedTuple):
     address: str = ""  # with its prefix length; "" if the pod did not get it
     renew_s: float | None = None
     reason: str = ""
@@ -59,12 +59,12 @@ class LanDevice:
         self._interface = self._address = ""
         self._seen: object = None  # the uplink at the last attempt
 
-    async def keep(self, wish: Wish, pod_ip: str, ranges: Sequence[str]) -> Outcome:
+    async def keep(self, wish: Wish, pod_ip: str, ranges: Sequence[str]) -> LanOutcome:
         """Take the address, or renew and announce it again."""
         self._interface = wish.interface
         self._seen = index, _, hosts = await self._thread.run(self._uplink)
         if not index:
-            return Outcome(reason="NoCarrier", message=f"there is no interface {wish.interface}")
+            return LanOutcome(reason="NoCarrier", message=f"there is no interface {wish.interface}")
         request = json.dumps([*wish[2:], index, hosts, ranges, pod_ip])
         answer: dict[str, Any] = {}
         for _ in range(2):  # The first answer may be that the device is out of date.
@@ -77,7 +77,7 @@ class LanDevice:
                 break
         self._address = answer.get("address", "")
         await self._thread.run(self._route)
-        return Outcome(**answer)
+        return LanOutcome(**answer)
 
     async def remove(self, pid: int) -> None:
         """`pid` is 0 if the pod's sandbox has ended."""

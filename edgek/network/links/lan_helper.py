@@ -1,7 +1,7 @@
 """Gives a pod's macvlan device its LAN address, or renews it. It runs as root of the pod's user and
 network namespaces, where it can open the packet sockets that the agent cannot.
 
-Its argument is a `Request` in JSON, and it prints an answer in JSON. All its state is in the
+Its argument is a `LanRequest` in JSON, and it prints an answer in JSON. All its state is in the
 kernel: the device's alias is written last and names the request, and a leased address expires with
 its lease. It imports nothing of edgek.
 
@@ -46,7 +46,7 @@ _SYSCTLS = {"ipv4/conf/all/rp_filter": "2", "ipv4/conf/all/arp_ignore": "0"}
 _SYSCTLS |= {f"ipv4/conf/{DEVICE}/arp_ignore": "0", f"ipv6/conf/{DEVICE}/accept_ra": "0"}
 
 
-class Request(NamedTuple):
+class LanRequest(NamedTuple):
     name: str  # for the DHCP server's list
     mac: str
     address: str  # with its prefix length, or "dhcp"
@@ -57,18 +57,18 @@ class Request(NamedTuple):
     pod_ip: str
 
 
-class Refused(Exception):
+class LanRefused(Exception):
     """The arguments are the reason and the message of the pod's condition."""
 
 
-def keep(asked: Request) -> dict[str, object]:
+def keep(asked: LanRequest) -> dict[str, object]:
     """Return the address and when to renew it, or nothing if the device must be made again."""
     (link,) = json.loads(_ip(f"address show dev {DEVICE}", options=("-json", "-details")))
     alias = " ".join(map(str, asked[:5]))
     held = [a for a in link["addr_info"] if a["family"] == "inet"]
     if "ifalias" not in link:
         if "LOWER_UP" not in _reset():
-            raise Refused("NoCarrier", "the host's interface to the LAN is not connected")
+            raise LanRefused("NoCarrier", "the host's interface to the LAN is not connected")
         address, left_s = _acquire(asked)
     elif link["ifalias"] == alias and held:
         address = IPv4Interface((held[0]["local"], held[0]["prefixlen"]))
@@ -93,7 +93,7 @@ def _reset() -> str:
     return _ip(f"address flush dev {DEVICE}", f"link set {DEVICE} up", f"link show {DEVICE}")
 
 
-def _acquire(asked: Request) -> tuple[IPv4Interface, int]:
+def _acquire(asked: LanRequest) -> tuple[IPv4Interface, int]:
     mac, temporary = _bytes(asked.mac), b"\x06" + os.urandom(5)
     marker = IPv4Address(b"\xa9\xfe\xff" + mac[-1:])
     _ip(f"link set {DEVICE} address {temporary.hex(':')}")
@@ -110,9 +110,11 @@ def _acquire(asked: Request) -> tuple[IPv4Interface, int]:
         address, gateway = IPv4Interface(asked.address), asked.gateway
     try:
         if any(address.ip in ip_network(own) for own in (*asked.hosts, *asked.ranges)):
-            raise Refused("InUse", f"{address.ip} belongs to the host or to the cluster's ranges")
+            raise LanRefused(
+                "InUse", f"{address.ip} belongs to the host or to the cluster's ranges"
+            )
         _probe(mac, mac, address.ip)
-    except Refused:
+    except LanRefused:
         if lease:
             _dhcp(asked, DECLINE, {WANTED: address.packed, SERVER: lease.get(SERVER, NOBODY)})
         raise
@@ -134,36 +136,36 @@ def _address(address: IPv4Interface, left_s: int) -> str:
 
 
 def _probe(own: bytes, mac: bytes, address: IPv4Address) -> None:
-    """Raise Refused if another machine has `address`. While `own` is not yet `mac`, raise it if
+    """Raise LanRefused if another machine has `address`. While `own` is not yet `mac`, raise it if
     another has `mac`. Of two that probe at once, the lower MAC address wins."""
     for packet in _exchange(ARP, _arp(own, NOBODY, mac, address.packed), PROBES_S):
         sender, has, wants_mac, wants = packet[8:14], packet[14:18], packet[18:24], packet[24:28]
         wins = has == NOBODY and sender < own
         if own != mac and (sender == mac or (wins and wants_mac == mac)):
-            raise Refused("InUse", f"another pod has the MAC address {mac.hex(':')}")
+            raise LanRefused("InUse", f"another pod has the MAC address {mac.hex(':')}")
         if own == mac != sender and address.packed == (wants if wins else has):
-            raise Refused("InUse", f"the machine {sender.hex(':')} has {address}")
+            raise LanRefused("InUse", f"the machine {sender.hex(':')} has {address}")
 
 
 def _arp(sender: bytes, has: bytes, wants_mac: bytes, wants: bytes) -> bytes:
     return struct.pack("!HHBBH", 1, IP, 6, 4, 1) + sender + has + wants_mac + wants
 
 
-def _lease(asked: Request) -> tuple[IPv4Interface, str, dict[int, bytes]]:
+def _lease(asked: LanRequest) -> tuple[IPv4Interface, str, dict[int, bytes]]:
     lease = _dhcp(asked, DISCOVER, {})
     if lease:
         lease = _dhcp(asked, REQUEST, {WANTED: lease[WANTED], SERVER: lease.get(SERVER, NOBODY)})
     if lease.get(TYPE) != bytes([ACK]):
-        raise Refused("NoLease", f"no DHCP server gave a lease to {asked.mac}")
+        raise LanRefused("NoLease", f"no DHCP server gave a lease to {asked.mac}")
     ip, router = IPv4Address(lease[WANTED]), IPv4Address(lease.get(ROUTER, b"")[:4].ljust(4, b"\0"))
     length = int.from_bytes(lease.get(MASK, b"\xff\xff\xff")[:4], "big").bit_count()
     if ip.is_multicast or ip.is_loopback or ip.is_reserved or ip.is_unspecified or length < 8:
-        raise Refused("NoLease", f"the DHCP server gave the unusable address {ip}/{length}")
+        raise LanRefused("NoLease", f"the DHCP server gave the unusable address {ip}/{length}")
     address = IPv4Interface((ip, length))
     return address, str(router) if router in address.network and router != ip else "", lease
 
 
-def _renew(asked: Request, address: IPv4Interface, left_s: int) -> int:
+def _renew(asked: LanRequest, address: IPv4Interface, left_s: int) -> int:
     """Return the seconds that are left, or 0 if the server has withdrawn the address."""
     lease = {} if asked.address != "dhcp" else _dhcp(asked, REQUEST, {}, address.packed)
     if not lease:
@@ -179,7 +181,7 @@ def _lease_s(lease: dict[int, bytes]) -> int:
 
 
 def _dhcp(
-    asked: Request, kind: int, options: dict[int, bytes], held: bytes = NOBODY
+    asked: LanRequest, kind: int, options: dict[int, bytes], held: bytes = NOBODY
 ) -> dict[int, bytes]:
     """Broadcast a message. Return the reply's options with its address as WANTED, or nothing."""
     mac = _bytes(asked.mac)
@@ -229,12 +231,12 @@ def _ip(*lines: str, options: Sequence[str] = ()) -> str:
     argv = ["ip", *options, "-batch", "-"]
     done = subprocess.run(argv, input=script, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise Refused("Failed", f"configure {DEVICE}: {' '.join(done.stderr.split())}")
+        raise LanRefused("Failed", f"configure {DEVICE}: {' '.join(done.stderr.split())}")
     return done.stdout
 
 
 if __name__ == "__main__":
     try:
-        print(json.dumps(keep(Request(*json.loads(sys.argv[1])))))
-    except Refused as refusal:
+        print(json.dumps(keep(LanRequest(*json.loads(sys.argv[1])))))
+    except LanRefused as refusal:
         print(json.dumps({"reason": refusal.args[0], "message": refusal.args[1]}))

@@ -1,4 +1,4 @@
-"""Applies a `route_plan.Plan`: the routes to other hosts' pods and the VXLAN device `edgek-vx`.
+"""Applies a `RoutePlan`: the routes to other hosts' pods and the VXLAN device `edgek-vx`.
 
 Each call changes only what differs. A route is replaced in one step, so no packet is lost when a
 peer moves to the tunnel. Another program's route for a peer's block is reported and left alone.
@@ -32,7 +32,15 @@ from edgek.network.links.host import (
 )
 from edgek.network.links.ipv6 import MTU_MIN
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardLink
-from edgek.network.route_plan import TUNNEL_BYTES, TUNNEL_PORT, Entry, How, Interface, Plan, Route
+from edgek.network.route_plan import (
+    TUNNEL_BYTES,
+    TUNNEL_PORT,
+    ForwardingEntry,
+    How,
+    Interface,
+    Route,
+    RoutePlan,
+)
 
 TUNNEL_DEVICE = "edgek-vx"
 VNI = 7373  # any number that is the same on all nodes and nobody else's
@@ -84,7 +92,7 @@ class PeerLinks:
         links = filter(_leads_to_neighbours, self._links.read("get_links"))
         return {int(m["index"]): m.get_attr("IFLA_IFNAME") for m in links}
 
-    def apply(self, plan: Plan, *, source: str) -> tuple[str, ...]:
+    def apply(self, plan: RoutePlan, *, source: str) -> tuple[str, ...]:
         """Makes it so. `source`: this node's gateway address, which packets of the host itself
         carry to peers' pods. Returns what could not be, as messages; raises NetworkUnavailable."""
         problems: list[str] = []
@@ -137,7 +145,7 @@ class PeerLinks:
         ours = (r for r in self._ours(socket.AF_INET) if r["type"] == RTN_UNICAST)
         return any(r.get_attr("RTA_OIF") == index for r in ours)
 
-    def _apply_wireguard(self, plan: Plan) -> tuple[int | None, NetworkUnavailable | None]:
+    def _apply_wireguard(self, plan: RoutePlan) -> tuple[int | None, NetworkUnavailable | None]:
         """The index of our end of the encrypted link, with its peers; or why there is none."""
         if self.wg_link is None or not plan.own_key:
             return None, None
@@ -148,7 +156,7 @@ class PeerLinks:
 
     # --- the tunnel ----------------------------------------------------------------------------
 
-    def _device(self, plan: Plan, problems: list[str]) -> int | None:
+    def _device(self, plan: RoutePlan, problems: list[str]) -> int | None:
         """The index of our end, made or made anew where it differs; None without one."""
         if plan.device is None:
             return None
@@ -165,7 +173,7 @@ class PeerLinks:
                 problems.append(f"other hosts' pods are unreachable over IPv6: no tunnel: {e}")
             return None
 
-    def _ensure_device(self, end: Entry, mtu: int) -> int:
+    def _ensure_device(self, end: ForwardingEntry, mtu: int) -> int:
         links = self._links
         link = links.link(TUNNEL_DEVICE)
         if link is not None and not _is_as_wanted(link, end.outer, end.mac):
@@ -190,7 +198,7 @@ class PeerLinks:
         links.only_addresses(TUNNEL_DEVICE, index, *filter(None, ours))
         return index
 
-    def _entries(self, index: int, wanted: set[Entry]) -> None:
+    def _entries(self, index: int, wanted: set[ForwardingEntry]) -> None:
         """First what is missing, then what is too much."""
         links = self._links
         frames = {

@@ -42,7 +42,7 @@ from edgek.network.links.wireguard import WG_DEVICE, WireGuardConfig, WireGuardL
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
 from edgek.network.pools import allowed_nodes, announceable
-from edgek.network.route_plan import How, Interface, Need, Neighbour, Offer
+from edgek.network.route_plan import EncryptionNeed, How, Interface, Neighbour, Offer
 from edgek.util.classes import evolve
 
 # Their networks lead to no other machine, but may have the addresses of another host's LAN.
@@ -73,7 +73,7 @@ class RouteReconciler:
         me, snapshot = config.node_name, cache.snapshot
         before = encryption.report_of(snapshot.get(Node, "", me))
         self.report = encryption.at_start(me, config.encryption, before, snapshot.list(Member))
-        self._reports: dict[str, encryption.Report] = {}  # of the peers in `_around`
+        self._reports: dict[str, encryption.EncryptionReport] = {}  # of the peers in `_around`
         self.awaited_keys: frozenset[str] = frozenset()  # A handshake with one changes its route.
         self._announcer = Announcer(links)
         self._around: tuple[Neighbour, ...] | None = None  # None: to be read again
@@ -177,7 +177,9 @@ class RouteReconciler:
         if self.uses_wireguard or failure:
             report = evolve(report, port=str(self._config.wireguard_port))
         self.report = encryption.with_problems(report, around, self._reports, failure)
-        waiting = (peer for peer in around if peer.live and peer.need is Need.AFTER_HANDSHAKE)
+        waiting = (
+            peer for peer in around if peer.live and peer.need is EncryptionNeed.AFTER_HANDSHAKE
+        )
         self.awaited_keys = frozenset(peer.offer.key for peer in waiting if peer.offer and key)
         want = route_plan.plan(
             around,

@@ -170,7 +170,7 @@ def _parts(step: Step) -> tuple[str, Attributes]:
             return "fib", {1: REG32 + reg, 2: FIB_ADDRTYPE, 3: FIB_OF_DADDR}
         case steps.ReversePath(reg):
             return "fib", {1: REG32 + reg, 2: FIB_OIF, 3: FIB_OF_SADDR | FIB_BY_IIF}
-        case steps.Origin(reg):
+        case steps.SourceDevice(reg):
             return "fib", {1: REG32 + reg, 2: FIB_OIFNAME, 3: FIB_OF_SADDR}
         case steps.Mask(reg, mask):
             zero = _value(bytes(len(mask)))

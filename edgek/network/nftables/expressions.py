@@ -181,7 +181,7 @@ class ReversePath:
 
 
 @frozen
-class Origin:
+class SourceDevice:
     """The name (16 bytes) of the device that leads to the source, whichever the packet came by; no
     letter when none does."""
 
@@ -323,7 +323,7 @@ Step = (
     | Ct
     | AddressType
     | ReversePath
-    | Origin
+    | SourceDevice
     | Mask
     | Compare
     | Load

@@ -119,7 +119,7 @@ class Stale:
 
 
 @frozen
-class Place:
+class NodeLocation:
     """The location of this node, for topology-aware Services, and the cluster's IPv6 prefix."""
 
     node: str = ""
@@ -131,7 +131,7 @@ def ports_of(
     service: Service,
     slices: Iterable[EndpointSlice],
     live: Live | None = None,
-    here: Place = Place(),  # noqa: B008
+    here: NodeLocation = NodeLocation(),  # noqa: B008
     hold: Hold = Hold.NONE,
 ) -> tuple[Port, ...]:
     """The Service's ports, VIPs first. Empty for a headless Service and before its allocation.
@@ -341,7 +341,7 @@ def _serving(
 
 
 def _targets(
-    found: _Serving, policy: str | None, distribution: str | None, here: Place
+    found: _Serving, policy: str | None, distribution: str | None, here: NodeLocation
 ) -> tuple[bytes, bytes]:
     """Where new connections go, and who else keeps those it has."""
     ready, ending = found.ready, found.ending
@@ -355,7 +355,9 @@ def _targets(
     return b"".join(sorted(chosen)[:ENDPOINTS_MAX]), b"".join(sorted(rest))
 
 
-def _nearest(ready: Mapping[bytes, str], here: Place, distribution: str) -> Collection[bytes]:
+def _nearest(
+    ready: Mapping[bytes, str], here: NodeLocation, distribution: str
+) -> Collection[bytes]:
     """Those of this node, if that is preferred, else those of its zone, else all."""
     same_node = [t for t, node in ready.items() if node == here.node]
     if same_node and distribution == "PreferSameNode":

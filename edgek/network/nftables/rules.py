@@ -50,13 +50,13 @@ from edgek.network.nftables.expressions import (
     Mask,
     Masquerade,
     Meta,
-    Origin,
     Payload,
     Program,
     Reject,
     Return,
     ReversePath,
     Rule,
+    SourceDevice,
     Step,
 )
 from edgek.network.nftables.headers import Family, families, has_bit, prefix_of
@@ -252,7 +252,7 @@ def _elsewhere(f: Family) -> tuple[Rule, ...]:
     """Check pod traffic that arrives on a device that is not edgek's. An IPv4 neighbour may route
     directly even if we use the tunnel, so any source routed to another host passes. IPv6 passes
     only if the route back uses the same device."""
-    known: tuple[Step, ...] = (Origin(0), Compare(0, b"ek", True), Compare(0, b"\0", True))
+    known: tuple[Step, ...] = (SourceDevice(0), Compare(0, b"ek", True), Compare(0, b"\0", True))
     if f.ipv6:
         known = (ReversePath(0), Compare(0, b"\0\0\0\0", True))
     return (

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 
 from edgek.api.core import Service
-from edgek.api.kinds.ingress_annotations import Access, networks
+from edgek.api.kinds.ingress_annotations import ClientRanges, networks
 from edgek.api.kinds.middleware import PROVIDER, Middleware, MiddlewareErrors, MiddlewareHeaders
 from edgek.api.machinery.rules import show
 from edgek.api.meta import ObjectKey
@@ -126,7 +126,7 @@ def _filters(middleware: Middleware, path: str, snapshot: Snapshot) -> Iterator[
     elif spec.headers:
         yield from _headers(spec.headers)
     elif allowed := spec.ip_allow_list or spec.ip_white_list:
-        yield Access((networks(",".join(allowed.source_range)),))
+        yield ClientRanges((networks(",".join(allowed.source_range)),))
     elif spec.strip_prefix:
         yield from _strip(middleware.key.name, spec.strip_prefix.prefixes, path)
     elif spec.add_prefix:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from edgek.api.kinds.ingress_annotations import Access
+from edgek.api.kinds.ingress_annotations import ClientRanges
 from edgek.api.meta import ObjectKey
 from edgek.util.classes import field, frozen
 
@@ -155,9 +155,9 @@ class Refuse:
 
 CLOSED = Refuse(403)  # for a restriction that cannot be enforced
 ONLY_HTTPS = Redirect("https", status=308, only_http=True)
-# `Access` is an allow-list of client addresses.
+# `ClientRanges` is an allow-list of client addresses.
 Login = BasicLogin | ForwardLogin | ErrorPage
-Filter = Access | Login | Redirect | Rewrite | Headers | BodyLimit | Refuse
+Filter = ClientRanges | Login | Redirect | Rewrite | Headers | BodyLimit | Refuse
 
 
 @frozen
@@ -186,7 +186,7 @@ class Route:
     @property
     def restricted(self) -> bool:
         """Whether it keeps some clients out, so that no other route may serve its requests."""
-        guards = (Access, BasicLogin, ForwardLogin)
+        guards = (ClientRanges, BasicLogin, ForwardLogin)
         return any(isinstance(f, guards) or f == CLOSED for f in self.filters)
 
 

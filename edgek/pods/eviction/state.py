@@ -15,7 +15,7 @@ from edgek.api.kinds.pod_state import EVICTED, is_evicted
 from edgek.api.machinery import times
 from edgek.api.pod import Pod, PodStatus
 from edgek.controllers.nodes.disk_pressure import evicted
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 
 log = logging.getLogger(__name__)
 
@@ -23,7 +23,7 @@ GRACE_S = 1  # kubelet's grace period for a pod that exceeds its limits
 
 
 class Eviction:
-    def __init__(self, state: PodState, context: Context) -> None:
+    def __init__(self, state: PodState, context: WorkerContext) -> None:
         self._state = state
         self._context = context
         self._status: PodStatus | None = None  # the final status

@@ -16,7 +16,7 @@ from edgek.api.container import Container
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.host.mounts.model import Mount
-from edgek.host.mounts.prepare import Source
+from edgek.host.mounts.prepare import MountSource
 from edgek.host.runtime.ids import Ids
 from edgek.host.runtime.podman.security_context import User
 
@@ -26,7 +26,7 @@ def warnings(
     container: Container,
     user: User,
     ids: Ids,
-    claims: Mapping[str, Source | str] | None = None,
+    claims: Mapping[str, MountSource | str] | None = None,
     mounts: Sequence[Mount] = (),
     env: Mapping[str, str] = {},
     workload: Object | None = None,
@@ -37,7 +37,7 @@ def warnings(
     static = {
         name: source
         for name, source in (claims or {}).items()
-        if isinstance(source, Source) and source.host_path and not source.remote
+        if isinstance(source, MountSource) and source.host_path and not source.remote
     }
     paths = {name: path for name, path in paths.items() if name not in (claims or {})}  # on shares
     paths |= {name: source.path for name, source in static.items()}

@@ -19,9 +19,9 @@ from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import Pod
 from edgek.errors import NetworkUnavailable
 from edgek.host.runtime.model import Phase, PlanInputs
-from edgek.network.links.lan_device import Outcome, Wish
+from edgek.network.links.lan_device import LanOutcome, Wish
 from edgek.pods.dependencies import Dependencies
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 from edgek.util.backoff import next_backoff_s
 
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 15.0
@@ -29,7 +29,7 @@ _WAITING = Condition(type=LAN_ADDRESS, status="Unknown", message="waiting for it
 
 
 class LanAddress:
-    def __init__(self, state: PodState, context: Context, deps: Dependencies) -> None:
+    def __init__(self, state: PodState, context: WorkerContext, deps: Dependencies) -> None:
         assert deps.network is not None
         self._state, self._context, self._deps = state, context, deps
         self._device = deps.network.lan(state.uid)
@@ -52,7 +52,9 @@ class LanAddress:
             goal, self._has = (pid, None, frozenset()), None
             self.condition = _WAITING if policy and not state.is_ending() else None
             if policy and grant is None:
-                self._tell(Outcome(reason="NotGranted", message="its node has no grant for a LAN"))
+                self._tell(
+                    LanOutcome(reason="NotGranted", message="its node has no grant for a LAN")
+                )
         elif inputs.held or inputs.unheard or inputs.unleased or state.is_ending():
             pass
         elif state.lan_sandbox != sandbox.infra_id:
@@ -77,7 +79,7 @@ class LanAddress:
         while True:
             self._changed = trio.Event()
             pid, wish, _ = self._goal
-            outcome = Outcome()
+            outcome = LanOutcome()
             try:
                 if wish is not None:
                     ranges = (config.pod_cidr, config.service_cidr)
@@ -85,7 +87,7 @@ class LanAddress:
                 else:
                     await self._device.remove(pid)
             except NetworkUnavailable as error:
-                outcome = Outcome(reason="Failed", message=error.message)
+                outcome = LanOutcome(reason="Failed", message=error.message)
             if wish is not None and wish == self._goal[1]:
                 self._has = wish if outcome.address else None
                 self._tell(outcome)
@@ -95,7 +97,7 @@ class LanAddress:
             with trio.move_on_after(retry_s or outcome.renew_s or inf):
                 await self._changed.wait()
 
-    def _tell(self, outcome: Outcome) -> None:
+    def _tell(self, outcome: LanOutcome) -> None:
         lacks = f"it has no LAN address: {outcome.message}"
         message = f"it has the LAN address {outcome.address}" if outcome.address else lacks
         status, reason = str(bool(outcome.address)), outcome.reason or None

@@ -26,7 +26,7 @@ from edgek.host.mounts.model import Mount
 from edgek.host.mounts.table import Table
 from edgek.host.runtime.podman.security_context import User
 from edgek.pods.dependencies import Dependencies
-from edgek.util.mountinfo import Entry, entries
+from edgek.util.mountinfo import MountEntry, entries
 
 NOBODY = 65534  # It stands in for a user whom only the image knows, and who owns no file there.
 PROBE_S = 5.0
@@ -121,7 +121,7 @@ def _unmapped_in(path: Path, granted: Folders, table: Table) -> Iterator[tuple[P
             yield path / place.relative_to(inside), place
 
 
-def is_unmappable(mount: Entry) -> bool:
+def is_unmappable(mount: MountEntry) -> bool:
     """Return whether the mount is of a FUSE program or a file server."""
     return mount.type.partition(".")[0] in _UNMAPPABLE
 

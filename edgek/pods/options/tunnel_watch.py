@@ -19,7 +19,7 @@ from edgek.network.nftables.kill_switch import is_private
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.options import vpn
 from edgek.pods.probes import health
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +34,7 @@ class TunnelWatch:
     So after an upgrade, a running pod that has a tunnel and no kill switch gets one."""
 
     def __init__(
-        self, client: ObservedContainer, state: PodState, context: Context, deps: Dependencies
+        self, client: ObservedContainer, state: PodState, context: WorkerContext, deps: Dependencies
     ) -> None:
         assert deps.network is not None
         self.client = client

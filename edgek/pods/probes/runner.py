@@ -33,7 +33,7 @@ from edgek.host.runtime.exec.oci import container_id
 from edgek.host.runtime.exec.overrides import NONE, Overrides
 from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.probes.grpc import NotServing, check_health
-from edgek.pods.probes.schedule import Due, Probes, Result
+from edgek.pods.probes.schedule import Due, ProbeResult, Probes
 from edgek.util.classes import define, field
 from edgek.util.sockets import connect
 
@@ -46,7 +46,7 @@ REDIRECTS_MAX = 10
 NOT_RUNNABLE = (126, 127)  # exit codes for a program that cannot be run or is not found
 TRY_AGAIN = (408, 425, 429)  # HTTP's client errors that do not blame the request
 
-Outcome = tuple[Result, str]
+Outcome = tuple[ProbeResult, str]
 
 
 class Prober:
@@ -148,7 +148,7 @@ class Prober:
             return await probe_tcp(probe.tcp_socket, container, address, timeout_s)
         if probe.grpc is not None:
             return await probe_grpc(probe.grpc, address, timeout_s)
-        return Result.SUCCESS, ""
+        return ProbeResult.SUCCESS, ""
 
     async def _exec(
         self, argv: Sequence[str], pid: int, timeout_s: float, overrides: Overrides = NONE
@@ -157,13 +157,15 @@ class Prober:
             done = await self._zygote.run(pid, argv, timeout_s=timeout_s, overrides=overrides)
         except EdgekError as error:
             # The pod worker sees a container's exit itself. Other errors are the agent's.
-            return Result.UNKNOWN, str(error) if not isinstance(error, NotFound) else "gone"
+            return ProbeResult.UNKNOWN, str(error) if not isinstance(error, NotFound) else "gone"
         output = done.output.decode(errors="replace").strip()
         if done.timed_out:
-            return Result.FAILURE, f"command timed out after {timeout_s:g}s: {output}".rstrip(": ")
+            return ProbeResult.FAILURE, f"command timed out after {timeout_s:g}s: {output}".rstrip(
+                ": "
+            )
         if done.exit_code == 0:
-            return Result.SUCCESS, output
-        result = Result.REJECTED if done.exit_code in NOT_RUNNABLE else Result.FAILURE
+            return ProbeResult.SUCCESS, output
+        result = ProbeResult.REJECTED if done.exit_code in NOT_RUNNABLE else ProbeResult.FAILURE
         return result, output or f"command ended with exit code {done.exit_code}"
 
 
@@ -211,8 +213,8 @@ class _ProbeLoop:
             )
         except Exception as error:  # A bug in one probe must not affect other pods.
             log.exception("probe.broke container=%s", self._container.name)
-            result, message = Result.FAILURE, f"{type(error).__name__}: {error}"
-        message = "" if result is Result.SUCCESS else self._quote(message)
+            result, message = ProbeResult.FAILURE, f"{type(error).__name__}: {error}"
+        message = "" if result is ProbeResult.SUCCESS else self._quote(message)
         for event in self._probes.finished(due.kind, result, message, trio.current_time()):
             emit(event.type, event.reason, f"{self._container.name}: {event.message}")
         self._finished.set()
@@ -239,12 +241,12 @@ async def probe_http(
 ) -> Outcome:
     """GET; success is 200..399."""
     if port_number(action.port, container) is None:
-        return Result.UNKNOWN, _no_port(action.port, container)
+        return ProbeResult.UNKNOWN, _no_port(action.port, container)
     status, why = await ask_http(action, container, address, timeout_s)
     if 200 <= status < 400:
-        return Result.SUCCESS, ""
+        return ProbeResult.SUCCESS, ""
     is_wrong = 400 <= status < 500 and status not in TRY_AGAIN
-    result = Result.REJECTED if is_wrong else Result.FAILURE
+    result = ProbeResult.REJECTED if is_wrong else ProbeResult.FAILURE
     return result, why or f"HTTP probe failed with statuscode: {status}"
 
 
@@ -333,17 +335,17 @@ async def probe_tcp(
     """Succeed if the connection is accepted."""
     port = port_number(action.port, container)
     if port is None:
-        return Result.UNKNOWN, _no_port(action.port, container)
+        return ProbeResult.UNKNOWN, _no_port(action.port, container)
     where = f"{_bracketed(action.host or address)}:{port}"
     try:
         with trio.fail_after(timeout_s):
             stream = await connect(action.host or address, port)
             await trio.aclose_forcefully(stream)
     except trio.TooSlowError:
-        return Result.FAILURE, f"connect to {where}: no answer within {timeout_s:g}s"
+        return ProbeResult.FAILURE, f"connect to {where}: no answer within {timeout_s:g}s"
     except (OSError, ValueError) as error:  # ValueError means an invalid host name.
-        return Result.FAILURE, f"connect to {where}: {_why(error)}"
-    return Result.SUCCESS, ""
+        return ProbeResult.FAILURE, f"connect to {where}: {_why(error)}"
+    return ProbeResult.SUCCESS, ""
 
 
 # --- grpc ----------------------------------------------------------------------------------
@@ -356,10 +358,10 @@ async def probe_grpc(action: GRPCAction, address: str, timeout_s: float) -> Outc
         with trio.fail_after(timeout_s):
             await check_health(address, action.port, action.service or "")
     except trio.TooSlowError:
-        return Result.FAILURE, f"ask {where} for its health: no answer within {timeout_s:g}s"
+        return ProbeResult.FAILURE, f"ask {where} for its health: no answer within {timeout_s:g}s"
     except (OSError, trio.BrokenResourceError, NotServing) as error:
-        return Result.FAILURE, f"ask {where} for its health: {_why(error)}"
-    return Result.SUCCESS, ""
+        return ProbeResult.FAILURE, f"ask {where} for its health: {_why(error)}"
+    return ProbeResult.SUCCESS, ""
 
 
 # --- helpers -------------------------------------------------------------------------------

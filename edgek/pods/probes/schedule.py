@@ -49,7 +49,7 @@ class Kind(Enum):
     LIVENESS = "Liveness"
 
 
-class Result(Enum):
+class ProbeResult(Enum):
     SUCCESS = "success"
     FAILURE = "failure"
     REJECTED = "rejected"  # a failure that blames the probe itself, such as HTTP 404
@@ -83,7 +83,7 @@ class _Track:
     early_until: float = 0.0
     tries: int = 0
     in_flight: bool = False
-    last: Result | None = None
+    last: ProbeResult | None = None
     run: int = 0  # how often `last` came in a row
     succeeded: bool = False  # at least once, threshold reached
     failing_since: float = inf  # when its tries began to end without success
@@ -165,7 +165,7 @@ class Probes:
         )
 
     def finished(
-        self, kind: Kind, result: Result, message: str, now: float
+        self, kind: Kind, result: ProbeResult, message: str, now: float
     ) -> tuple[ProbeEvent, ...]:
         """Record a result, update `started`, `ready` and `failed`, and return Events to emit."""
         track = self._tracks[kind]
@@ -173,13 +173,13 @@ class Probes:
         if self.failed:
             return ()
         _note_unknown(track, result, message, now)
-        regular, is_rejected = track.regular, result is Result.REJECTED
-        result = Result.FAILURE if is_rejected else result
+        regular, is_rejected = track.regular, result is ProbeResult.REJECTED
+        result = ProbeResult.FAILURE if is_rejected else result
         events: tuple[ProbeEvent, ...] = ()
-        if result is Result.FAILURE and regular:
+        if result is ProbeResult.FAILURE and regular:
             events = (ProbeEvent("Warning", "Unhealthy", f"{kind.value} probe failed: {message}"),)
         must_kill = False
-        if result is Result.SUCCESS or (result is Result.FAILURE and regular):
+        if result is ProbeResult.SUCCESS or (result is ProbeResult.FAILURE and regular):
             must_kill = self._count(track, result, message, now)
         if self.ready:
             self.unhealthy = ""
@@ -193,11 +193,11 @@ class Probes:
         return events
 
     def _note_answer(
-        self, track: _Track, result: Result, message: str, is_rejected: bool, now: float
+        self, track: _Track, result: ProbeResult, message: str, is_rejected: bool, now: float
     ) -> None:
         """Update `failing` and `rejected`. An agent that restarts counts their times anew.
         A readiness probe is rejected only once it has given the same answer for REJECTED_S."""
-        if result is Result.SUCCESS:
+        if result is ProbeResult.SUCCESS:
             track.failing_since = track.answer_since = inf
             self.failing, self.rejected = "", False
             return
@@ -212,22 +212,22 @@ class Probes:
         has_lasted = track.kind is Kind.READINESS and now - track.answer_since >= REJECTED_S
         self.rejected = is_rejected and has_lasted
 
-    def _count(self, track: _Track, result: Result, message: str, now: float) -> bool:
+    def _count(self, track: _Track, result: ProbeResult, message: str, now: float) -> bool:
         """Count a result, and return whether the container must be killed."""
         track.run = track.run + 1 if track.last is result else 1
         track.last = result
         threshold = (
             (track.probe.success_threshold or SUCCESSES)
-            if result is Result.SUCCESS
+            if result is ProbeResult.SUCCESS
             else (track.probe.failure_threshold or FAILURES)
         )
         if track.run < threshold:
             return False
-        if result is Result.SUCCESS:
+        if result is ProbeResult.SUCCESS:
             track.succeeded = True
         if track.kind is Kind.READINESS:
-            self.ready = result is Result.SUCCESS
-        elif result is Result.FAILURE:
+            self.ready = result is ProbeResult.SUCCESS
+        elif result is ProbeResult.FAILURE:
             self._fail(track, message)
             return True
         elif track.kind is Kind.STARTUP:
@@ -282,9 +282,9 @@ class Probes:
         )
 
 
-def _note_unknown(track: _Track, result: Result, message: str, now: float) -> None:
+def _note_unknown(track: _Track, result: ProbeResult, message: str, now: float) -> None:
     """Update the track's `not_run`. It keeps its first reason, so that the status is stable."""
-    if result is not Result.UNKNOWN:
+    if result is not ProbeResult.UNKNOWN:
         track.unknown_since, track.not_run = inf, ""
         return
     track.unknown_since = min(track.unknown_since, now)

@@ -9,11 +9,11 @@ import trio
 from edgek.api.podspec.options import HEALTHCHECK
 from edgek.host.runtime.model import ObservedContainer, ProbeFacts
 from edgek.pods.dependencies import Probing
-from edgek.pods.state import Context, PodState
+from edgek.pods.state import PodState, WorkerContext
 
 
 class ProbeTasks:
-    def __init__(self, state: PodState, context: Context, probing: Probing | None) -> None:
+    def __init__(self, state: PodState, context: WorkerContext, probing: Probing | None) -> None:
         self._state = state
         self._context = context
         self._probing = probing

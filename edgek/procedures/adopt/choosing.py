@@ -10,12 +10,12 @@ from edgek.client.failure import Failure
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.project import down, portainer
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import IN_DOCKER, Record
+from edgek.procedures.docker.record import IN_DOCKER, AdoptionRecord
 from edgek.util.classes import Factory, frozen
 
 
 @frozen
-class Options:
+class AdoptOptions:
     projects: Sequence[str]  # by Docker's names
     alone: bool = False  # The projects that share their networks do not move with them.
     without: Sequence[str] = ()  # the services to leave out
@@ -30,7 +30,7 @@ class Options:
 
 
 def without_containers(
-    wanted: Sequence[str], containers: Sequence[Container], records: Mapping[str, Record]
+    wanted: Sequence[str], containers: Sequence[Container], records: Mapping[str, AdoptionRecord]
 ) -> dict[str, str]:
     """Return the folders of the named or interrupted projects that have no containers, by project.
 
@@ -54,7 +54,7 @@ def without_containers(
 def choose_projects(
     wanted: Sequence[str],
     containers: Sequence[Container],
-    records: Mapping[str, Record],
+    records: Mapping[str, AdoptionRecord],
     console: Console,
     *,
     undo: bool,

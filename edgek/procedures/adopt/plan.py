@@ -12,24 +12,24 @@ from edgek.client.failure import Failure
 from edgek.host.install import packages
 from edgek.host.install.system import STATE
 from edgek.procedures.adopt.checks import findings, mentions
-from edgek.procedures.adopt.choosing import Options
+from edgek.procedures.adopt.choosing import AdoptOptions
 from edgek.procedures.adopt.common import messages
 from edgek.procedures.adopt.project import portainer
 from edgek.procedures.adopt.project.plan import ProjectPlan, lines, room_needed
 from edgek.procedures.adopt.shared_networks import choose, describe, neighbours, ties
 from edgek.procedures.adopt.steps import go_back, planning
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import ADOPTED, ADOPTING, IN_DOCKER, Record
+from edgek.procedures.docker.record import ADOPTED, ADOPTING, IN_DOCKER, AdoptionRecord
 from edgek.projects.compose.draft import dns_name
 from edgek.util.classes import frozen
 from edgek.util.humanize import binary_size
 
 
 @frozen
-class Plan:
+class AdoptionPlan:
     containers: Sequence[Container]  # all of Docker's, as the command found them
-    records: Mapping[str, Record]  # as the command found them
-    options: Options
+    records: Mapping[str, AdoptionRecord]  # as the command found them
+    options: AdoptOptions
     jobs: Sequence[mentions.Job] = ()  # the host's cron lines and units that use Docker
     groups: list[list[str]] = Factory(list)  # those that nothing refuses
     projects: dict[str, ProjectPlan] = Factory(dict)  # those whose data is still Docker's
@@ -63,14 +63,14 @@ class Plan:
 
 def plan(
     containers: Sequence[Container],
-    records: Mapping[str, Record],
-    options: Options,
+    records: Mapping[str, AdoptionRecord],
+    options: AdoptOptions,
     console: Console,
-) -> Plan:
+) -> AdoptionPlan:
     """Work out the plan of every project and every refusal, without changing anything.
 
     Each is shown once it is known, because measuring a project's data can take long."""
-    whole = Plan(containers, records, options, mentions.jobs())
+    whole = AdoptionPlan(containers, records, options, mentions.jobs())
     tied = ties(containers)
     for chosen in choose(options.projects, _may_move_along(whole), tied):
         group = []
@@ -92,7 +92,7 @@ def plan(
     return whole
 
 
-def _may_move_along(whole: Plan) -> set[str]:
+def _may_move_along(whole: AdoptionPlan) -> set[str]:
     """Return the projects that move with a named one if they are tied to it."""
     if whole.options.alone:
         return set()
@@ -104,7 +104,7 @@ def _may_move_along(whole: Plan) -> set[str]:
     return (running - portainer.managing_projects(whole.containers)) | unfinished
 
 
-def _add_project(whole: Plan, project: str, group: Sequence[str], console: Console) -> bool:
+def _add_project(whole: AdoptionPlan, project: str, group: Sequence[str], console: Console) -> bool:
     """Add and show what adopting a project takes in its present state. Return whether that is
     anything."""
     saved = whole.records.get(project)
@@ -138,7 +138,9 @@ def _add_project(whole: Plan, project: str, group: Sequence[str], console: Conso
     return bool(unretired) or saved.state == ADOPTING
 
 
-def _make_plan(whole: Plan, project: str, group: Sequence[str], console: Console) -> ProjectPlan:
+def _make_plan(
+    whole: AdoptionPlan, project: str, group: Sequence[str], console: Console
+) -> ProjectPlan:
     """Return the plan to adopt a project. A repeated attempt keeps the name chosen before."""
     folder = whole.options.folders.get(project, "")
     if not (folder or whole.containers_of(project)):

@@ -24,16 +24,16 @@ from edgek.procedures.adopt.checks import visitor
 from edgek.procedures.adopt.checks.visitor import Check, Visitor
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.needs import grants, registries, trial
-from edgek.procedures.adopt.plan import Plan
+from edgek.procedures.adopt.plan import AdoptionPlan
 from edgek.procedures.adopt.project.plan import ProjectPlan
 from edgek.procedures.adopt.steps import go_back, take_over
 from edgek.procedures.adopt.traefik import replacement
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import ADOPTED, ADOPTING, IN_DOCKER, Record
+from edgek.procedures.docker.record import ADOPTED, ADOPTING, IN_DOCKER, AdoptionRecord
 
 
-def run(plan: Plan, console: Console, declined: Collection[str] = ()) -> None:
+def run(plan: AdoptionPlan, console: Console, declined: Collection[str] = ()) -> None:
     """Carry out a plan, except for the projects whose doubts were `declined`.
 
     Raises Failure at the end if a project was refused or has failed."""
@@ -45,7 +45,7 @@ def run(plan: Plan, console: Console, declined: Collection[str] = ()) -> None:
     raise_failures(adoption.failed, {**plan.records, **prepared})
 
 
-def raise_failures(failed: Collection[str], records: Mapping[str, Record]) -> None:
+def raise_failures(failed: Collection[str], records: Mapping[str, AdoptionRecord]) -> None:
     """Raise Failure with the names of the projects that have failed, if there are any. It says how
     those that have failed half-way run again."""
     if failed:
@@ -57,7 +57,7 @@ def raise_failures(failed: Collection[str], records: Mapping[str, Record]) -> No
 
 @define
 class _Adoption:
-    plan: Plan
+    plan: AdoptionPlan
     console: Console
     movable: list[list[str]]  # the groups of which no project has failed
     failed: set[str]
@@ -145,7 +145,7 @@ class _Adoption:
         """Return whether an earlier command was interrupted while it moved the group."""
         return any(self.plan.records[p].is_moving for p in group if p in self.plan.records)
 
-    def _record(self, project: str) -> Record | None:
+    def _record(self, project: str) -> AdoptionRecord | None:
         """Return a project's newest record."""
         if project in self.docs:
             return self.plan.projects[project].record
@@ -187,7 +187,7 @@ class _Adoption:
             f"To go back: {messages.command('--undo', *(r.project for r in records))}\n"
         )
 
-    def _checks(self, group: Sequence[str], records: Sequence[Record]) -> list[Check]:
+    def _checks(self, group: Sequence[str], records: Sequence[AdoptionRecord]) -> list[Check]:
         """Return what the group's routes answered before it was stopped, and keep that."""
         files = [saved.answers_file for saved in records]
         if self._is_resumed(group):
@@ -203,7 +203,7 @@ class _Adoption:
         visitor.store(files, checks)
         return checks
 
-    def _needs_consent(self, group: Sequence[str], records: Sequence[Record]) -> bool:
+    def _needs_consent(self, group: Sequence[str], records: Sequence[AdoptionRecord]) -> bool:
         """Return whether going back is for a person to decide. It is if newer data of Docker's
         would be set aside, or if `--undo` would not go on unasked for a project that an earlier
         command has started: that may have had updates and restore points since."""
@@ -215,7 +215,9 @@ class _Adoption:
         except Failure:
             return True
 
-    def _go_back(self, records: Sequence[Record], watching: Visitor, error: BaseException) -> None:
+    def _go_back(
+        self, records: Sequence[AdoptionRecord], watching: Visitor, error: BaseException
+    ) -> None:
         """Say why a group is not adopted, and give it back to Docker."""
         begun = [saved for saved in records if saved.state == ADOPTING]
         if begun:
@@ -225,7 +227,7 @@ class _Adoption:
             if isinstance(error, Failure | EdgekError | OSError):
                 raise Failure("not adopted, for the reason above") from None
 
-    def _report(self, records: Sequence[Record], warnings: Sequence[str]) -> None:
+    def _report(self, records: Sequence[AdoptionRecord], warnings: Sequence[str]) -> None:
         """Print that the projects are adopted, and how each is applied from now on."""
         for saved in records:
             messages.say(self.console, saved.project, "adopted")
@@ -240,7 +242,7 @@ class _Adoption:
             self.console.say(warning)
 
 
-def _retire_again(saved: Record, found: Sequence[Container], console: Console) -> None:
+def _retire_again(saved: AdoptionRecord, found: Sequence[Container], console: Console) -> None:
     """Stop and rename Docker's containers of a project whose data edgek has."""
     saved.policies |= {each.id: each.policy for each in found if each.policy != "no"}
     saved.save(saved.state)

@@ -11,20 +11,20 @@ from edgek.host.install import units
 from edgek.procedures.adopt import shared_networks
 from edgek.procedures.adopt.checks import visitor
 from edgek.procedures.adopt.checks.visitor import Visitor
-from edgek.procedures.adopt.choosing import Options
+from edgek.procedures.adopt.choosing import AdoptOptions
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.steps import go_back
 from edgek.procedures.adopt.traefik import replacement
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import ADOPTED, IN_DOCKER, Record
+from edgek.procedures.docker.record import ADOPTED, IN_DOCKER, AdoptionRecord
 from edgek.util.classes import frozen
 
 
 @frozen
-class Plan:
+class UndoPlan:
     containers: Sequence[Container]
-    records: Mapping[str, Record]
+    records: Mapping[str, AdoptionRecord]
     timeout_s: float
     groups: Sequence[Sequence[str]]  # those that nothing refuses
     doubts: Mapping[str, Sequence[str]]  # by project
@@ -40,10 +40,10 @@ class Plan:
 
 def plan(
     containers: Sequence[Container],
-    records: Mapping[str, Record],
-    options: Options,
+    records: Mapping[str, AdoptionRecord],
+    options: AdoptOptions,
     console: Console,
-) -> Plan:
+) -> UndoPlan:
     """Work out what giving back the projects involves, and show each part once it is known."""
     tied = shared_networks.ties(containers)
     adopted = [name for name, saved in records.items() if saved.state != IN_DOCKER]
@@ -59,11 +59,14 @@ def plan(
             movable.append(group)
             for line in shared_networks.describe(group, _staying(group, containers, records), tied):
                 console.say(line)
-    return Plan(containers, records, options.timeout_s, movable, doubts, frozenset(refused))
+    return UndoPlan(containers, records, options.timeout_s, movable, doubts, frozenset(refused))
 
 
 def _plan_project(
-    saved: Record, containers: Sequence[Container], namespaces: Collection[str], console: Console
+    saved: AdoptionRecord,
+    containers: Sequence[Container],
+    namespaces: Collection[str],
+    console: Console,
 ) -> list[str]:
     """Show one project's way back, and return its doubts. Its group has these namespaces."""
     doubts = [*go_back.doubts(saved), *replacement.doubts_about_undo(saved, containers, namespaces)]
@@ -76,14 +79,14 @@ def _plan_project(
 
 
 def _staying(
-    group: Sequence[str], containers: Sequence[Container], records: Mapping[str, Record]
+    group: Sequence[str], containers: Sequence[Container], records: Mapping[str, AdoptionRecord]
 ) -> list[Container]:
     """Return the containers of the adopted projects that share a network with the group."""
     adopted = {name for name, saved in records.items() if saved.state == ADOPTED}
     return [c for c in shared_networks.neighbours(group, containers) if c.project in adopted]
 
 
-def run(plan: Plan, console: Console, declined: Collection[str] = ()) -> None:
+def run(plan: UndoPlan, console: Console, declined: Collection[str] = ()) -> None:
     """Give each group back to Docker, except for the projects whose doubts were `declined`.
 
     Raises Failure at the end if a project was refused or has failed."""
@@ -96,7 +99,7 @@ def run(plan: Plan, console: Console, declined: Collection[str] = ()) -> None:
     raise_failures(failed, plan.records)
 
 
-def raise_failures(failed: Collection[str], records: Mapping[str, Record]) -> None:
+def raise_failures(failed: Collection[str], records: Mapping[str, AdoptionRecord]) -> None:
     """Raise Failure with the names of the projects that have failed, if there are any."""
     if not failed:
         return
@@ -106,7 +109,7 @@ def raise_failures(failed: Collection[str], records: Mapping[str, Record]) -> No
     raise Failure(f"not given back: {names}")
 
 
-def _move(plan: Plan, group: Sequence[str], console: Console) -> None:
+def _move(plan: UndoPlan, group: Sequence[str], console: Console) -> None:
     """Give a group back to Docker while a visitor asks its routes."""
     records = [plan.records[project] for project in group]
     files = [saved.answers_file for saved in records]
@@ -124,7 +127,7 @@ def _move(plan: Plan, group: Sequence[str], console: Console) -> None:
 
 
 def give_back(
-    records: Sequence[Record], watching: Visitor, timeout_s: float, console: Console
+    records: Sequence[AdoptionRecord], watching: Visitor, timeout_s: float, console: Console
 ) -> None:
     """Give projects back to Docker, and wait until their routes answer. Print the outcome, or how
     to finish. Raises Failure."""
@@ -158,7 +161,7 @@ def give_back(
 
 
 def _await_answers(
-    records: Sequence[Record], watching: Visitor, timeout_s: float, console: Console
+    records: Sequence[AdoptionRecord], watching: Visitor, timeout_s: float, console: Console
 ) -> list[str]:
     """Wait until the routes answer, but not long for a container that keeps failing. Return the
     warnings. Raises Failure."""
@@ -174,7 +177,7 @@ def _await_answers(
     return [*warnings, *(f"Warning: {text}." for text in _failing(records))]
 
 
-def _failing(records: Sequence[Record]) -> list[str]:
+def _failing(records: Sequence[AdoptionRecord]) -> list[str]:
     """Name each of the projects' containers that Docker is about to restart."""
     containers = (each for saved in records for each in docker.of_project(saved.project))
     return [f"{each.name} keeps restarting" for each in containers if each.health == "restarting"]

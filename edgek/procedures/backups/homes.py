@@ -63,12 +63,12 @@ def records(found: Backup) -> dict[str, ProjectRecord]:
 
 
 class Homes(NamedTuple):
-    plans: list[home.Plan]
+    plans: list[home.HomePlan]
     unwritten: dict[str, str]  # For each project whose files are not written, it says why.
 
 
 def plan_all(
-    target: home.Target, found: Backup, data: Sequence[Data], untouched: Collection[str]
+    target: home.HomeHost, found: Backup, data: Sequence[Data], untouched: Collection[str]
 ) -> Homes:
     """Plan each project's home. The `untouched` ones keep the files that are there. A folder
     without an administrator's record gets only its grant. Raises Failure."""
@@ -93,8 +93,8 @@ def plan_all(
 
 
 def _plan_editors(
-    target: home.Target, found: Backup, record: ProjectRecord, others: Sequence[home.Plan]
-) -> home.Plan:
+    target: home.HomeHost, found: Backup, record: ProjectRecord, others: Sequence[home.HomePlan]
+) -> home.HomePlan:
     """Plan only the files of a record that no administrator made, in a folder that no other plan
     and no workload uses. It gets no grant, and no command that root would run. Raises Failure."""
     if not record.folder.isprintable():
@@ -124,7 +124,7 @@ def _unwritten(project: str, node: str, failure: Failure) -> str:
 
 
 def prepare_all(
-    client: Client, target: home.Target, plans: Sequence[home.Plan], console: Console
+    client: Client, target: home.HomeHost, plans: Sequence[home.HomePlan], console: Console
 ) -> None:
     """Carry out the plans. Raises Failure, but never because of an editor's files."""
     for plan in plans:
@@ -137,13 +137,13 @@ def prepare_all(
 
 
 def _plan(
-    target: home.Target,
+    target: home.HomeHost,
     found: Backup,
     record: ProjectRecord,
     data: Sequence[Data],
     *,
     replaces: bool,
-) -> home.Plan:
+) -> home.HomePlan:
     def writes(name: str, state: str) -> bool:
         """A file that is inside a volume comes with that, and may be newer there."""
         is_data = any(Path(record.folder, name).is_relative_to(each.path()) for each in data)
@@ -202,7 +202,7 @@ def _write_lacking(
 ) -> None:
     if not record.by_administrator:
         raise Failure(f"{record.author or 'somebody'} applied them, who is no administrator")
-    target = home.Target(node, None)
+    target = home.HomeHost(node, None)
     plan = _plan(target, found, record, data, replaces=False)
     if not plan.request.files:
         return

@@ -14,7 +14,7 @@ from pathlib import Path
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
 from edgek.client import backups
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Bar, Console
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
@@ -30,7 +30,7 @@ SECRET_KEYS = (*_VARIABLES, "identity", "known_hosts", "ca.crt")
 class Repository:
     """Its methods raise Failure."""
 
-    def __init__(self, client: Client, access: Access, console: Console) -> None:
+    def __init__(self, client: Client, access: RepositoryAccess, console: Console) -> None:
         self._client = client
         self._access = access
         self._console = console

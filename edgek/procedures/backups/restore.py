@@ -14,7 +14,7 @@ from functools import partial
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
 from edgek.client import caller
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console, Noting, Undecided, decide, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -27,8 +27,8 @@ CLAIM = "PersistentVolumeClaim"
 
 
 @dataclass(frozen=True)
-class Options:
-    source: Access | BackupFile
+class BackupRestoreOptions:
+    source: RepositoryAccess | BackupFile
     point: str | None = None  # of a repository, if not its newest
     namespace: str | None = None  # Without one, all is restored onto an empty host.
     claim: str | None = None  # of that namespace
@@ -40,8 +40,8 @@ class Options:
 
 
 @dataclass(frozen=True)
-class Plan:
-    options: Options
+class BackupRestorePlan:
+    options: BackupRestoreOptions
     source: Repository | BackupFile
     backup: Backup  # as it is to be sent
     expected: Restoration
@@ -53,8 +53,13 @@ class Plan:
 
 
 def plan(
-    client: Client, options: Options, console: Console, *, yes: bool = False, dry_run: bool = False
-) -> Plan:
+    client: Client,
+    options: BackupRestoreOptions,
+    console: Console,
+    *,
+    yes: bool = False,
+    dry_run: bool = False,
+) -> BackupRestorePlan:
     """Read the backup, and ask the agent what it would restore. Raises Failure."""
     from edgek.procedures.backups import homes  # These are slow to import.
     from edgek.storage.backup import new_host
@@ -62,7 +67,7 @@ def plan(
     claim = options.claim and f"{options.namespace}/{options.claim}"
     source: Repository | BackupFile
     refusals = dict[str, Undecided]()
-    if isinstance(options.source, Access):
+    if isinstance(options.source, RepositoryAccess):
         source = Repository(client, options.source, console)
         ask = partial(decide, console, yes=yes, dry_run=dry_run)
         if options.namespace or options.point:
@@ -88,10 +93,12 @@ def plan(
     if claim and f"{CLAIM} {claim}" in expected["kept"]:
         hint = f"`edgek volume recover {claim}` gives it the data of a copy"
         raise Failure(f"the claim {claim} exists, and is left as it is", hint)
-    return Plan(options, source, found, expected, refusals)
+    return BackupRestorePlan(options, source, found, expected, refusals)
 
 
-def _read(source: Repository, options: Options, claim: str | None, ask: chooser.Decide) -> Backup:
+def _read(
+    source: Repository, options: BackupRestoreOptions, claim: str | None, ask: chooser.Decide
+) -> Backup:
     """Return the named point or the newest, or an earlier one that a person chooses for the
     namespace. Raises Undecided."""
     from edgek.procedures.backups import doubts  # It is slow to import.
@@ -106,7 +113,7 @@ def _read(source: Repository, options: Options, claim: str | None, ask: chooser.
 
 
 def _read_all(
-    source: Repository, options: Options, ask: chooser.Decide, *, dry_run: bool
+    source: Repository, options: BackupRestoreOptions, ask: chooser.Decide, *, dry_run: bool
 ) -> tuple[Backup, dict[str, Undecided]]:
     """Return the newest point with each project from its chosen one, and the refusals of the
     projects that it goes without."""
@@ -134,7 +141,7 @@ def _read_all(
     return saved_projects.without(found, refusals), refusals
 
 
-def _afterwards(own: Backup, project: str, options: Options, point: str) -> str:
+def _afterwards(own: Backup, project: str, options: BackupRestoreOptions, point: str) -> str:
     """Return the command that adds a project, once the host is no longer empty."""
     from edgek.procedures.backups import homes  # It is slow to import.
 
@@ -144,12 +151,12 @@ def _afterwards(own: Backup, project: str, options: Options, point: str) -> str:
     return caller.current.again(*words, without=["--point", "--folder"])
 
 
-def show(plan: Plan, console: Console) -> None:
+def show(plan: BackupRestorePlan, console: Console) -> None:
     """Report a dry run."""
     _report(plan, plan.expected, [], plan.lines(), console)
 
 
-def run(client: Client, plan: Plan, console: Console) -> list[str]:
+def run(client: Client, plan: BackupRestorePlan, console: Console) -> list[str]:
     """Bring the data, create the objects, and report. Raises Failure.
 
     Return a sentence for each volume and image that a partial restore has gone without."""
@@ -177,7 +184,11 @@ def run(client: Client, plan: Plan, console: Console) -> list[str]:
 
 
 def _report(
-    plan: Plan, answer: Restoration, unread: list[str], lines: list[str], console: Console
+    plan: BackupRestorePlan,
+    answer: Restoration,
+    unread: list[str],
+    lines: list[str],
+    console: Console,
 ) -> None:
     namespace = plan.options.namespace
     for warning in (*sending.warnings(plan.backup, answer, namespace), *unread):

@@ -36,7 +36,7 @@ class _VolumeChanged(Exception):
 
 
 @dataclass(frozen=True)
-class Options:
+class BackupFileOptions:
     path: str
     passphrase: bytes = field(repr=False)
     volumes: bool = False
@@ -45,7 +45,7 @@ class Options:
     bytes_per_s: int = 0
 
 
-def run(client: Client, options: Options, console: Console) -> tuple[Backup, Doc]:
+def run(client: Client, options: BackupFileOptions, console: Console) -> tuple[Backup, Doc]:
     """Return the file's contents and the agent's listing, which has warnings. Raises Failure."""
     write = partial(_write, client, options, console)
     for _ in range(RESTARTS_MAX):
@@ -57,7 +57,7 @@ def run(client: Client, options: Options, console: Console) -> tuple[Backup, Doc
 
 
 def _create(
-    options: Options, write: Callable[[archive.Writer], Doc], console: Console
+    options: BackupFileOptions, write: Callable[[archive.Writer], Doc], console: Console
 ) -> tuple[Backup, Doc]:
     path, passphrase = options.path, options.passphrase
     _check_target(path)
@@ -95,7 +95,7 @@ def _check_target(path: str) -> None:
 
 def _write(
     client: Client,
-    options: Options,
+    options: BackupFileOptions,
     console: Console,
     writer: archive.Writer,
     may_restart: bool = False,

@@ -28,7 +28,7 @@ GOING_BACK, STARTING_DOCKER = "going back", "being started in Docker"
 
 
 @define
-class Record:
+class AdoptionRecord:
     project: str  # Docker's name for it
     namespace: str
     folder: str
@@ -84,7 +84,7 @@ class Record:
         return names
 
 
-def read_all() -> dict[str, Record]:
+def read_all() -> dict[str, AdoptionRecord]:
     """Return all records by project. Raises Failure for a damaged or too new file."""
     records = {}
     for file in sorted(FOLDER.glob("*.json")):
@@ -92,7 +92,7 @@ def read_all() -> dict[str, Record]:
             content = json.loads(file.read_bytes())
             if content.pop("version") not in (1, 2, VERSION):
                 raise Failure(f"{file} is from a newer edgek", "run this command with that version")
-            records[content["project"]] = Record(**content)
+            records[content["project"]] = AdoptionRecord(**content)
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             hint = "move it away; `edgek help adopt` says how to go back by hand"
             raise Failure(f"{file} is damaged: {error}", hint) from None

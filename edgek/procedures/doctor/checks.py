@@ -12,7 +12,7 @@ from typing import NamedTuple
 from edgek.agent.host_checks import rootless, start
 from edgek.api.grant import DOCKER, host_command
 from edgek.config import Config
-from edgek.host.facts.disk import Lack
+from edgek.host.facts.disk import DiskShortage
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
 from edgek.host.install.packages import Package
 from edgek.network import firewall, lan
@@ -97,7 +97,7 @@ class Facts:
     armed: tuple[tuple[Path, tuple[str, ...]], ...] = ()
     fencer_state: fencer.Fencer | None = None
     store: image_store.ImageStore | None = None
-    full_disks: tuple[Lack, ...] = ()
+    full_disks: tuple[DiskShortage, ...] = ()
     host: platform.Platform = platform.Platform()
     unlabelled: tuple[Finding, ...] = ()  # about granted folders that SELinux closes
     managers: tuple[Finding, ...] = ()  # about network managers that would take pods' devices

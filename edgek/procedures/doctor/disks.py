@@ -13,7 +13,7 @@ from edgek.api.advice import largest_folders
 from edgek.api.kinds.node import LACKS_INODES
 from edgek.config import Config
 from edgek.host.facts import grant_file
-from edgek.host.facts.disk import FOLDER_S, FULL, Lack, Room, exhausted, read_room
+from edgek.host.facts.disk import FOLDER_S, FULL, DiskShortage, Room, exhausted, read_room
 from edgek.host.facts.findings import ERROR, Finding
 from edgek.host.install import storage_driver
 from edgek.host.mounts.folders import FOLDER
@@ -21,7 +21,7 @@ from edgek.host.mounts.table import Table
 from edgek.util.mountinfo import entries
 
 
-def read(config: Config) -> tuple[Lack, ...]:
+def read(config: Config) -> tuple[DiskShortage, ...]:
     """Return the disks that are full, each once. Other checks report what cannot be read."""
     state = config.state_dir
     paths = [state, state / storage_driver.STORE, state / "storage", *_moved_store(state)]
@@ -40,7 +40,7 @@ def read(config: Config) -> tuple[Lack, ...]:
         thread = threading.Thread(target=look, args=(path,), daemon=True)  # A server may hang.
         thread.start()
         thread.join(FOLDER_S)
-    found = (Lack(FULL, exhausted(room), path, room) for path, room in list(disks.values()))
+    found = (DiskShortage(FULL, exhausted(room), path, room) for path, room in list(disks.values()))
     return tuple(lack for lack in found if lack.what and not lack.room.is_read_only)
 
 
@@ -53,7 +53,7 @@ def _moved_store(home: Path) -> list[Path]:
         return []
 
 
-def check(full: Iterable[Lack]) -> Iterator[Finding]:
+def check(full: Iterable[DiskShortage]) -> Iterator[Finding]:
     for lack in full:
         unit = "--inodes" if lack.what == LACKS_INODES else "-h"
         message = f"A disk is full: {lack.message}. Find what fills it, and remove some of that."

@@ -35,8 +35,8 @@ AT_ONCE_BYTES = 512 << 20
 class Home(NamedTuple):
     """A project's planned home, or else the reason that it gets none."""
 
-    target: home.Target | None = None
-    root: home.Plan | None = None
+    target: home.HomeHost | None = None
+    root: home.HomePlan | None = None
     problem: str = ""
     is_first: bool = False  # The data goes there before the services start.
 
@@ -56,7 +56,7 @@ class Home(NamedTuple):
 
 def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) -> dict[str, Home]:
     """Plan the home of each project whose folders fail over, by its name."""
-    targets = dict[str, home.Target]()
+    targets = dict[str, home.HomeHost]()
     homes = dict[str, Home]()
     needed_bytes = 0.0  # by those that are first
     for item in planned["projects"]:
@@ -85,14 +85,14 @@ def plan(stack: ExitStack, client: Client, planned: Failover, console: Console) 
     return homes
 
 
-def _refuse_other_files(root: home.Plan, item: ProjectFailover) -> None:
+def _refuse_other_files(root: home.HomePlan, item: ProjectFailover) -> None:
     """Raise Failure if data would go into a folder with files that were never the claim's."""
     own = {claim["folder"] for claim in item["claims"] if claim["returns"]}
     if taken := sorted(root.changed_at().keys() - own):
         raise Failure(f"{taken[0]} on {root.node} holds other files")
 
 
-def _refuse_shared(root: home.Plan, homes: Iterable[Home]) -> None:
+def _refuse_shared(root: home.HomePlan, homes: Iterable[Home]) -> None:
     """Raise Failure if another project's data would go into one of this one's folders too."""
     for other in (each.root for each in homes if each.root and each.root.node == root.node):
         for own, theirs in product(_data_paths(root), _data_paths(other)):
@@ -100,7 +100,7 @@ def _refuse_shared(root: home.Plan, homes: Iterable[Home]) -> None:
                 raise Failure(f"{own} overlaps a folder of {other.project}")
 
 
-def _data_paths(root: home.Plan) -> list[PurePosixPath]:
+def _data_paths(root: home.HomePlan) -> list[PurePosixPath]:
     return [PurePosixPath(root.path, name) for name in root.found["changedAt"]]
 
 
@@ -132,7 +132,7 @@ def move_in(
     if due:
         names = ", ".join(due)
         say_lines(console, [f"Running again: {names}. The data now goes into the folders."])
-    started = list[tuple[ProjectFailover, move.Plan, list[str]]]()
+    started = list[tuple[ProjectFailover, move.ProjectMovePlan, list[str]]]()
     for name in due:
         with _noting_failure(homeless[name]):
             planned = _plan_move(client, homes[name], [other for _, other, _ in started])
@@ -155,7 +155,9 @@ def _noting_failure(item: ProjectFailover) -> Iterator[None]:
         item.update({"home": None, "homeProblem": failure.message})
 
 
-def _plan_move(client: Client, shown: Home, others: Sequence[move.Plan]) -> move.Plan:
+def _plan_move(
+    client: Client, shown: Home, others: Sequence[move.ProjectMovePlan]
+) -> move.ProjectMovePlan:
     """Plan the move into a home, beside the `others` that are under way. Raises Failure."""
     assert shown.root is not None
     root = shown.root

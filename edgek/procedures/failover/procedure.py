@@ -21,7 +21,7 @@ from edgek.procedures.failover.homes import Home
 from edgek.procedures.points import STANDINGS
 
 
-class Plan(NamedTuple):
+class FailoverPlan(NamedTuple):
     """What `run` will do. A person must have seen `lines`, and said that the host is off."""
 
     document: Failover
@@ -33,14 +33,16 @@ class Plan(NamedTuple):
         return report.plan_lines(self.document)
 
 
-class Options(NamedTuple):
+class FailoverOptions(NamedTuple):
     node: str
     points: Mapping[str, str] = {}  # the doubtful replicas to take, by project
     yes: bool = False
     dry_run: bool = False
 
 
-def plan(stack: ExitStack, client: Client, options: Options, console: Console) -> Plan:
+def plan(
+    stack: ExitStack, client: Client, options: FailoverOptions, console: Console
+) -> FailoverPlan:
     """Log in to the projects' new hosts until `stack` ends. Raises Failure, and changes nothing."""
     document = failovers.plan(client, options.node)
     items = document["projects"]
@@ -61,11 +63,11 @@ def plan(stack: ExitStack, client: Client, options: Options, console: Console) -
         if home := planned.get(item["project"]):
             item["lines"] += home.lines()
             item["home"] = home.root.document() if home.root else None
-    return Plan(document, planned, refusals, keep)
+    return FailoverPlan(document, planned, refusals, keep)
 
 
 def _require_chosen(
-    client: Client, item: ProjectFailover, options: Options, console: Console
+    client: Client, item: ProjectFailover, options: FailoverOptions, console: Console
 ) -> None:
     """Raise Undecided if the project's replica is doubtful, unless a person chooses it."""
     project = item["project"]
@@ -113,7 +115,7 @@ def require_switched_off(node: str, console: Console, *, yes: bool) -> None:
     require_consent(console, f"Is {node} switched off?", yes=yes)
 
 
-def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Failover:
+def run(client: Client, plan: FailoverPlan, console: Console, deadline: Deadline) -> Failover:
     """Raises Failure if it stops waiting. `report.require_done` judges the result."""
     prepared = homes.prepare(client, plan.homes)
     node = plan.document["node"]

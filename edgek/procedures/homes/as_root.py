@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from edgek.client.failure import Failure
 from edgek.host.install import project_home, project_rename
-from edgek.host.install.project_home import Request
+from edgek.host.install.project_home import HomeRequest
 from edgek.procedures.hosts import local_files
 from edgek.procedures.install_errors import as_failure
 
@@ -17,18 +17,18 @@ STEPS = ("survey", "write", "examine", "set-aside", "look", "rename", "release")
 REVOKING = ("rename", "release")
 
 
-def encode(request: Request) -> bytes:
+def encode(request: HomeRequest) -> bytes:
     files = {name: b64encode(content).decode() for name, content in request.files.items()}
     return json.dumps({**request._asdict(), "files": files}).encode()
 
 
-def decode(text: str) -> Request:
+def decode(text: str) -> HomeRequest:
     fields = json.loads(text)
     fields["files"] = {name: b64decode(text) for name, text in fields["files"].items()}
-    return Request(**{key: fields[key] for key in Request._fields if key in fields})
+    return HomeRequest(**{key: fields[key] for key in HomeRequest._fields if key in fields})
 
 
-def carry_out(step: str, request: Request) -> Mapping[str, object]:
+def carry_out(step: str, request: HomeRequest) -> Mapping[str, object]:
     """Return the answer of `edgek host home`. Raises Failure."""
     with as_failure():
         if step in ("survey", "look"):
@@ -45,7 +45,7 @@ def carry_out(step: str, request: Request) -> Mapping[str, object]:
         return {"keptAside": project_home.write(request)}
 
 
-def _plan(step: str, request: Request) -> Mapping[str, object]:
+def _plan(step: str, request: HomeRequest) -> Mapping[str, object]:
     """Carry out a step that finds the path without links. Those that write then follow none."""
     real = None
     if os.geteuid() == 0 and os.path.isabs(request.path):

@@ -25,7 +25,7 @@ from edgek.util.humanize import binary_size
 if TYPE_CHECKING:
     from edgek.api.answers.failovers import Examined
     from edgek.api.stored.project_record import ProjectRecord
-    from edgek.host.install.project_home import Request, Survey
+    from edgek.host.install.project_home import HomeRequest, Survey
     from edgek.procedures.hosts.ssh import Host
 
 GRANT_S = 30.0  # for the agent to publish a grant
@@ -34,14 +34,14 @@ _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _FIRST_HIGH_PORT = 1024
 
 
-class Target(NamedTuple):
+class HomeHost(NamedTuple):
     """A node and the way to root there. Without a `host`, this process does the work itself."""
 
     node: str
     host: Host | None
 
 
-class Plan(NamedTuple):
+class HomePlan(NamedTuple):
     """What `prepare` will do. A person must have seen `lines`."""
 
     project: str
@@ -51,7 +51,7 @@ class Plan(NamedTuple):
     command: str  # It applies the project from its new home.
     needs_flags: bool  # That command is more than a plain `edgek compose up -d`.
     root_commands: list[list[str]]  # They give the grants.
-    request: Request
+    request: HomeRequest
     found: Survey
 
     def changed_at(self) -> dict[str, float]:
@@ -74,15 +74,17 @@ class Plan(NamedTuple):
         }
 
 
-def this_host(stack: ExitStack, node: str, console: Console) -> Target:
+def this_host(stack: ExitStack, node: str, console: Console) -> HomeHost:
     """Return this host as a target, without asking any agent. Raises Failure."""
     from edgek.host.install import project_home
     from edgek.procedures.hosts.ssh import Host
 
-    return Target(node, Host(stack, None, console) if project_home.gives_grants() else None)
+    return HomeHost(node, Host(stack, None, console) if project_home.gives_grants() else None)
 
 
-def reach(stack: ExitStack, client: Client, console: Console, node: str, login: str = "") -> Target:
+def reach(
+    stack: ExitStack, client: Client, console: Console, node: str, login: str = ""
+) -> HomeHost:
     """Log in to a node until `stack` ends. Raises Failure."""
     from edgek.procedures.hosts import ssh
 
@@ -98,7 +100,7 @@ def reach(stack: ExitStack, client: Client, console: Console, node: str, login: 
         login = f"--ssh pi@{member['address'] or node}"
         hint = f"run this on {node}, which needs no ssh, or say how you log in to it: {login}"
         raise Failure(f"nothing was changed: ssh does not reach the node {node}", hint)
-    return Target(node, host)
+    return HomeHost(node, host)
 
 
 def _is_here(client: Client, node: str) -> bool:
@@ -145,7 +147,7 @@ def _joined(home: str, name: str) -> str:
 
 
 def plan(
-    target: Target,
+    target: HomeHost,
     record: ProjectRecord,
     path: str,
     docs: Sequence[Doc],
@@ -153,13 +155,13 @@ def plan(
     needs_bytes: int = 0,
     former_disk: str = "",
     writes: Callable[[str, str], bool] = lambda name, state: True,
-) -> Plan:
+) -> HomePlan:
     """Plan a home at `path`, or without one, at the record's. Raises Failure, and changes nothing.
 
     `docs` are the project's workloads and claims, with host paths as under the record's folder.
     `former_disk` is the mount point that held that folder, if it is known. `writes` chooses among
     the files, by their names and whether they are "new", the "same" or one that "differs"."""
-    from edgek.host.install.project_home import Request
+    from edgek.host.install.project_home import HomeRequest
     from edgek.projects.compose import home_files
 
     path = path or record.folder
@@ -167,7 +169,7 @@ def plan(
         raise Failure(f"the project {record.project} was not applied from a folder", "name a path")
     given = home_files.at(record, path)
     data, used = _host_paths(docs, record.folder)
-    request = Request(path, given.files, data, used, former_disk, record.by_administrator)
+    request = HomeRequest(path, given.files, data, used, former_disk, record.by_administrator)
     request = request._replace(owner=record.owner)
     found: Survey = ask(target, "survey", request)
     if found["path"] != path:  # The name of the folder that a link leads to may be another.
@@ -191,7 +193,7 @@ def plan(
         author = f"{record.author or 'somebody'}, who is no administrator"
         lines += [f"These files were applied by {author}. Check them:"]
         lines += home_files.shown(given.files)
-    return Plan(
+    return HomePlan(
         record.project,
         target.node,
         path,
@@ -207,12 +209,12 @@ def plan(
 def plan_from(
     client: Client,
     former_node: str,
-    target: Target,
+    target: HomeHost,
     record: ProjectRecord,
     data_folders: Collection[str],
     path: str = "",
     needs_bytes: int = 0,
-) -> Plan:
+) -> HomePlan:
     """Plan the home of a project that comes from another node or disk, as `plan` does.
 
     Root writes no recorded file in the `data_folders`, since a claim may bring its present version.
@@ -227,18 +229,18 @@ def plan_from(
     )
 
 
-def examine(target: Target, paths: Sequence[str]) -> dict[str, Examined]:
+def examine(target: HomeHost, paths: Sequence[str]) -> dict[str, Examined]:
     """Return what the target has at these paths. Raises Failure."""
-    from edgek.host.install.project_home import Request
+    from edgek.host.install.project_home import HomeRequest
 
-    return ask(target, "examine", Request("", {}, paths)) if paths else {}
+    return ask(target, "examine", HomeRequest("", {}, paths)) if paths else {}
 
 
-def set_aside(target: Target, paths: Sequence[str]) -> list[str]:
+def set_aside(target: HomeHost, paths: Sequence[str]) -> list[str]:
     """Rename data folders on the target, and return a line for each. Raises Failure."""
-    from edgek.host.install.project_home import Request
+    from edgek.host.install.project_home import HomeRequest
 
-    renamed = ask(target, "set-aside", Request("", {}, paths)) if paths else {}
+    renamed = ask(target, "set-aside", HomeRequest("", {}, paths)) if paths else {}
     return [f"The former {path} on {target.node} is kept as {to}." for path, to in renamed.items()]
 
 
@@ -260,7 +262,7 @@ def _host_paths(docs: Sequence[Doc], home: str) -> tuple[list[str], list[str]]:
     return sorted(_relative(p, home) for p in data), sorted(_relative(p, home) for p in used)
 
 
-def ask(target: Target, step: str, request: Request) -> Any:
+def ask(target: HomeHost, step: str, request: HomeRequest) -> Any:
     """Have root take one step. Raises Failure."""
     from edgek.procedures.homes import as_root
 
@@ -330,7 +332,7 @@ def grant_lines(found: Survey, commands: Sequence[list[str]]) -> Iterator[str]:
             yield f"{grant['risk']} To go on is to accept that."
 
 
-def prepare(target: Target, plan: Plan, client: Client | None = None) -> list[str]:
+def prepare(target: HomeHost, plan: HomePlan, client: Client | None = None) -> list[str]:
     """Carry out a plan, and return lines on the files that were kept aside. Raises Failure.
 
     With a `client`, wait until the node has taken up the grants. It can be repeated."""

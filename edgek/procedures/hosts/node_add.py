@@ -15,7 +15,7 @@ from edgek.host.facts.findings import CLUSTER_PORTS
 from edgek.procedures.hosts import lost_points, older_members
 from edgek.procedures.hosts.builds import Builds
 from edgek.procedures.hosts.older_members import number
-from edgek.procedures.hosts.ssh import EDGEK, Cluster, Host, step
+from edgek.procedures.hosts.ssh import EDGEK, ClusterQueries, Host, step
 
 _PORTS = (
     "TCP 7373, and TCP and UDP 7946, must be open between the hosts; `sudo edgek doctor` on each "
@@ -25,7 +25,7 @@ _PORTS = (
 
 def add(destination: str, builds: Builds, name: str, flags: list[str], console: Console) -> str:
     """Return the node's name once it is ready. `flags` are for `edgek join`."""
-    cluster = Cluster(Client(), console)
+    cluster = ClusterQueries(Client(), console)
     membership = cluster.ask("members")
     members = membership["members"]
     if older_members.is_this_version_or_newer(builds.version):
@@ -50,7 +50,7 @@ def add(destination: str, builds: Builds, name: str, flags: list[str], console: 
     return name
 
 
-def install_if_needed(cluster: Cluster, host: Host, found: Any, builds: Builds) -> Any:
+def install_if_needed(cluster: ClusterQueries, host: Host, found: Any, builds: Builds) -> Any:
     """Install or upgrade edgek on a host that is no member. `found` and the result are what its
     `edgek init` says before and afterwards."""
     if older_members.is_too_old(builds.version):
@@ -67,7 +67,7 @@ def install_if_needed(cluster: Cluster, host: Host, found: Any, builds: Builds) 
     return found
 
 
-def wait_until_ready(cluster: Cluster, name: str, console: Console) -> None:
+def wait_until_ready(cluster: ClusterQueries, name: str, console: Console) -> None:
     if not any(m["name"] == name and m["witness"] for m in cluster.ask("members")["members"]):
         step(console, f"Waiting until node {name} is ready")
         for state in ("create", "condition=Ready"):
@@ -114,7 +114,7 @@ def past_points(
     return [*flags, *(prefix + project for project in projects if project not in stated)]
 
 
-def join(cluster: Cluster, host: Host, flags: list[str]) -> None:
+def join(cluster: ClusterQueries, host: Host, flags: list[str]) -> None:
     step(host.console, f"Joining {host.name} to the cluster")
     token, joined = cluster.ask("token", "create", "--ttl=10m"), False
     try:

@@ -19,21 +19,21 @@ from edgek.client.http import Client
 from edgek.procedures.hosts import older_members, rolling
 from edgek.procedures.hosts.builds import Builds
 from edgek.procedures.hosts.older_members import number
-from edgek.procedures.hosts.ssh import Cluster, Host, step
+from edgek.procedures.hosts.ssh import ClusterQueries, Host, step
 
 POLL_S, BEGIN_S = 2.0, 15.0
 
 
-class Options(NamedTuple):
+class UpgradeOptions(NamedTuple):
     destinations: Sequence[str]  # the logins that differ from a member's name and address
     builds: Builds
     allow_unsettled: bool
     timeout_s: float  # for each host, or 0 for no limit
 
 
-def upgrade(client: Client, options: Options, console: Console) -> None:
+def upgrade(client: Client, options: UpgradeOptions, console: Console) -> None:
     """Raises Failure unless every member has the version in the end."""
-    cluster, version = Cluster(client, console), options.builds.version
+    cluster, version = ClusterQueries(client, console), options.builds.version
     membership = cluster.ask("members")
     if older_members.is_this_version_or_newer(version):
         older_members.refuse(membership)
@@ -117,7 +117,11 @@ def _reach(
 
 
 def _await_return(
-    loop: rolling.Rolling, cluster: Cluster, names: list[str], options: Options, console: Console
+    loop: rolling.Rolling,
+    cluster: ClusterQueries,
+    names: list[str],
+    options: UpgradeOptions,
+    console: Console,
 ) -> None:
     version = options.builds.version
     step(console, f"Waiting until the cluster has {', '.join(names)} at {version}")
@@ -126,13 +130,13 @@ def _await_return(
         raise Failure(message, "correct this, and run the command again")
 
 
-def _install(cluster: Cluster, builds: Builds, name: str, host: Host) -> rolling.Changed:
+def _install(cluster: ClusterQueries, builds: Builds, name: str, host: Host) -> rolling.Changed:
     builds.install(host)
     pending = partial(_missing, cluster, [name], builds.version)
     return rolling.Changed(f"{name} at {builds.version}", pending)
 
 
-def _missing(cluster: Cluster, names: Sequence[str], version: str) -> list[str]:
+def _missing(cluster: ClusterQueries, names: Sequence[str], version: str) -> list[str]:
     """Return a line for each of these members that is not alive with that version."""
     return [
         f"{member['name']} is {member['state']}, with edgek {member['version']}"

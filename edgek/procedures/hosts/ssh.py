@@ -37,7 +37,7 @@ def step(console: Console, message: str) -> None:
     console.say(f"==> {message}")
 
 
-class Cluster:
+class ClusterQueries:
     """Queries the cluster by running the CLI, with sudo if the user is not in the group edgek."""
 
     def __init__(self, client: Client, console: Console) -> None:

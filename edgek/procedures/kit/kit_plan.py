@@ -21,7 +21,7 @@ from edgek.procedures.backups import homes, omissions, sending, survivors
 from edgek.procedures.backups.archive import Backup
 from edgek.procedures.backups.survivors import Survivor
 from edgek.procedures.homes import home
-from edgek.procedures.kit.kit_point import Choice
+from edgek.procedures.kit.kit_point import PointChoice
 from edgek.procedures.restore.own_files import read_text, text_of
 from edgek.storage.backup import new_host
 from edgek.storage.backup.new_host import Data
@@ -36,7 +36,7 @@ SCHEDULE = "BackupSchedule"
 class Steps:
     backup: Backup  # as it is to be sent
     moves: dict[str, str]  # those that concern a folder which is restored
-    homes: list[home.Plan] = field(repr=False)  # They have the projects' env files.
+    homes: list[home.HomePlan] = field(repr=False)  # They have the projects' env files.
     aside: list[Survivor]
     lines: list[str]
     project: str | None = None  # the only one, which is added to a site that is restored already
@@ -44,8 +44,8 @@ class Steps:
 
 def make(
     client: Client,
-    target: home.Target,
-    choice: Choice,
+    target: home.HomeHost,
+    choice: PointChoice,
     moves: Mapping[str, str],
     surviving: str | None,
     project: str | None = None,
@@ -97,7 +97,7 @@ def kept_folders(
     return kept
 
 
-def with_saved_sizes(data: Sequence[Data], choice: Choice) -> list[Data]:
+def with_saved_sizes(data: Sequence[Data], choice: PointChoice) -> list[Data]:
     """Raise each size to that of the volume's snapshot. Its host may have measured it long ago."""
     tags = dict[str, str]()
     for origin in (choice, *choice.older.values()):
@@ -217,7 +217,7 @@ def _check_room(data: Sequence[Data], answer: Restoration) -> None:
 def _project_lines(
     found: Backup,
     data: Sequence[Data],
-    plans: Sequence[home.Plan],
+    plans: Sequence[home.HomePlan],
     kept: Sequence[Survivor],
     aside: Sequence[Survivor],
     stopped: Mapping[str, str],
@@ -267,7 +267,7 @@ def _aside_line(survivor: Survivor) -> str:
     return f"  What is there ({_facts(survivor)}) becomes {name}; else add --surviving keep."
 
 
-def _older_lines(choice: Choice) -> Iterator[str]:
+def _older_lines(choice: PointChoice) -> Iterator[str]:
     for name, older in sorted(choice.older.items()):
         taken_at = oldest_time(older.backup.header)
         why = "As chosen," if older.is_chosen else f"That backup lacks data of {name}. So"

@@ -24,11 +24,11 @@ from edgek.storage.offsite import layout, states
 _MOVED = "if the repository is elsewhere now, name it with --repository"
 
 
-class Choice(NamedTuple):
+class PointChoice(NamedTuple):
     point: RepositoryPoint
     backup: Backup
     warnings: list[str]
-    older: Mapping[str, Choice] = {}  # the origin of each project that is not of that point
+    older: Mapping[str, PointChoice] = {}  # the origin of each project that is not of that point
     history: _History | None = None  # It is None if a person has named the point.
     is_chosen: bool = False  # A person has chosen this origin of one project.
     rivals: Sequence[RepositoryPoint] = ()  # the last point of each cluster that ran beside its own
@@ -62,7 +62,7 @@ def site_of(backup: Backup) -> str:
 
 def choose(
     kit: Kit, source: Repository, wanted: str | None, ignored_cluster: str = "", cluster: str = ""
-) -> Choice:
+) -> PointChoice:
     """Return the wanted point, or else the newest of the kit's site or of its `cluster`. Raises
     Failure.
 
@@ -77,7 +77,7 @@ def choose(
             raise Failure(f"the repository has no point {wanted}", _listing(points))
         backup = source.contents(point["id"])
         foreign = ["that point is of another site than the kit."]
-        return Choice(point, backup, [] if site_of(backup) == kit.site else foreign)
+        return PointChoice(point, backup, [] if site_of(backup) == kit.site else foreign)
     points = [
         p for p in points if p["schedule"] == kit.schedule and p["cluster"] != ignored_cluster
     ]
@@ -98,7 +98,7 @@ def _leading_to(cluster: str, points: Sequence[RepositoryPoint]) -> list[Reposit
     return [*points[: points.index(own[0])], *own]
 
 
-def choose_cluster(choice: Choice, decide: chooser.Decide) -> str:
+def choose_cluster(choice: PointChoice, decide: chooser.Decide) -> str:
     """Return the cluster that a person goes on from, if several of the site have run at the same
     time. Each has writes that the others lack. Raises Undecided."""
     offered = {}
@@ -113,7 +113,7 @@ def choose_cluster(choice: Choice, decide: chooser.Decide) -> str:
     return offered[decide(Question([fact], list(offered)))]
 
 
-def _described(choice: Choice, last: RepositoryPoint) -> str:
+def _described(choice: PointChoice, last: RepositoryPoint) -> str:
     """Tell a cluster by the time of its backups, and by the host that has made the last one."""
     assert choice.history is not None
     first = next(point for point in choice.history.points if point["cluster"] == last["cluster"])
@@ -138,7 +138,7 @@ class _History:
         return self._sites[point["cluster"]] == self._site
 
 
-def _completed(history: _History, newest: RepositoryPoint) -> Choice:
+def _completed(history: _History, newest: RepositoryPoint) -> PointChoice:
     """Take each project that the newest point lacks in part from its own newest whole point, and
     likewise each that still waited for the choice of its backup when that point was made."""
     backup = history.contents(newest["id"])
@@ -151,12 +151,12 @@ def _completed(history: _History, newest: RepositoryPoint) -> Choice:
     backup = saved_projects.with_lacking_images(backup, history.points)
     lacking = sorted(awaited.difference(older))
     warnings = [f"an earlier restore has left out {name}, and so does this." for name in lacking]
-    return Choice(newest, backup, warnings, older, history, rivals=_rivals(history, newest))
+    return PointChoice(newest, backup, warnings, older, history, rivals=_rivals(history, newest))
 
 
 def past_doubts(
-    choice: Choice, projects: Iterable[str], stated: Mapping[str, str], decide: chooser.Decide
-) -> tuple[Choice, dict[str, Undecided]]:
+    choice: PointChoice, projects: Iterable[str], stated: Mapping[str, str], decide: chooser.Decide
+) -> tuple[PointChoice, dict[str, Undecided]]:
     """Take each project from its `stated` point, or from the one that a person chooses if its
     newest is in doubt. Also return the refusal of each project without a choice."""
     refusals = dict[str, Undecided]()
@@ -178,18 +178,18 @@ def past_doubts(
             refusals[project] = refusal
             continue
         if point and point is not origin.point:
-            older[project] = Choice(point, history.contents(point["id"]), [], is_chosen=True)
+            older[project] = PointChoice(point, history.contents(point["id"]), [], is_chosen=True)
             backup = saved_projects.with_project(backup, older[project].backup, project)
     return choice._replace(backup=backup, older=older), refusals
 
 
-def _newest_whole(history: _History, project: str, newest: Backup) -> Choice | None:
+def _newest_whole(history: _History, project: str, newest: Backup) -> PointChoice | None:
     for point in reversed(history.points):
         if saved_projects.may_be_whole(point, project) and history.is_of_site(point):
             backup = history.contents(point["id"])
             if project not in saved_projects.partial(point, backup):
                 is_usable = saved_projects.fits(newest, backup, project)
-                return Choice(point, backup, []) if is_usable else None
+                return PointChoice(point, backup, []) if is_usable else None
     return None
 
 

@@ -22,7 +22,7 @@ from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
 from edgek.api.stored import project_record
 from edgek.client import cluster, projects
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console, Undecided, decide, say_lines
 from edgek.client.failure import Failure
 from edgek.client.following import poll
@@ -49,7 +49,7 @@ _AWAITED = {
 
 
 @dataclass(frozen=True)
-class Options:
+class KitRestoreOptions:
     path: str
     saved_kit: Kit  # as it was read from there, which a pipe allows only once
     address: str | None = None  # It takes the place of the kit's, as do the `credentials`.
@@ -91,10 +91,10 @@ class Options:
 
 
 @dataclass(frozen=True)
-class Plan:
-    options: Options
+class KitRestorePlan:
+    options: KitRestoreOptions
     source: Repository
-    target: home.Target
+    target: home.HomeHost
     backup: Backup  # as the repository has it
     is_begun: bool  # An earlier run has created the objects.
     steps: kit_plan.Steps
@@ -106,15 +106,21 @@ class Plan:
         return lines + [f"{name} is left out until its backup is chosen." for name in self.refusals]
 
 
-def require_access(client: Client, options: Options, console: Console, agree: Agree) -> None:
+def require_access(
+    client: Client, options: KitRestoreOptions, console: Console, agree: Agree
+) -> None:
     """Make the repository readable, without which there is no plan. Raises Failure."""
     kit_point.require_access(client, options.kit, _this_agent(client)["node"], console, agree)
 
 
-def plan(client: Client, options: Options, console: Console, *, yes: bool, dry_run: bool) -> Plan:
+def plan(
+    client: Client, options: KitRestoreOptions, console: Console, *, yes: bool, dry_run: bool
+) -> KitRestorePlan:
     """Raises Failure."""
     kit, here = options.kit, _this_agent(client)
-    access = Access(address=kit.repository, secret=kit.secret, bytes_per_s=options.bytes_per_s)
+    access = RepositoryAccess(
+        address=kit.repository, secret=kit.secret, bytes_per_s=options.bytes_per_s
+    )
     source = Repository(client, access, console)
     # A run that was killed at its very end has already started this cluster's backups.
     is_unfinished = unfinished.is_marked(client)
@@ -141,23 +147,23 @@ def plan(client: Client, options: Options, console: Console, *, yes: bool, dry_r
     if not is_begun:
         if refusals and not _has_projects(rest.backup):
             raise chooser.refused(refusals)
-        return Plan(options, source, target, rest.backup, False, make(rest), (), refusals)
+        return KitRestorePlan(options, source, target, rest.backup, False, make(rest), (), refusals)
     steps = _remaining_steps(client, target, rest.backup, options.moves)
     added = [make(_only(choice, name), project=name) for name in due if name not in refusals]
-    return Plan(options, source, target, rest.backup, True, steps, added, refusals)
+    return KitRestorePlan(options, source, target, rest.backup, True, steps, added, refusals)
 
 
-def _part(choice: kit_point.Choice, part: Backup) -> kit_point.Choice:
+def _part(choice: kit_point.PointChoice, part: Backup) -> kit_point.PointChoice:
     """Return the choice with only those projects that this part of its backup has."""
     names = saved_projects.with_data(part)
     older = {name: origin for name, origin in choice.older.items() if name in names}
     return choice._replace(backup=part, older=older)
 
 
-def _only(choice: kit_point.Choice, project: str) -> kit_point.Choice:
+def _only(choice: kit_point.PointChoice, project: str) -> kit_point.PointChoice:
     """Return the choice for one project, with the id and the time of its own backup."""
     origin, part = choice.older.get(project, choice), saved_projects.only(choice.backup, project)
-    return kit_point.Choice(origin.point, replace(part, header=origin.backup.header), [])
+    return kit_point.PointChoice(origin.point, replace(part, header=origin.backup.header), [])
 
 
 def _has_projects(found: Backup) -> bool:
@@ -167,7 +173,7 @@ def _has_projects(found: Backup) -> bool:
     return bool(namespaces - {project_record.NAMESPACE})
 
 
-def run(client: Client, plan: Plan, console: Console) -> list[str]:
+def run(client: Client, plan: KitRestorePlan, console: Console) -> list[str]:
     """Return a sentence for each part that a partial restore has gone without. Raises Failure,
     but leaves it to the caller to raise the plan's refusals."""
     options, unread = plan.options, list[str]()
@@ -216,7 +222,9 @@ def _has_objects_of(client: Client, found: Backup, here: Doc) -> bool:
     return has_secret and here["caFingerprint"] == kit_point.site_of(found)
 
 
-def _carry_out(client: Client, plan: Plan, steps: kit_plan.Steps, console: Console) -> list[str]:
+def _carry_out(
+    client: Client, plan: KitRestorePlan, steps: kit_plan.Steps, console: Console
+) -> list[str]:
     """The grants come before the data, which is then fetched to its folders' own disks."""
     found, project, is_partial = steps.backup, steps.project, plan.options.partial
     for survivor in steps.aside:
@@ -231,7 +239,7 @@ def _carry_out(client: Client, plan: Plan, steps: kit_plan.Steps, console: Conso
 
 
 def _remaining_steps(
-    client: Client, target: home.Target, found: Backup, moves: dict[str, str]
+    client: Client, target: home.HomeHost, found: Backup, moves: dict[str, str]
 ) -> kit_plan.Steps:
     """Plan what the projects still lack, at the folders that the earlier run has recorded."""
     head = {"apiVersion": "v1", "kind": "Secret"}
@@ -251,7 +259,7 @@ def _remaining_steps(
     return kit_plan.Steps(found, {}, plans, [], lines)
 
 
-def _due(plans: Sequence[home.Plan]) -> list[home.Plan]:
+def _due(plans: Sequence[home.HomePlan]) -> list[home.HomePlan]:
     return [plan for plan in plans if plan.request.files or plan.root_commands]
 
 
@@ -327,7 +335,7 @@ def _create_schedule(client: Client, saved: Doc, spec: Doc) -> None:
     site.create(client, {**head, "metadata": meta, "spec": spec})
 
 
-def _last_lines(client: Client, plans: Sequence[home.Plan]) -> list[str]:
+def _last_lines(client: Client, plans: Sequence[home.HomePlan]) -> list[str]:
     stopped = {
         doc["metadata"]["namespace"]
         for doc in site.every(client, "Deployment")

@@ -12,7 +12,7 @@ from typing import Any
 import attrs
 
 from edgek.api.files.documents import Written
-from edgek.api.machinery.places import FileSpot, Place
+from edgek.api.machinery.places import FileSpot, TextPosition
 from edgek.client.failure import Failure
 from edgek.errors import FieldError, Invalid
 from edgek.procedures.manifests.loaded import Rendered
@@ -27,7 +27,7 @@ def run(
     reader: Reader,
     file: str,
     values: Values = (),
-    overlay: Place | None = None,
+    overlay: TextPosition | None = None,
     namespace: str | None = None,
 ) -> Rendered:
     """Run a file with an overlay's `values`, and then the command's. Raises Invalid with the
@@ -60,7 +60,7 @@ def render(reader: Reader, file: str, values: Values, namespace: str | None = No
     return Rendered(objects, _errors(answer, file), answer["name"], file, answer["checked"])
 
 
-def _in_overlay(error: FieldError, overlay: Place) -> FieldError:
+def _in_overlay(error: FieldError, overlay: TextPosition) -> FieldError:
     """Move an error in an overlay's `values`, which the child gets as JSON, to its real place."""
     if error.file != getattr(overlay.spot, "file", None):
         return error
@@ -120,14 +120,14 @@ def _shown(path: str, file: str) -> str:
     return file if path == os.path.abspath(file) else path.removeprefix(os.getcwd() + os.sep)
 
 
-def _place(value: Any, path: str, spots: dict[str, FileSpot], outer: FileSpot) -> Place:
+def _place(value: Any, path: str, spots: dict[str, FileSpot], outer: FileSpot) -> TextPosition:
     """Each value is at the line that made the innermost part around it."""
     spot = spots.get(path, outer)
     if isinstance(value, dict):
         inner = {k: _place(v, f"{path}.{k}" if path else k, spots, spot) for k, v in value.items()}
-        return Place(spot, {key: (place.spot, place) for key, place in inner.items()})
+        return TextPosition(spot, {key: (place.spot, place) for key, place in inner.items()})
     if isinstance(value, list):
-        return Place(
+        return TextPosition(
             spot, {}, [_place(v, f"{path}[{n}]", spots, spot) for n, v in enumerate(value)]
         )
-    return Place(spot)
+    return TextPosition(spot)

@@ -20,7 +20,7 @@ from edgek.procedures.manifests.reader import Reader
 PATH = "/apis/edgek.dev/v1/apply"
 
 
-class Request:
+class ApplyRequest:
     """The objects of one apply. A caller may change `docs` and `flags` before it sends them."""
 
     def __init__(

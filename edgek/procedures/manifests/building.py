@@ -18,7 +18,7 @@ from edgek.util import input_files
 if TYPE_CHECKING:
     from edgek.api.files.documents import Written
     from edgek.api.files.overlay import Overlay
-    from edgek.api.machinery.places import Place
+    from edgek.api.machinery.places import TextPosition
     from edgek.errors import FieldError
 
 DEPTH_MAX = 8  # of overlays whose base is an overlay
@@ -55,7 +55,7 @@ def _kustomized(reader: Reader, file: str, warnings: list[FieldError]) -> list[W
             consent.check_recipe(path, reader.read(path))
         return consent.guard.open(path)
 
-    found = objects.read(file, Tree(opener=open_part), warnings, objects.Options())
+    found = objects.read(file, Tree(opener=open_part), warnings, objects.ComposeOptions())
     for consent in consents:
         consent.check_output(head, json.dumps([it.value for it in found]).encode())
     return found
@@ -104,7 +104,7 @@ def _base(
     reader: Reader,
     folder: Path,
     parsed: Overlay,
-    place: Place,
+    place: TextPosition,
     warnings: list[FieldError] | None,
     depth: int,
 ) -> list[Written]:

@@ -49,7 +49,7 @@ def read(reader: Reader, file: str, warnings: list[FieldError]) -> list[Written]
         reader.first_project = file
     if (first := reader.first_project) != file and name:
         raise Failure(f"{first} and {file} cannot both be {name}", "name one project at a time")
-    options = objects.Options(
+    options = objects.ComposeOptions(
         name=name, profiles=given.profiles, env_files=given.env_files, without=given.without
     )
     if os.path.isdir(file):
@@ -76,7 +76,7 @@ class Reading:
     """Reads one project. Its methods raise Invalid or Failure."""
 
     def __init__(
-        self, reader: Reader, files: Sequence[str], folder: str, options: objects.Options
+        self, reader: Reader, files: Sequence[str], folder: str, options: objects.ComposeOptions
     ) -> None:
         """Prepare to merge `files`, or without any, those that Compose chooses in `folder`."""
         self._reader = reader

@@ -16,11 +16,11 @@ from edgek.api.document import Doc
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.procedures.manifests import exposure
-from edgek.procedures.manifests.exposure import Cluster, Record
+from edgek.procedures.manifests.exposure import ExposureRecord, FolderUsers
 from edgek.procedures.manifests.read_options import ReadOptions
 from edgek.projects.compose import needs
 from edgek.projects.compose.draft import dns_name
-from edgek.projects.compose.needs import Need
+from edgek.projects.compose.needs import HostNeed
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.reading.variables import SECRET_NAME
 from edgek.projects.compose.trust import Guard, is_within, resolve_trusted
@@ -39,7 +39,7 @@ class Consent:
     def __init__(
         self,
         folder: str,
-        cluster: Cluster | None,
+        cluster: FolderUsers | None,
         granted: Sequence[str],
         options: ReadOptions,
         console: Console,
@@ -58,12 +58,12 @@ class Consent:
         folder = resolve_trusted(folder, self._mounted)
         self._record = exposure.read_record(cluster.node, folder) if cluster else None
         self.guard = Guard(folder, self._mounted | self._once_writable(folder), self._ask)
-        self._unproven: set[Need] = set()  # what a project without a record may always have had
+        self._unproven: set[HostNeed] = set()  # what a project without a record may always have had
         self._has_project = False
         if self._record:
             self.guard.agreed.update(self._record.agreed)
         if not any(need.kind == needs.NAME for need in self.guard.agreed):
-            self.guard.agreed.add(Need(needs.NAME, self._usual_name()))
+            self.guard.agreed.add(HostNeed(needs.NAME, self._usual_name()))
 
     def _writable(self, docs: Iterable[Doc], claims: dict[str, str]) -> set[str]:
         """A mount of a directory above a grant, such as `/`, does not get that grant."""
@@ -98,7 +98,7 @@ class Consent:
     def _lacks_reads(self) -> bool:
         return self._cluster is not None and not (self._record and self._record.has_reads)
 
-    def _ask(self, new: list[Need]) -> None:
+    def _ask(self, new: list[HostNeed]) -> None:
         """Every command asks before it reads an outside file or a password from the shell. Only
         `render`, `convert` and those that change objects ask about a new name or manifest."""
         if all(need.kind in _READS for need in new):
@@ -111,7 +111,7 @@ class Consent:
         elif self._verb not in _LOOKING and self._cluster:
             self._confirm(new)
 
-    def _described(self, new: Iterable[Need]) -> str:
+    def _described(self, new: Iterable[HostNeed]) -> str:
         lines = "".join(f"\n  {repr(str(need))[1:-1]}" for need in sorted(new))
         if self._cluster is None:
             return (
@@ -120,7 +120,7 @@ class Consent:
             )
         return f"pods can write files of {self.guard.folder}, which now ask to:{lines}"
 
-    def _confirm(self, new: Iterable[Need]) -> None:
+    def _confirm(self, new: Iterable[HostNeed]) -> None:
         if self._options.trust_files:
             return
         if not self._console.can_ask:
@@ -141,12 +141,12 @@ class Consent:
             self._unproven -= reads
 
     def allow_named(self, files: Iterable[str]) -> None:
-        self.guard.agreed.update(Need(needs.READ, self.guard.resolve(file)) for file in files)
+        self.guard.agreed.update(HostNeed(needs.READ, self.guard.resolve(file)) for file in files)
 
     def check_variables(self, names: frozenset[str]) -> None:
         """Ask for those of the command's variables in use whose names suggest a password."""
         secrets = filter(SECRET_NAME.search, names - {"PWD"})
-        self.guard.require([Need(needs.VARIABLE, name) for name in secrets])
+        self.guard.require([HostNeed(needs.VARIABLE, name) for name in secrets])
 
     def has_open_questions(self) -> bool:
         """Return whether something was read that `settle` may have to ask about."""
@@ -162,8 +162,8 @@ class Consent:
         compared = _CONTENT if is_rough else (*_CONTENT, "Deployment", "Job")
         self.settle([doc for doc in docs if doc["kind"] in compared])
         if is_named:
-            guard.agreed.add(Need(needs.NAME, name))
-        guard.require([Need(needs.NAME, name)])
+            guard.agreed.add(HostNeed(needs.NAME, name))
+        guard.require([HostNeed(needs.NAME, name)])
         if self._cluster:
             running, claims = self._cluster.of_project(name), self._cluster.claims
             guard.agreed |= needs.settings(map(needs.pod_of, running))
@@ -172,9 +172,9 @@ class Consent:
                 guard.check_access(project, docs, claims)
                 self._mounted |= self._writable(docs, needs.claim_paths(docs) | claims)
 
-    def _need(self, kind: str, file: str, data: bytes) -> Need:
+    def _need(self, kind: str, file: str, data: bytes) -> HostNeed:
         self.guard.note_definition(file)
-        return Need(kind, self.guard.resolve(file), hashlib.sha256(data).hexdigest())
+        return HostNeed(kind, self.guard.resolve(file), hashlib.sha256(data).hexdigest())
 
     def check_recipe(self, file: str, data: bytes) -> None:
         """Ask before any verb follows an overlay or a kustomization, which can name any file."""
@@ -191,7 +191,7 @@ class Consent:
     def check_manifest(self, file: str, data: bytes, docs: Callable[[], list[Doc]] | None) -> None:
         """Ask before a manifest is used, which can hold any object. Raises Failure or Invalid."""
         need = self._need(needs.FILE, file, data)
-        if Need(needs.READ, os.path.realpath(file)) in self._unproven:
+        if HostNeed(needs.READ, os.path.realpath(file)) in self._unproven:
             self.settle()
         is_new = self.guard.is_exposed() and need not in self.guard.agreed
         only_adds = self._verb == "apply" and not self._options.prune
@@ -203,18 +203,20 @@ class Consent:
 
     def remember(self) -> None:
         """Record what the command agreed to, if pods can write the folder. Raises Failure."""
-        guard, old = self.guard, self._record or Record([], [], has_reads=False)
+        guard, old = self.guard, self._record or ExposureRecord([], [], has_reads=False)
         if self._has_project and self._verb == "apply":
             used = {need.subject for need in guard.needed}
             others = {need for need in old.agreed if need.digest and need.subject not in used}
             agreed = (guard.needed | others) - self._unproven
-            record = Record(guard.exposed_by(self._mounted), sorted(agreed), not self._unproven)
+            record = ExposureRecord(
+                guard.exposed_by(self._mounted), sorted(agreed), not self._unproven
+            )
         else:
             used = {need.subject for need in guard.needed if need.digest}
             kept = {need for need in guard.agreed if not (need.digest and need.subject in used)}
             agreed = (kept | guard.needed) - self._unproven
             writable = {*old.writable, *guard.exposed_by(guard.writable)}
-            record = Record(sorted(writable), sorted(agreed), old.has_reads)
+            record = ExposureRecord(sorted(writable), sorted(agreed), old.has_reads)
         is_needed = record.writable or self._record or guard.was_asked
         if self._cluster and is_needed and record != self._record:
             exposure.write_record(self._cluster.node, guard.folder, record)

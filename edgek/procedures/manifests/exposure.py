@@ -17,7 +17,7 @@ from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.projects.compose import needs
-from edgek.projects.compose.needs import Need
+from edgek.projects.compose.needs import HostNeed
 from edgek.projects.membership import compose_project
 
 _APPLY = "/apis/edgek.dev/v1/apply"
@@ -25,7 +25,7 @@ _KINDS = ("Pod", "Deployment", "Job", "CronJob", "PersistentVolumeClaim", "Persi
 _NAMESPACE = "kube-system"  # Its Secrets are closed to all but administrators.
 
 
-class Cluster(NamedTuple):
+class FolderUsers(NamedTuple):
     node: str
     users: list[Doc]  # the pods and workloads that may run on the node
     claims: dict[str, str]  # as from `needs.claim_paths`
@@ -40,15 +40,15 @@ class Cluster(NamedTuple):
         return any(name and not self.of_project(name) for name in map(compose_project, claims))
 
 
-class Record(NamedTuple):
+class ExposureRecord(NamedTuple):
     """What is kept about a folder that pods can write. It outlasts `edgek delete -f`."""
 
     writable: list[str]
-    agreed: list[Need]
+    agreed: list[HostNeed]
     has_reads: bool  # If not, the project is older than its record, which lacks the files it reads.
 
 
-def cluster() -> Cluster:
+def cluster() -> FolderUsers:
     """Raises Failure if no agent answers, or the client may not see every namespace."""
     with closing(Client()) as client:
         node = "" if client.remote else client.get("/apis/edgek.dev/v1/status").get("node", "")
@@ -62,7 +62,7 @@ def cluster() -> Cluster:
     here = [doc for doc in users if not node or needs.pod_of(doc).get("nodeName", node) == node]
     whole = [doc for doc in docs if annotations_of(doc).keys() & {FOLDER, ONLY} == {FOLDER}]
     claims = [doc for doc in whole if doc["kind"] == "PersistentVolumeClaim"]
-    return Cluster(node, here, needs.claim_paths(docs), claims)
+    return FolderUsers(node, here, needs.claim_paths(docs), claims)
 
 
 def _is_provisioned(doc: Doc) -> bool:
@@ -74,7 +74,7 @@ def _name(node: str, folder: str) -> str:
     return "folder-trust-" + hashlib.sha256(os.fsencode(f"{node}:{folder}")).hexdigest()[:20]
 
 
-def read_record(node: str, folder: str) -> Record | None:
+def read_record(node: str, folder: str) -> ExposureRecord | None:
     """Raises Failure."""
     name = _name(node, folder)
     try:
@@ -86,14 +86,14 @@ def read_record(node: str, folder: str) -> Record | None:
         return None
     try:
         stored = json.loads(base64.b64decode(secret["data"]["record"]))
-        agreed = [Need(*each) for each in stored["agreed"]]
-        return Record(list(stored["writable"]), agreed, stored["has_reads"])
+        agreed = [HostNeed(*each) for each in stored["agreed"]]
+        return ExposureRecord(list(stored["writable"]), agreed, stored["has_reads"])
     except (KeyError, TypeError, ValueError):
         hint = f"run `edgek delete secret -n {_NAMESPACE} {name}`"
         raise Failure(f"the record of {folder} is damaged", hint) from None
 
 
-def write_record(node: str, folder: str, record: Record) -> None:
+def write_record(node: str, folder: str, record: ExposureRecord) -> None:
     """Raises Failure."""
     text = json.dumps({"node": node, "folder": folder, **record._asdict()})
     metadata = {"name": _name(node, folder), "namespace": _NAMESPACE}

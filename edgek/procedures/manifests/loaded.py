@@ -10,7 +10,7 @@ from edgek.client.failure import Failure
 
 if TYPE_CHECKING:
     from edgek.api.files.documents import Written
-    from edgek.api.machinery.places import Place
+    from edgek.api.machinery.places import TextPosition
     from edgek.errors import FieldError
 
 _COMPOSE_KEYS = {"spec.loadBalancerIP": "x-edgek.address"}  # by the field that each one becomes
@@ -21,7 +21,7 @@ class Loaded(NamedTuple):
 
     file: str
     doc: Any
-    place: Place
+    place: TextPosition
     application: str = ""  # what tells its application from others, if it has one
     project: str = ""  # the namespace of its Compose project
 

@@ -21,7 +21,7 @@ from edgek.projects.compose.reading import keys, selection
 from edgek.sources import objects
 
 
-class Choice(NamedTuple):
+class ProjectChoice(NamedTuple):
     """What the command line says. The reading itself follows the COMPOSE_ variables."""
 
     reader: Reader
@@ -35,7 +35,7 @@ class Choice(NamedTuple):
     no_deps: bool = False  # Their dependencies are not applied.
 
 
-def load(choice: Choice) -> Project:
+def load(choice: ProjectChoice) -> Project:
     """Return the merged project with its active services."""
     reading = _reading(choice, "apply")
     with _reporting(choice.reader) as warnings:
@@ -48,13 +48,13 @@ def load(choice: Choice) -> Project:
     return project
 
 
-def load_to_remove(choice: Choice) -> Project:
+def load_to_remove(choice: ProjectChoice) -> Project:
     """Return the project for its names alone, without warnings. Show nothing of it."""
     with _reporting(choice.reader):
         return _reading(choice, "delete").load()
 
 
-def load_to_show(choice: Choice, *, interpolates: bool) -> Project:
+def load_to_show(choice: ProjectChoice, *, interpolates: bool) -> Project:
     """Return the project with all its keys, for `compose.reading.model`. This needs no agent."""
     reading = _reading(choice, "render", Purpose.SHOW if interpolates else Purpose.SHOW_WRITTEN)
     with _reporting(choice.reader) as warnings:
@@ -69,14 +69,14 @@ def load_to_show(choice: Choice, *, interpolates: bool) -> Project:
     return project
 
 
-def _check_named(choice: Choice, project: Project) -> None:
+def _check_named(choice: ProjectChoice, project: Project) -> None:
     """Raise Failure if the command names a service that the files do not have."""
     for service in choice.services:
         if service not in project.defined:
             raise Failure(f"no such service: {service}")
 
 
-def stated(choice: Choice, project: Project, *, dry_run: bool = False) -> list[Loaded]:
+def stated(choice: ProjectChoice, project: Project, *, dry_run: bool = False) -> list[Loaded]:
     """Return the objects of a result of `load`, not yet validated. The Namespace comes first."""
     with _reporting(choice.reader) as warnings:
         written = _reading(choice, "apply").translate(project, warnings, dry_run=dry_run)
@@ -84,7 +84,7 @@ def stated(choice: Choice, project: Project, *, dry_run: bool = False) -> list[L
     return [Loaded(project.file, it.value, it.place, project=namespace) for it in written]
 
 
-def validate(choice: Choice, loaded: Sequence[Loaded]) -> None:
+def validate(choice: ProjectChoice, loaded: Sequence[Loaded]) -> None:
     """Check the objects of `stated` as the agent does, to report each error at its line."""
     from edgek.api import manifest
 
@@ -93,10 +93,10 @@ def validate(choice: Choice, loaded: Sequence[Loaded]) -> None:
         manifest.load_written(written, loaded[0].file, namespace=loaded[0].project)
 
 
-def _reading(choice: Choice, verb: str, purpose: Purpose = Purpose.RUN) -> compose.Reading:
+def _reading(choice: ProjectChoice, verb: str, purpose: Purpose = Purpose.RUN) -> compose.Reading:
     """Prepare to read the chosen files by the rules of one of edgek's own verbs."""
     choice.reader.trust.verb = verb
-    options = objects.Options(
+    options = objects.ComposeOptions(
         purpose=purpose,
         name=choice.name,
         profiles=choice.profiles,

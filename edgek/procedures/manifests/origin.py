@@ -30,7 +30,7 @@ _SOURCE = "edgek.dev/compose-source"  # as in `compose/host.py`
 _SEPARATE = "for a separate project, put another COMPOSE_PROJECT_NAME in .env"
 
 
-class Origin(NamedTuple):
+class ApplyOrigin(NamedTuple):
     """What the record of a project's last apply says (see `api/stored/project_record.py`)."""
 
     name: str
@@ -50,7 +50,7 @@ class Implied(NamedTuple):
     searched_from: str  # where the search began, if it found the files further up
 
 
-def recorded(client: Client, namespace: str) -> Origin:
+def recorded(client: Client, namespace: str) -> ApplyOrigin:
     """Fetch a project's origin. It is unknown if there is no record that the client may read."""
     data = get_if_allowed(client, _RECORDS + namespace).get("data", {})
     try:
@@ -62,9 +62,9 @@ def recorded(client: Client, namespace: str) -> Origin:
         }
         files = {os.path.join(folder, f): texts.get(f, "") for f in index["options"]["filename"]}
     except (KeyError, TypeError, ValueError):
-        return Origin(namespace, "", {})
+        return ApplyOrigin(namespace, "", {})
     name = project_name(locating.written_name(files.values()) or os.path.basename(folder))
-    return Origin(name if dns_name(name) == namespace else namespace, folder, files)
+    return ApplyOrigin(name if dns_name(name) == namespace else namespace, folder, files)
 
 
 def applied_from(client: Client, start: str, below: str = "") -> list[str]:
@@ -113,7 +113,7 @@ def how_to_move(namespace: str, node: str, folder: str, home: str) -> str:
     return f"{there}to make this its folder, run `edgek project move {namespace} {place}`"
 
 
-def _has_moved(origin: Origin, implied: Implied) -> bool:
+def _has_moved(origin: ApplyOrigin, implied: Implied) -> bool:
     """Return whether this machine has the project's files only in the implied folder."""
     for file in origin.files:
         try:

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.api.pruning import CLAIM, Cluster, why_kept
+from edgek.api.pruning import CLAIM, PruningView, why_kept
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure, tolerating
@@ -135,11 +135,11 @@ def judged(client: Client, found: Sequence[Leftover], previews: Sequence[Doc]) -
         return [doc for key, doc in after.items() if key[0] == name and namespace in ("", key[1])]
 
     unheard = any(it.key[0] == CLAIM for it in found) and not _all_nodes_ready(client)
-    cluster = Cluster(docs, unheard=unheard)
+    cluster = PruningView(docs, unheard=unheard)
     going = [
         it.doc["metadata"]["uid"] for it in found if not (it.shared or why_kept(it.doc, cluster))
     ]
-    cluster = Cluster(docs, unheard=unheard, going=going)
+    cluster = PruningView(docs, unheard=unheard, going=going)
     return [it._replace(kept=k.why) if (k := why_kept(it.doc, cluster)) else it for it in found]
 
 

@@ -17,7 +17,7 @@ from edgek.projects.compose.names import files_in
 if TYPE_CHECKING:
     from edgek.client.console import Console
     from edgek.procedures.manifests.consent import Consent
-    from edgek.procedures.manifests.exposure import Cluster
+    from edgek.procedures.manifests.exposure import FolderUsers
     from edgek.procedures.manifests.read_options import ReadOptions
 
 GRANTS_FILE = "/var/lib/edgek-install/grants.json"  # as the default of `Config.grants_file`
@@ -78,7 +78,7 @@ class Trust:
         self._seen: set[str] = set()  # folders
 
     @cached_property
-    def _cluster(self) -> Cluster | None:
+    def _cluster(self) -> FolderUsers | None:
         from edgek.procedures.manifests import exposure
 
         try:

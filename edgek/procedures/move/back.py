@@ -19,9 +19,9 @@ from edgek.procedures.homes import home
 from edgek.procedures.move import planning, report, running
 
 
-class Plan(NamedTuple):
+class MoveBackPlan(NamedTuple):
     node: str
-    moves: list[planning.Plan]
+    moves: list[planning.ProjectMovePlan]
     problems: dict[str, str]  # by project, why it cannot move
 
     @property
@@ -40,9 +40,9 @@ class Plan(NamedTuple):
         return {"node": self.node, "items": items, "problems": self.problems}
 
 
-class Result(NamedTuple):
+class MoveBackResult(NamedTuple):
     node: str
-    items: list[report.Result]
+    items: list[report.MoveResult]
     problems: dict[str, str]  # by project
 
     def require_done(self) -> None:
@@ -53,13 +53,13 @@ class Result(NamedTuple):
 
 def plan(
     stack: ExitStack, client: Client, node: str, login: str, bandwidth: str, console: Console
-) -> Plan:
+) -> MoveBackPlan:
     """Plan each move, with one login that lasts until `stack` ends. Raises Failure."""
     state = failovers.progress(client, node)
     if not state["hasReturned"]:
         hint = "run this again when `edgek status` names it"
         raise Failure(f"nothing was changed: {node} has not returned", hint)
-    planned, target = Plan(node, [], {}), None
+    planned, target = MoveBackPlan(node, [], {}), None
     for name in state["displaced"]:
         options = planning.MoveOptions(name, node, bandwidth=bandwidth)
         needs_folder = False
@@ -89,9 +89,9 @@ def _note_unready(client: Client, node: str, problems: dict[str, str]) -> None:
             readiness.require_ready(f"it is on {node}", unready)
 
 
-def run(client: Client, plan: Plan, console: Console, deadline: Deadline) -> Result:
+def run(client: Client, plan: MoveBackPlan, console: Console, deadline: Deadline) -> MoveBackResult:
     """Move the projects, and say what became of each. Raises Failure if it stops waiting."""
-    result = Result(plan.node, [], dict(plan.problems))
+    result = MoveBackResult(plan.node, [], dict(plan.problems))
     for move in plan.moves:
         with _noting_failure(move.answer["project"], result.problems):
             moved = running.run(client, move, console, deadline)

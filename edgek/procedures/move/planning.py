@@ -28,13 +28,13 @@ class MoveOptions(NamedTuple):
     bandwidth: str = ""
 
 
-class Plan(NamedTuple):
+class ProjectMovePlan(NamedTuple):
     """What `running.run` will do. If it `is_new`, a person must have agreed to its `lines`."""
 
     answer: MovePlan
     bandwidth: str
-    target: home.Target | None = None
-    root: home.Plan | None = None  # what root prepares on the target
+    target: home.HomeHost | None = None
+    root: home.HomePlan | None = None  # what root prepares on the target
     notes: tuple[str, ...] = ()  # those of the lines that the result repeats
     rename: renaming.Rename | None = None  # if nothing is copied
     why_copied: str = ""  # although the project stays on its host
@@ -55,7 +55,9 @@ class Plan(NamedTuple):
         return {**self.answer, "home": self.root.document() if self.root else None}
 
 
-def plan(stack: ExitStack, client: Client, options: MoveOptions, console: Console) -> Plan:
+def plan(
+    stack: ExitStack, client: Client, options: MoveOptions, console: Console
+) -> ProjectMovePlan:
     """Plan the move. If that makes a folder, log in to its node until `stack` ends.
 
     Raises Failure, and changes nothing."""
@@ -70,7 +72,7 @@ def plan(stack: ExitStack, client: Client, options: MoveOptions, console: Consol
             target = home.reach(stack, client, console, options.node, options.login)
             rename = renaming.plan(client, outline, target)
             if not isinstance(rename, str):
-                return Plan(rename.answer, "", target, rename.root, rename=rename)
+                return ProjectMovePlan(rename.answer, "", target, rename.root, rename=rename)
             why_copied = rename
         _require_portable(client, outline)
         if target:
@@ -83,7 +85,7 @@ def plan(stack: ExitStack, client: Client, options: MoveOptions, console: Consol
     return with_dropped_metadata(client, planned)
 
 
-def with_dropped_metadata(client: Client, planned: Plan) -> Plan:
+def with_dropped_metadata(client: Client, planned: ProjectMovePlan) -> ProjectMovePlan:
     """Return the plan with a note for each claim whose files have metadata that cannot move."""
     project = planned.answer["project"]
     notes = list(planned.notes)
@@ -100,20 +102,20 @@ def _require_portable(client: Client, outline: MovePlan) -> None:
         renaming.require_portable(evolve(record, folder=old), new)
 
 
-def plan_on(client: Client, options: MoveOptions, target: home.Target | None) -> Plan:
+def plan_on(client: Client, options: MoveOptions, target: home.HomeHost | None) -> ProjectMovePlan:
     """Plan the move to a node that has been reached. Raises Failure, and changes nothing.
 
     Without a `target`, the caller sees to the folder, its files and its grants."""
     to = Destination(project=options.project, node=options.node, path=options.path)
     answer = moves.plan(client, to, bandwidth=options.bandwidth)
     if target is None or not answer["path"] or answer["state"] == "UnderWay":
-        return Plan(answer, options.bandwidth, target)
+        return ProjectMovePlan(answer, options.bandwidth, target)
     root = _plan_home(client, answer, target)
     answer = moves.plan(client, {**to, "path": root.path}, granted=not root.found["folderGrants"])
     _refuse_links(answer, root)
     _refuse_other_files(answer, root)
     notes = tuple(_link_notes(answer, home.objects(client, options.project)))
-    return Plan(answer, options.bandwidth, target, root, notes)
+    return ProjectMovePlan(answer, options.bandwidth, target, root, notes)
 
 
 def room_needed(answer: MovePlan) -> int:
@@ -123,7 +125,7 @@ def room_needed(answer: MovePlan) -> int:
     return 2 * sum(claim["sizeBytes"] for claim in inside)
 
 
-def _plan_home(client: Client, answer: MovePlan, target: home.Target) -> home.Plan:
+def _plan_home(client: Client, answer: MovePlan, target: home.HomeHost) -> home.HomePlan:
     former = next(iter(answer["formerNodes"]), answer["node"])
     path, former_path = PurePosixPath(answer["path"]), PurePosixPath(answer["formerPath"])
     if str(path) in answer["folders"] and path.name != former_path.name:
@@ -140,7 +142,7 @@ def _is_in(path: str, top: str) -> bool:
     return bool(path) and PurePosixPath(path).is_relative_to(top)
 
 
-def _refuse_links(answer: MovePlan, root: home.Plan) -> None:
+def _refuse_links(answer: MovePlan, root: home.HomePlan) -> None:
     """Raise Failure if data would go through a symbolic link, which a claim's folder never has."""
     for folder in (claim["folder"] for claim in answer["claims"]):
         real = root.found["leadsTo"].get(folder, folder)
@@ -174,7 +176,7 @@ def _link_notes(answer: MovePlan, docs: list[Doc]) -> Iterator[str]:
             )
 
 
-def _refuse_other_files(answer: MovePlan, root: home.Plan) -> None:
+def _refuse_other_files(answer: MovePlan, root: home.HomePlan) -> None:
     """Raise Failure if data would go into a folder with files that were never the claim's."""
     for claim in answer["claims"]:
         if claim["folder"] in root.changed_at() and not claim["returns"]:

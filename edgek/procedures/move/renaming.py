@@ -22,29 +22,29 @@ from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord
-    from edgek.host.install.project_home import Request
+    from edgek.host.install.project_home import HomeRequest
     from edgek.host.install.project_rename import Look
 
 
 class Rename(NamedTuple):
     answer: MovePlan
-    target: home.Target
-    root: home.Plan
-    request: Request
+    target: home.HomeHost
+    root: home.HomePlan
+    request: HomeRequest
     is_found: bool  # The folder is already at its new path.
     lines: list[str]
 
 
-def plan(client: Client, answer: MovePlan, target: home.Target) -> Rename | str:
+def plan(client: Client, answer: MovePlan, target: home.HomeHost) -> Rename | str:
     """Plan a move that the agent could make in place, or return why the folder is not renamed.
 
     Raises Failure, and changes nothing."""
-    from edgek.host.install.project_home import Request
+    from edgek.host.install.project_home import HomeRequest
     from edgek.projects.compose.home_files import DOTENV
 
     old = answer["formerPath"]
     record = projects.recorded_files(client, answer["project"])
-    request = Request(
+    request = HomeRequest(
         answer["path"],
         dict.fromkeys((*record.files, DOTENV), b""),
         [posixpath.relpath(folder, old) for folder in answer["inPlace"]["folders"]],
@@ -74,7 +74,7 @@ def plan(client: Client, answer: MovePlan, target: home.Target) -> Rename | str:
 
 
 def require_portable(
-    record: ProjectRecord, new: str, moved_on: home.Target | None = None
+    record: ProjectRecord, new: str, moved_on: home.HomeHost | None = None
 ) -> list[str]:
     """Raise Failure unless the project's files mean the same data once its folder is at `new`.
 
@@ -95,11 +95,11 @@ def require_portable(
 
 def _plan_home(
     client: Client,
-    target: home.Target,
+    target: home.HomeHost,
     record: ProjectRecord,
     look: Look,
     files: Mapping[str, bytes],
-) -> home.Plan:
+) -> home.HomePlan:
     """Plan the grants. The only file to write is an env file that must keep the project's name."""
     record = evolve(record, left_out={}, variables={})
     root = home.plan(target, record, look["path"], home.objects(client, record.project))
@@ -113,7 +113,7 @@ def _plan_home(
     return root._replace(request=root.request._replace(files=changed))
 
 
-def _require_data(answer: MovePlan, root: home.Plan, request: Request) -> None:
+def _require_data(answer: MovePlan, root: home.HomePlan, request: HomeRequest) -> None:
     """Raise Failure unless the folder that was found can be the one that had the data."""
     for name in request.data:
         path = posixpath.normpath(posixpath.join(root.path, name))
@@ -129,7 +129,9 @@ def _require_data(answer: MovePlan, root: home.Plan, request: Request) -> None:
         )
 
 
-def _lines(answer: MovePlan, root: home.Plan, request: Request, look: Look) -> Iterator[str]:
+def _lines(
+    answer: MovePlan, root: home.HomePlan, request: HomeRequest, look: Look
+) -> Iterator[str]:
     project, node, old = answer["project"], answer["node"], answer["formerPath"]
     if look["way"] == "take":
         yield f"{project} is no longer in {old} on {node}. This takes {root.path} as it is:"

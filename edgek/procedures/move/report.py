@@ -19,7 +19,7 @@ class PlanDocument(MovePlan):
     home: Doc | None  # what root prepares
 
 
-class Result(PlanDocument):
+class MoveResult(PlanDocument):
     notes: list[str]
     oldFolders: list[OldFolder]
     unready: list[Unready]
@@ -107,7 +107,7 @@ def waiting_line(project: str, service: Unready) -> str:
     return f"{line}: {one_line(service['reason'])}" if service["failing"] else line
 
 
-def result_lines(result: Result) -> Iterator[str]:
+def result_lines(result: MoveResult) -> Iterator[str]:
     """Say where the project is now, and what is left of its old home."""
     yield from arrival_lines(result)
     # The usual command goes without saying, but one with flags does not.
@@ -116,7 +116,7 @@ def result_lines(result: Result) -> Iterator[str]:
     yield from old_home_lines(result["oldFolders"])
 
 
-def arrival_lines(result: Result) -> Iterator[str]:
+def arrival_lines(result: MoveResult) -> Iterator[str]:
     project = result["project"]
     yield f"{project} is {'already' if result['state'] == 'Done' else 'now'} at {_home(result)}."
     yield from result["notes"]

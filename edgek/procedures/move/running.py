@@ -16,20 +16,22 @@ from edgek.client.watching import Deadline
 from edgek.procedures import readiness
 from edgek.procedures.homes import home
 from edgek.procedures.move import renaming, report
-from edgek.procedures.move.planning import Plan
-from edgek.procedures.move.report import Result
+from edgek.procedures.move.planning import ProjectMovePlan
+from edgek.procedures.move.report import MoveResult
 
 ARRIVAL_S = 15.0  # for this agent to hear all of a switch
 
 
-def run(client: Client, plan: Plan, console: Console, deadline: Deadline | None = None) -> Result:
+def run(
+    client: Client, plan: ProjectMovePlan, console: Console, deadline: Deadline | None = None
+) -> MoveResult:
     """Prepare the home, move the project, and wait for its services. It can be repeated.
 
     It returns once the project has moved. `require_ready` then judges the services."""
     return finish(client, plan, start(client, plan), console, deadline)
 
 
-def start(client: Client, plan: Plan) -> list[str]:
+def start(client: Client, plan: ProjectMovePlan) -> list[str]:
     """Prepare the home and ask for the move. Return the notes for `finish`."""
     if plan.rename:
         return renaming.run(client, plan.rename)
@@ -42,12 +44,16 @@ def start(client: Client, plan: Plan) -> list[str]:
 
 
 def finish(
-    client: Client, plan: Plan, notes: list[str], console: Console, deadline: Deadline | None
-) -> Result:
+    client: Client,
+    plan: ProjectMovePlan,
+    notes: list[str],
+    console: Console,
+    deadline: Deadline | None,
+) -> MoveResult:
     """Follow a move that has started, and wait for the services that can run."""
     state = _follow(client, plan.answer, console, deadline)
     copied_nothing = plan.answer["state"] == "Done" or plan.rename is not None
-    result: Result = {
+    result: MoveResult = {
         **plan.document(),
         "notes": notes if copied_nothing else [*notes, *state["notes"]],
         "oldFolders": [] if copied_nothing else state["oldFolders"],
@@ -63,12 +69,12 @@ def finish(
     return result
 
 
-def unexpected(result: Result) -> list[Unready]:
+def unexpected(result: MoveResult) -> list[Unready]:
     """Return the services that are not ready, without those that the plan said would wait."""
     return [each for each in result["unready"] if not report.is_left_waiting(result, each)]
 
 
-def require_ready(result: Result) -> None:
+def require_ready(result: MoveResult) -> None:
     readiness.require_ready(f"{result['project']} has moved", unexpected(result))
 
 

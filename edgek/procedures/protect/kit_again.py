@@ -14,7 +14,7 @@ from edgek.procedures.protect import kit_file
 from edgek.procedures.protect.proof import Proof, prove
 
 
-class Plan(NamedTuple):
+class NewKitPlan(NamedTuple):
     slot: site.Slot
     path: Path
     kit: Kit
@@ -24,7 +24,7 @@ class Plan(NamedTuple):
         return [f"Warning: {warning}" for warning in self.warnings]
 
 
-def plan(client: Client, given_path: str) -> Plan:
+def plan(client: Client, given_path: str) -> NewKitPlan:
     """Raises Failure."""
     addresses = {each["spec"]["repository"] for each in site.every(client, "BackupSchedule")}
     if len(addresses) != 1:
@@ -34,10 +34,10 @@ def plan(client: Client, given_path: str) -> Plan:
     if PASSWORD not in slot.secret:
         raise Failure(f"the Secret {slot.secret_name} in {site.SECRETS} has no {PASSWORD}")
     path, kit = kit_file.path_for(slot.name, given_path), kit_file.kit_of(client, slot, slot.secret)
-    return Plan(slot, path, kit, kit_file.check(client, path, kit))
+    return NewKitPlan(slot, path, kit, kit_file.check(client, path, kit))
 
 
-def run(client: Client, plan: Plan, console: Console) -> Proof:
+def run(client: Client, plan: NewKitPlan, console: Console) -> Proof:
     """A new file is written even while the repository is away, since it may be the only copy of the
     password. A kit with other keys is replaced only by one that is proven. Raises Failure."""
     proof = None

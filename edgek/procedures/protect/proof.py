@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.client import backups, cluster
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -42,7 +42,7 @@ def _read_back(client: Client, kit: Kit, console: Console) -> str:
     point = cluster.get(client, f"backupschedules/{kit.schedule}").get("status", {}).get("point")
     node = site.hosts(client)[0]["name"]
     if point and node == cluster.get(client, "cluster")["node"]:
-        access = Access(address=kit.repository, secret=kit.secret)
+        access = RepositoryAccess(address=kit.repository, secret=kit.secret)
         backup = Repository(client, access, console).contents(point)
         if kit_point.site_of(backup) != kit.site:
             raise Failure(f"the backup {point} is of another site than the kit")

@@ -20,7 +20,7 @@ from edgek.procedures.protect.proof import Proof, prove
 
 
 @dataclass(frozen=True)
-class Options:
+class ProtectOptions:
     address: str | None = None  # of the repository; without one, no backups are set up
     replicas: bool = False
     kit: str | None = None  # the file or folder for the kit
@@ -29,8 +29,8 @@ class Options:
 
 
 @dataclass(frozen=True)
-class Plan:
-    options: Options
+class ProtectionPlan:
+    options: ProtectOptions
     places: list[DataPlace]
     backups: Backups | None
     replica_lines: list[str]
@@ -40,13 +40,13 @@ class Plan:
         return [*self.replica_lines, *(self.backups.lines if self.backups else ())]
 
 
-class Outcome(NamedTuple):
+class ProtectOutcome(NamedTuple):
     kit_path: Path | None
     proof: Proof
     problems: list[str]  # the copies that were not made
 
 
-def plan(client: Client, options: Options, console: Console, agree: Agree) -> Plan:
+def plan(client: Client, options: ProtectOptions, console: Console, agree: Agree) -> ProtectionPlan:
     """Try the repository and the room for replicas. Raises Failure.
 
     No host can try a repository without a key for its server or the right to its directory. Those
@@ -59,10 +59,10 @@ def plan(client: Client, options: Options, console: Console, agree: Agree) -> Pl
     if options.address:
         backups = Backups(client, console, options.address, options.kit, options.credentials)
         backups.check(sum(place["sizeBytes"] or 0 for place in places), agree)
-    return Plan(options, places, backups, lines, on_part_time)
+    return ProtectionPlan(options, places, backups, lines, on_part_time)
 
 
-def run(client: Client, plan: Plan, console: Console) -> Outcome:
+def run(client: Client, plan: ProtectionPlan, console: Console) -> ProtectOutcome:
     """Raises Failure."""
     options, kit_path, schedule = plan.options, None, ""
     if plan.backups:
@@ -78,4 +78,6 @@ def run(client: Client, plan: Plan, console: Console) -> Outcome:
     except Failure:
         say_lines(console, kit_file.reminder(kit_path) if kit_path else ())
         raise
-    return Outcome(kit_path, prove(client, kit_path, console) if kit_path else Proof(), problems)
+    return ProtectOutcome(
+        kit_path, prove(client, kit_path, console) if kit_path else Proof(), problems
+    )

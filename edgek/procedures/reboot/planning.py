@@ -21,7 +21,7 @@ from edgek.util.humanize import counted
 ALL = "--all"
 
 
-class Request(NamedTuple):
+class RebootRequest(NamedTuple):
     """The hosts that a command names."""
 
     names: Sequence[str]  # empty for all
@@ -55,8 +55,8 @@ class Turn(NamedTuple):
         return str(self.member["name"])
 
 
-class Plan(NamedTuple):
-    request: Request
+class RebootPlan(NamedTuple):
+    request: RebootRequest
     turns: list[Turn]
     done: list[str]  # An interrupted run of the same command has rebooted them.
     passed: list[str]  # a sentence for each host that needs no reboot
@@ -94,7 +94,7 @@ def membership_of(client: Client) -> Doc:
 
 def request_of(
     words: Sequence[str], membership: Doc, logins: rolling.Logins, *, every: bool
-) -> Request:
+) -> RebootRequest:
     """Find the member that each [USER@]HOST means. An alias of ssh needs a login for that."""
     members, given = membership["members"], {}
     for word in words:
@@ -106,7 +106,7 @@ def request_of(
             hint = "it runs no pods, so reboot it yourself while the cluster is Settled"
             raise Failure(f"{member['name']} is a witness", hint)
         given[member["name"]] = "" if word == member["name"] else word
-    return Request([] if every else list(given), given)
+    return RebootRequest([] if every else list(given), given)
 
 
 def _behind_alias(word: str, members: Sequence[Doc], logins: rolling.Logins) -> Doc:
@@ -119,8 +119,8 @@ def _behind_alias(word: str, members: Sequence[Doc], logins: rolling.Logins) -> 
         raise Failure(message, "edgek members lists the hosts") from None
 
 
-def plan(client: Client, request: Request) -> Plan:
-    membership, planned = membership_of(client), Plan(request, [], [], [], [])
+def plan(client: Client, request: RebootRequest) -> RebootPlan:
+    membership, planned = membership_of(client), RebootPlan(request, [], [], [], [])
     for member in rolling.in_order(membership):
         name = member["name"]
         if request.names and name not in request.names:

@@ -24,7 +24,7 @@ from edgek.controllers.nodes import draining
 from edgek.procedures.hosts import blocking_drain, rolling
 from edgek.procedures.hosts.ssh import Host, step
 from edgek.procedures.reboot import nodes, planning
-from edgek.procedures.reboot.planning import Plan
+from edgek.procedures.reboot.planning import RebootPlan
 
 POLL_S, BEGIN_S = 1.0, 15.0
 STATUS = "/apis/edgek.dev/v1/status"
@@ -32,7 +32,7 @@ BOOT_ID = "/proc/sys/kernel/random/boot_id"
 _AGAIN = "to go on, run the same command again"
 
 
-class Options(NamedTuple):
+class RebootOptions(NamedTuple):
     hosts: Sequence[str]  # each as [USER@]HOST
     every: bool
     yes: bool
@@ -41,7 +41,7 @@ class Options(NamedTuple):
     timeout_s: float  # for each wait, or 0 for no limit
 
 
-def reboot(client: Client, options: Options, console: Console) -> None:
+def reboot(client: Client, options: RebootOptions, console: Console) -> None:
     """Raises Failure unless each host has rebooted or needs no reboot, or this one is rebooting."""
     membership = planning.membership_of(client)
     here = "" if client.remote else membership["me"]
@@ -67,7 +67,12 @@ def reboot(client: Client, options: Options, console: Console) -> None:
 
 class _Run:
     def __init__(
-        self, client: Client, options: Options, console: Console, logins: rolling.Logins, here: str
+        self,
+        client: Client,
+        options: RebootOptions,
+        console: Console,
+        logins: rolling.Logins,
+        here: str,
     ) -> None:
         self._client, self._options, self._console = client, options, console
         self._logins, self._here = logins, here
@@ -76,7 +81,7 @@ class _Run:
         self._announced: set[str] = set()  # the services whose pause was agreed to
         self._is_going_down = False  # This host has been told to reboot.
 
-    def carry_out(self, request: planning.Request, membership: Doc) -> None:
+    def carry_out(self, request: planning.RebootRequest, membership: Doc) -> None:
         self._resume(request, membership)
         plan = planning.plan(self._client, request)
         if plan.turns:
@@ -103,7 +108,7 @@ class _Run:
         if not self._is_going_down:
             step(self._console, "Every host is done" if names else "No host was rebooted")
 
-    def withdraw(self, request: planning.Request, membership: Doc) -> None:
+    def withdraw(self, request: planning.RebootRequest, membership: Doc) -> None:
         """Lift the cordons of this command, or of a killed one, that no ordered reboot will end."""
         for member in membership["members"]:
             name = member["name"]
@@ -117,7 +122,7 @@ class _Run:
 
     # --- after an interruption -------------------------------------------------------------------
 
-    def _resume(self, request: planning.Request, membership: Doc) -> None:
+    def _resume(self, request: planning.RebootRequest, membership: Doc) -> None:
         """Let the reboot end that an earlier command has ordered, whichever hosts that named."""
         has_waited = False
         for member in membership["members"]:
@@ -135,7 +140,9 @@ class _Run:
         if has_waited:  # What is still starting there must not be accepted as an old problem.
             self._loop.wait(self._changes, self._options.timeout_s)
 
-    def _has_obeyed(self, member: Doc, request: planning.Request, order: reboots.Order) -> bool:
+    def _has_obeyed(
+        self, member: Doc, request: planning.RebootRequest, order: reboots.Order
+    ) -> bool:
         """Return whether the host is rebooting, or has booted and its agent has yet to say so."""
         if rolling.is_silent(member):
             return True
@@ -161,7 +168,7 @@ class _Run:
 
     # --- one host --------------------------------------------------------------------------------
 
-    def _log_in(self, member: Doc, request: planning.Request) -> Host:
+    def _log_in(self, member: Doc, request: planning.RebootRequest) -> Host:
         host = self._logins.require(member, request.logins.get(member["name"], ""))
         if not host.show("test", "-d", "/run/systemd/system", say=lambda _: None):
             raise Failure(
@@ -170,7 +177,7 @@ class _Run:
             )
         return host
 
-    def _turn(self, plan: Plan, name: str, host: Host) -> rolling.Changed | None:
+    def _turn(self, plan: RebootPlan, name: str, host: Host) -> rolling.Changed | None:
         if name in planning.membership_of(self._client)["off"]:
             step(self._console, f"{name} has been switched off meanwhile, and is passed over")
             return None

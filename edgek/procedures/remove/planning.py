@@ -36,7 +36,7 @@ _IN_EVERY_NAMESPACE = (("ServiceAccount", "default"), ("ConfigMap", "kube-root-c
 
 
 @dataclass(frozen=True)
-class Plan:
+class RemovalPlan:
     project: str
     folder: str  # "" if it is unknown
     going: Sequence[Object]  # of the namespace, without those that go with an owner
@@ -61,7 +61,7 @@ class Plan:
         return volume.is_deleted_with_claim() and not is_of_folder
 
 
-def make(client: Client, name: str) -> Plan:
+def make(client: Client, name: str) -> RemovalPlan:
     """Plan the removal, or what an interrupted one has left of it. Raises Failure."""
     project = project_objects.named(client, name)
     snapshot = project.snapshot
@@ -77,7 +77,7 @@ def make(client: Client, name: str) -> Plan:
     # These report a namespace that they name as missing.
     is_named = any(name in each.spec.namespaces for each in schedules)
     is_named |= any(name in each.spec.namespaces for each in snapshot.list(Notifier))
-    plan = Plan(
+    plan = RemovalPlan(
         project=name,
         folder=record.trusted_folder(),
         going=going,
@@ -96,7 +96,7 @@ def make(client: Client, name: str) -> Plan:
     return plan
 
 
-def last_backup(client: Client, plan: Plan, console: Console) -> str:
+def last_backup(client: Client, plan: RemovalPlan, console: Console) -> str:
     """Return the time of the project's newest whole backup, or "" if none is found."""
     with tolerating("NotFound"):
         others = points.whole_history(client, plan.project, console)["otherItems"]
@@ -153,7 +153,7 @@ def _refusal(why: str, hint: str) -> Failure:
     return Failure(f"nothing was removed: {why}", hint)
 
 
-def _require_compose(project: Project, plan: Plan, *, has_files: bool) -> None:
+def _require_compose(project: Project, plan: RemovalPlan, *, has_files: bool) -> None:
     """Raise Failure if the namespace is no Compose project, or runs something else beside it."""
     name = project.name
     if plan.staying and not (has_files or any(map(compose_name, plan.going))):
@@ -180,7 +180,7 @@ def _require_no_source(client: Client, name: str) -> None:
             raise _refusal(f"{source} delivers {name}, and would bring it back", hint)
 
 
-def _require_hosts(client: Client, project: Project, plan: Plan) -> None:
+def _require_hosts(client: Client, project: Project, plan: RemovalPlan) -> None:
     """Raise Failure if a host is away that may have writes which nobody knows of."""
     nodes: set[str | None] = {volume.node() for volume in plan.volumes}
     nodes |= {obj.status.node for obj in plan.going if isinstance(obj, VolumeReplica)}
@@ -192,7 +192,7 @@ def _require_hosts(client: Client, project: Project, plan: Plan) -> None:
             raise _refusal(f"{node} has data or services of {project.name}, and is away", hint)
 
 
-def _require_rest(client: Client, namespace: Object, plan: Plan) -> None:
+def _require_rest(client: Client, namespace: Object, plan: RemovalPlan) -> None:
     """Raise Failure while the project's data is being changed, or waits for a decision."""
     name = plan.project
     later = "repeat this command when `edgek status` shows that it has ended"

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.procedures import local_time
-from edgek.procedures.remove.planning import Plan
+from edgek.procedures.remove.planning import RemovalPlan
 from edgek.util.humanize import counted
 
 
-def document(plan: Plan) -> dict[str, object]:
+def document(plan: RemovalPlan) -> dict[str, object]:
     return {
         "project": plan.project,
         "services": plan.names("Deployment", "Job"),
@@ -23,7 +23,7 @@ def document(plan: Plan) -> dict[str, object]:
     }
 
 
-def before(plan: Plan, last_backup: str) -> Iterator[str]:
+def before(plan: RemovalPlan, last_backup: str) -> Iterator[str]:
     yield f"This removes the project {plan.project} and its history."
     if services := plan.names("Deployment", "Job"):
         yield f"  Services: {', '.join(services)}"
@@ -52,7 +52,7 @@ def before(plan: Plan, last_backup: str) -> Iterator[str]:
         )
 
 
-def after(plan: Plan) -> Iterator[str]:
+def after(plan: RemovalPlan) -> Iterator[str]:
     name = plan.project
     yield f"Removed the project {name}."
     if volumes := _trashed(plan):
@@ -60,12 +60,12 @@ def after(plan: Plan) -> Iterator[str]:
         yield from (f"  edgek volume undelete {volume} -n {name}" for volume in volumes)
 
 
-def _trashed(plan: Plan) -> list[str]:
+def _trashed(plan: RemovalPlan) -> list[str]:
     claims = (volume.claim_key() for volume in plan.volumes if plan.is_trashed(volume))
     return sorted({claim.name for claim in claims if claim})
 
 
-def _kept(plan: Plan) -> Iterator[str]:
+def _kept(plan: RemovalPlan) -> Iterator[str]:
     if plan.folder:
         yield f"the folder {plan.folder}"
     for volume in plan.volumes:

@@ -15,13 +15,13 @@ from edgek.client.failure import tolerating
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.kit import site
-from edgek.procedures.remove.planning import Plan
+from edgek.procedures.remove.planning import RemovalPlan
 from edgek.projects.project import compose_name
 
 STEP_S = 120.0
 
 
-def run(client: Client, plan: Plan, console: Console) -> None:
+def run(client: Client, plan: RemovalPlan, console: Console) -> None:
     """Raises Failure."""
     name = plan.project
 
@@ -46,7 +46,7 @@ def run(client: Client, plan: Plan, console: Console) -> None:
         console.note(f"The name {name} can be used again when every host is back.")
 
 
-def _store_decisions(client: Client, plan: Plan) -> None:
+def _store_decisions(client: Client, plan: RemovalPlan) -> None:
     """Mark which data stays, because a second run may lack the objects that tell it."""
     for obj in filter(compose_name, plan.staying):
         client.patch(_path(obj.key), {"metadata": {"labels": {PROJECT: None}}})

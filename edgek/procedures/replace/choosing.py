@@ -15,7 +15,7 @@ from edgek.procedures.chooser import Copy
 from edgek.procedures.failover.procedure import replica_copy
 from edgek.procedures.replace import backups, copies
 from edgek.procedures.replace.copies import Volume
-from edgek.procedures.replace.new_host import Options
+from edgek.procedures.replace.new_host import NewHostOptions
 
 
 def choose(
@@ -23,11 +23,11 @@ def choose(
     volumes: Sequence[Volume],
     history: History,
     replica: ProjectFailover | None,
-    options: Options,
+    options: NewHostOptions,
     console: Console,
     *,
     has_waited: bool,
-) -> copies.Choice:
+) -> copies.CopiesChoice:
     """Choose among a project's files, its backups and its item in a failover. Raises Undecided.
 
     If an earlier run has left it waiting, a replica that is away by now is no answer."""
@@ -63,10 +63,10 @@ def _taking(project: str, backup: Copy) -> Choice:
 
 def undecided(
     volumes: Sequence[Volume], history: History, replica: ProjectFailover | None
-) -> copies.Choice:
+) -> copies.CopiesChoice:
     """Return the choice for a project that waits. It keeps only its surviving files."""
     usual = copies.choose(volumes, _points(history, replica))
-    return copies.Choice(usual.kept, [], [*usual.replicated, *usual.lost], {})
+    return copies.CopiesChoice(usual.kept, [], [*usual.replicated, *usual.lost], {})
 
 
 def as_absent(volume: LeftVolume) -> Volume:
@@ -84,9 +84,9 @@ def _choose(
     project: str,
     volumes: Sequence[Volume],
     points: Sequence[Copy],
-    options: Options,
+    options: NewHostOptions,
     console: Console,
-) -> copies.Choice:
+) -> copies.CopiesChoice:
     if project in options.points:
         return copies.choose_named(project, volumes, points, options.points[project])
     ask = partial(decide, console, yes=options.yes, dry_run=options.dry_run)

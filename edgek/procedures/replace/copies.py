@@ -20,7 +20,7 @@ class Volume(LeftVolume, Examined):
     """A volume of the dead host, with what the new host has at its path."""
 
 
-class Choice(NamedTuple):
+class CopiesChoice(NamedTuple):
     """One project's volumes, by what they go on from."""
 
     kept: list[Volume]  # from their files on the new host
@@ -42,7 +42,7 @@ def newest(points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
 
 def choose(
     volumes: Sequence[Volume], points: Sequence[Copy], preferred: Mapping[str, Copy] = {}
-) -> Choice:
+) -> CopiesChoice:
     """Choose between a project's files on the new host and its replicas and backups. Files that
     have no other copy are always taken."""
     best = newest(points, (volume["claim"] for volume in volumes)) | dict(preferred)
@@ -56,12 +56,12 @@ def choose(
     in_replica = {claim for claim, point in best.items() if point["store"] == REPLICA}
     replicated = [volume for volume in others if volume["claim"] in in_replica]
     kept = [volume for volume in volumes if volume in taken]
-    return Choice(kept, replicated, [v for v in others if v not in replicated], best)
+    return CopiesChoice(kept, replicated, [v for v in others if v not in replicated], best)
 
 
 def choose_asking(
     project: str, volumes: Sequence[Volume], points: Sequence[Copy], decide: chooser.Decide
-) -> Choice:
+) -> CopiesChoice:
     """As `choose`, but it is a question if a claim would go on from a copy that is in doubt.
     Raises Undecided."""
     choice = choose(volumes, points)
@@ -77,7 +77,7 @@ def choose_asking(
 
 def choose_named(
     project: str, volumes: Sequence[Volume], points: Sequence[Copy], name: str
-) -> Choice:
+) -> CopiesChoice:
     """As `choose`, with the copy that a person has chosen. Raises Failure."""
     preferred = named(project, points, [volume["claim"] for volume in volumes], name)
     return choose(volumes, points, preferred)._replace(name=name)
@@ -132,7 +132,7 @@ def has_snapshots(volume: Volume) -> bool:
     return any(name.startswith(f"snapshot-{volume['claimUID']}-") for name in volume["snapshots"])
 
 
-def surviving_point(choice: Choice, local_points: Iterable[Point]) -> Point | None:
+def surviving_point(choice: CopiesChoice, local_points: Iterable[Point]) -> Point | None:
     """Return the newest point on the new host's disk if a claim gets older data, or else None."""
     replaced = [*choice.replicated, *choice.lost]
     here = {volume["claim"] for volume in (*choice.kept, *replaced) if has_snapshots(volume)}
@@ -143,7 +143,7 @@ def surviving_point(choice: Choice, local_points: Iterable[Point]) -> Point | No
     return None
 
 
-def lines(project: str, new: str, choice: Choice) -> Iterator[str]:
+def lines(project: str, new: str, choice: CopiesChoice) -> Iterator[str]:
     """Yield the plan for all but the replicas, which the failover describes."""
     if choice.kept:
         written = last_written(choice.kept)
@@ -159,7 +159,7 @@ def lines(project: str, new: str, choice: Choice) -> Iterator[str]:
         yield f"{project} has no copy of {_title(volume)}, and the services that use it wait."
 
 
-def has_several_moments(choice: Choice) -> bool:
+def has_several_moments(choice: CopiesChoice) -> bool:
     """Return whether the data that the services write comes from more than one copy."""
     moments = {"now" for volume in choice.kept if not volume["isReadOnly"]}
     for volume in (*choice.replicated, *choice.lost):

@@ -16,12 +16,12 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.procedures.hosts import node_add
 from edgek.procedures.hosts.builds import Builds
-from edgek.procedures.hosts.ssh import Cluster, Host, step
+from edgek.procedures.hosts.ssh import ClusterQueries, Host, step
 from edgek.procedures.replace import handover
 from edgek.procedures.replace.handover import Handover
 
 
-class Options(NamedTuple):
+class NewHostOptions(NamedTuple):
     destination: str  # [USER@]HOST
     builds: Builds
     old: str
@@ -35,9 +35,9 @@ class Options(NamedTuple):
 class NewHost(NamedTuple):
     """The members and an earlier run's note are read only once, when this is made."""
 
-    options: Options
+    options: NewHostOptions
     host: Host
-    commands: Cluster
+    commands: ClusterQueries
     name: str
     stage: Literal["New", "Joined", "Done"]  # "Joined" leaves only the steps after the join.
     is_member: bool
@@ -45,12 +45,12 @@ class NewHost(NamedTuple):
     earlier: Handover | None
 
 
-def reach(stack: ExitStack, client: Client, options: Options, console: Console) -> NewHost:
+def reach(stack: ExitStack, client: Client, options: NewHostOptions, console: Console) -> NewHost:
     """The login lasts until `stack` ends. Raises Failure if the host cannot replace the old one."""
     old = options.old
     members = {member["name"]: member for member in cluster.get(client, "membership")["members"]}
     earlier = handover.read(client, old)
-    commands = Cluster(client, console)
+    commands = ClusterQueries(client, console)
     host = Host(stack, options.destination, console)
     found = host.ask("init")
     is_member = any(member["nodeID"] == found.get("nodeID") for member in members.values())

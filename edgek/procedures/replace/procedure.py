@@ -19,13 +19,13 @@ from edgek.procedures.homes import home
 from edgek.procedures.hosts import node_add
 from edgek.procedures.hosts.ssh import step
 from edgek.procedures.replace import handover
-from edgek.procedures.replace.planning import Plan
+from edgek.procedures.replace.planning import ReplacementPlan
 from edgek.procedures.replace.succession import Succession
 
 WAIT_S = 60.0  # for a removed member's objects to go
 
 
-def run(client: Client, plan: Plan, console: Console) -> None:
+def run(client: Client, plan: ReplacementPlan, console: Console) -> None:
     """Raises Failure if a part is left. The command can then be repeated."""
     new, old = plan.new, plan.new.options.old
     with_losses = set[str]()
@@ -47,8 +47,8 @@ def run(client: Client, plan: Plan, console: Console) -> None:
     Succession(client, plan, console).take_over(with_losses)
 
 
-def _prepare_homes(client: Client, plan: Plan, console: Console) -> None:
-    new, target = plan.new, home.Target(plan.new.name, plan.new.host)
+def _prepare_homes(client: Client, plan: ReplacementPlan, console: Console) -> None:
+    new, target = plan.new, home.HomeHost(plan.new.name, plan.new.host)
     say_lines(console, home.set_aside(target, plan.stale))
     handover.write(client, new.options.old, plan.handover, exists=new.earlier is not None)
     for each in plan.homes:
@@ -56,7 +56,7 @@ def _prepare_homes(client: Client, plan: Plan, console: Console) -> None:
         say_lines(console, home.prepare(target, each))
 
 
-def _fail_over(client: Client, plan: Plan, console: Console) -> set[str]:
+def _fail_over(client: Client, plan: ReplacementPlan, console: Console) -> set[str]:
     """Return the projects that go on from a replica which lacks their last writes."""
     old = plan.new.options.old
     step(console, f"Going on without {old}")

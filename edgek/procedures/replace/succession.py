@@ -16,13 +16,13 @@ from edgek.procedures.hosts.ssh import step
 from edgek.procedures.move import planning, report, running
 from edgek.procedures.replace import backups
 from edgek.procedures.replace.handover import note_without_copy, path_for
-from edgek.procedures.replace.planning import Plan
+from edgek.procedures.replace.planning import ReplacementPlan
 
 WAIT_S = 60.0  # for the new member's first report, and for this agent to hear of a restore
 
 
 class Succession:
-    def __init__(self, client: Client, plan: Plan, console: Console) -> None:
+    def __init__(self, client: Client, plan: ReplacementPlan, console: Console) -> None:
         self._client, self._console, self._handover = client, console, plan.handover
         self._old, self._name = plan.new.options.old, plan.new.name
         self._node = kinds.find("Node").path("", self._name)

@@ -15,7 +15,7 @@ from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.client import caller, projects
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Choice, Console, Noting, Question, require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -29,12 +29,12 @@ from edgek.procedures.restore import newer_data
 from edgek.procedures.restore.options import RestoreOptions
 
 
-class Plan(NamedTuple):
+class PlannedBringBack(NamedTuple):
     answer: BringBackPlan
     options: RestoreOptions
     former_folder: str = ""
-    target: home.Target | None = None  # Both are None if the project gets no folder.
-    root: home.Plan | None = None
+    target: home.HomeHost | None = None  # Both are None if the project gets no folder.
+    root: home.HomePlan | None = None
     trashed: Sequence[newer_data.Trashed] = ()  # They take the place of the backup's data.
 
     @property
@@ -54,7 +54,7 @@ def plan(
     answer: BringBackPlan,
     options: RestoreOptions,
     console: Console,
-) -> Plan:
+) -> PlannedBringBack:
     """Add the project's folder, and any newer data, to the agent's plan. Raises Failure."""
     planned = _with_home(stack, client, answer, options, console)
     if not answer["isDeleted"]:
@@ -76,7 +76,7 @@ def _with_home(
     answer: BringBackPlan,
     options: RestoreOptions,
     console: Console,
-) -> Plan:
+) -> PlannedBringBack:
     from edgek.procedures.homes import portability
 
     project = answer["project"]
@@ -85,7 +85,7 @@ def _with_home(
     else:
         record, docs = projects.recorded_files(client, project), home.objects(client, project)
     if not (record and record.folder and (record.by_administrator or options.to)):
-        return Plan(answer, options)
+        return PlannedBringBack(answer, options)
     target = home.reach(stack, client, console, answer["node"])
     former = answer["lostNodes"][0] if answer["lostNodes"] else answer["node"]
     root = home.plan(
@@ -104,7 +104,7 @@ def _with_home(
         answer = {**answer, "claims": lost, "intactClaims": intact}
     obstacles = portability.obstacles(record, {record.folder: root.path})
     root.lines.extend(obstacle.warning(project) for obstacle in obstacles)
-    return Plan(answer, options, record.folder, target, root)
+    return PlannedBringBack(answer, options, record.folder, target, root)
 
 
 def _saved(
@@ -112,7 +112,9 @@ def _saved(
 ) -> tuple[ProjectRecord | None, list[Doc]]:
     """Return the record of the project's files, and its workloads and claims, from the backup."""
     point = plan["point"]
-    backup = Repository(client, Access(point["schedule"]), console).contents(_id_of(point))
+    backup = Repository(client, RepositoryAccess(point["schedule"]), console).contents(
+        _id_of(point)
+    )
     key = project_record.key_of(plan["project"])
     record = None
     for doc in backup.objects:
@@ -126,7 +128,9 @@ def _id_of(point: Point) -> str:
     return point["name"].removeprefix("backup-")
 
 
-def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> report.Result:
+def run(
+    client: Client, plan: PlannedBringBack, console: Console, timeout_s: float
+) -> report.MoveResult:
     """Ask, bring the project back, and return the result of its move into its folder.
 
     Raises Failure, but leaves it to the caller to judge the services that are not ready."""
@@ -154,13 +158,13 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> repor
     return _make_home(client, plan, console, Deadline(timeout_s))
 
 
-def _confirm(plan: Plan, console: Console) -> None:
+def _confirm(plan: PlannedBringBack, console: Console) -> None:
     """Ask whether to go on. Raises Failure."""
     if not asks_whether_off(plan, console):
         require_consent(console, yes=plan.options.yes)
 
 
-def asks_whether_off(plan: Plan, console: Console) -> bool:
+def asks_whether_off(plan: PlannedBringBack, console: Console) -> bool:
     """Have a person say that the lost host is off, which --yes does not. Return False if that is no
     question. Raises Undecided."""
     options = plan.options
@@ -176,16 +180,22 @@ def asks_whether_off(plan: Plan, console: Console) -> bool:
     return True
 
 
-def _restore_namespace(client: Client, plan: Plan, console: Console) -> None:
+def _restore_namespace(client: Client, plan: PlannedBringBack, console: Console) -> None:
     """Do what `edgek restore -n` does, but leave the folders of the intact claims as they are."""
     project, point = plan.answer["project"], plan.answer["point"]
     moves = {plan.former_folder: plan.path} if plan.root and plan.options.to else {}
-    source, kept, node = Access(point["schedule"]), plan.answer["intactClaims"], plan.answer["node"]
-    wanted = restore.Options(source, _id_of(point), project, moves=moves, kept=kept, node=node)
+    source, kept, node = (
+        RepositoryAccess(point["schedule"]),
+        plan.answer["intactClaims"],
+        plan.answer["node"],
+    )
+    wanted = restore.BackupRestoreOptions(
+        source, _id_of(point), project, moves=moves, kept=kept, node=node
+    )
     restore.run(client, restore.plan(client, wanted, console), console)
 
 
-def _replace_lost_data(client: Client, plan: Plan, console: Console) -> None:
+def _replace_lost_data(client: Client, plan: PlannedBringBack, console: Console) -> None:
     """Give the lost claims the backup's data, unless their host has returned meanwhile."""
     project = plan.answer["project"]
     point = plan.answer["point"]["name"]
@@ -195,7 +205,9 @@ def _replace_lost_data(client: Client, plan: Plan, console: Console) -> None:
     projects.begin_restore(client, present, console, path=plan.path)
 
 
-def _make_home(client: Client, plan: Plan, console: Console, deadline: Deadline) -> report.Result:
+def _make_home(
+    client: Client, plan: PlannedBringBack, console: Console, deadline: Deadline
+) -> report.MoveResult:
     """Move the data into the project's folder. Raises Failure."""
     to = planning.MoveOptions(plan.answer["project"], plan.answer["node"], plan.path)
     try:

@@ -40,7 +40,7 @@ def in_trash(client: Client, plan: BringBackPlan) -> Iterator[Trashed]:
 
 
 def _best_entry(client: Client, project: str, claim: str) -> Trashed | None:
-    place = volumes.Place("claim", project, claim, "")
+    place = volumes.FilesAddress("claim", project, claim, "")
     for item in client.get(volumes.url("recover", place, backups="false"))["items"]:
         if item["kind"] == "trash" and item["reachable"] and not item["problem"]:
             return Trashed(claim, item["id"], item["node"], item["time"] or "")
@@ -72,7 +72,7 @@ def _keeping(plan: BringBackPlan, options: RestoreOptions) -> str:
 def recover(project: str, found: Sequence[Trashed]) -> None:
     """Give the restored claims the data of these entries. Raises Failure."""
     for each in found:
-        place = volumes.Place("claim", project, each.claim, "")
+        place = volumes.FilesAddress("claim", project, each.claim, "")
         path = volumes.url("recover", place, **{"from": each.id}, node=each.node)
         try:
             list(volumes.records("POST", path, lambda *_: None))
@@ -86,8 +86,8 @@ def require_folders(
     client: Client,
     plan: BringBackPlan,
     record: ProjectRecord,
-    target: home.Target,
-    root: home.Plan,
+    target: home.HomeHost,
+    root: home.HomePlan,
     options: RestoreOptions,
     console: Console,
 ) -> None:
@@ -121,7 +121,7 @@ def await_folders(client: Client, plan: BringBackPlan) -> None:
                 break
 
 
-def _folder_in_the_way(client: Client, plan: BringBackPlan, root: home.Plan) -> Failure:
+def _folder_in_the_way(client: Client, plan: BringBackPlan, root: home.HomePlan) -> Failure:
     """Return the refusal to restore over a folder, with the command that goes on from its files."""
     project, point, changed = plan["project"], plan["point"], root.changed_at()
     path = max(changed, key=lambda each: changed[each])

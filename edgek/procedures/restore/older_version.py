@@ -17,7 +17,7 @@ from edgek.storage.file_access import Refused
 READ_BYTES_MAX = 256 << 20  # of all versions together, which may come over a slow link
 
 
-def advice(client: Client, path: str, plan: one_file.Plan, console: Console) -> str:
+def advice(client: Client, path: str, plan: one_file.FileRestorePlan, console: Console) -> str:
     """Name the newest good point before the plan's in which the path differs. If the search fails
     or would read too much, say where the points are listed."""
     project = plan.options.project
@@ -47,12 +47,12 @@ def advice(client: Client, path: str, plan: one_file.Plan, console: Console) -> 
     return f"An older point may have another version; `edgek project history {project}` lists them."
 
 
-def _size(plan: one_file.Plan) -> int:
+def _size(plan: one_file.FileRestorePlan) -> int:
     """Return the bytes that `_digest` has to fetch."""
     return plan.step.found["size"] if isinstance(plan.step, one_file.PutBack) else 0
 
 
-def _digest(plan: one_file.Plan) -> bytes:
+def _digest(plan: one_file.FileRestorePlan) -> bytes:
     """Return a hash of the names, link targets and contents at the path in the plan's point."""
     step = plan.step
     if isinstance(step, one_file.ReplaceOwnFile):

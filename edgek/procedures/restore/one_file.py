@@ -36,7 +36,7 @@ class NotInPoint(Failure):
     """The point lacks the path."""
 
 
-class Source(NamedTuple):
+class PathInPoint(NamedTuple):
     """A path in one claim of a point."""
 
     project: str
@@ -68,7 +68,7 @@ class Source(NamedTuple):
 class PutBack(NamedTuple):
     """A path of a claim is replaced."""
 
-    source: Source
+    source: PathInPoint
     found: Doc  # its size in the point
     mounts: list[Doc]  # the files below it that a service mounts by name
 
@@ -80,7 +80,7 @@ class CopyOut(NamedTuple):
     """A file or a folder is written to a new path on this machine."""
 
     path: str
-    content: Source | bytes
+    content: PathInPoint | bytes
     size: int = 0
 
 
@@ -93,7 +93,7 @@ class ReplaceOwnFile(NamedTuple):
     is_equal: bool = False  # The present file has this content already.
 
 
-class Plan(NamedTuple):
+class FileRestorePlan(NamedTuple):
     options: RestoreOptions
     point: str
     what: str  # the file and the point's time, for a person
@@ -138,7 +138,7 @@ def _refusal_as_failure() -> Iterator[None]:
 
 
 @_refusal_as_failure()
-def plan(client: Client, path: str, options: RestoreOptions, console: Console) -> Plan:
+def plan(client: Client, path: str, options: RestoreOptions, console: Console) -> FileRestorePlan:
     """Find a path in the point, and check that it can be written. For a time, that is the newest
     good point which has the path. Raises Failure."""
     if options.at is None:
@@ -191,7 +191,7 @@ def _is_passed_over(point: Point, failure: Failure) -> bool:
 
 def plan_from(
     client: Client, point: str, path: str, options: RestoreOptions, console: Console
-) -> Plan:
+) -> FileRestorePlan:
     about = projects.point_contents(client, options.project, point)
     record = project_record.decode(about["record"]) if about["record"] else None
     homes = list(filter(None, (about["folder"], record.folder if record else "")))
@@ -199,13 +199,17 @@ def plan_from(
     for name in (posixpath.relpath(each, home) for each in paths for home in homes or ["/"]):
         if record and name in record.files:
             step = _plan_own_file(client, about, name, record.files[name], options.to)
-            return Plan(options, point, f"{name} of {local_time.show(about['takenAt'])}", step)
-    source = Source(options.project, point, *_locate(options.project, about["claims"], path, paths))
+            return FileRestorePlan(
+                options, point, f"{name} of {local_time.show(about['takenAt'])}", step
+            )
+    source = PathInPoint(
+        options.project, point, *_locate(options.project, about["claims"], path, paths)
+    )
     return _plan_data(client, source, about["takenAt"], options, console)
 
 
 @_refusal_as_failure()
-def run(plan: Plan, console: Console) -> Doc:
+def run(plan: FileRestorePlan, console: Console) -> Doc:
     """Ask unless it is only a copy, write, and return the result. Raises Failure."""
     step = plan.step
     if isinstance(step, CopyOut):
@@ -270,8 +274,8 @@ def _locate(
 
 
 def _plan_data(
-    client: Client, source: Source, taken_at: str, options: RestoreOptions, console: Console
-) -> Plan:
+    client: Client, source: PathInPoint, taken_at: str, options: RestoreOptions, console: Console
+) -> FileRestorePlan:
     find = partial(_find_in_point, client, source)
     found = damage.asking(client, console, find, dry_run=options.dry_run)
     step: PutBack | CopyOut
@@ -286,10 +290,12 @@ def _plan_data(
             say_lines(console, [f"Warning: {_needs(source, found)}. Fetch that file too."])
         name = PurePosixPath(source.claim["place"] or source.claim["name"], source.path).name
         step = CopyOut(_new_path(options.to, name), source, found["size"])
-    return Plan(options, source.point, f"{source.title()} of {local_time.show(taken_at)}", step)
+    return FileRestorePlan(
+        options, source.point, f"{source.title()} of {local_time.show(taken_at)}", step
+    )
 
 
-def _plan_put_back(source: Source, found: Doc) -> PutBack:
+def _plan_put_back(source: PathInPoint, found: Doc) -> PutBack:
     """Raises Failure unless the path can be replaced."""
     if found["journal"]:
         hint = "restore the whole project, or add --to DIR and fetch both files"
@@ -300,7 +306,7 @@ def _plan_put_back(source: Source, found: Doc) -> PutBack:
     return PutBack(source, found, checked["fileMounts"])
 
 
-def _find_in_point(client: Client, source: Source) -> Doc:
+def _find_in_point(client: Client, source: PathInPoint) -> Doc:
     """Return the path's size and journal in the point. Raises Failure if it lacks the path."""
     if source.claim["time"] is not None:
         found = client.get(source.url("has"))
@@ -313,7 +319,7 @@ def _find_in_point(client: Client, source: Source) -> Doc:
     raise NotInPoint(f"that point does not have {source.title()}", hint)
 
 
-def _download(source: Source, size: int, directory: int, name: str, console: Console) -> None:
+def _download(source: PathInPoint, size: int, directory: int, name: str, console: Console) -> None:
     umask = os.umask(0o077)
     os.umask(umask)
     with session_at(source.url("read")) as records:
@@ -324,7 +330,7 @@ def _download(source: Source, size: int, directory: int, name: str, console: Con
             receiver.receive(directory, name, source.title(), "")
 
 
-def _relay(source: Source, found: Doc, console: Console) -> Doc:
+def _relay(source: PathInPoint, found: Doc, console: Console) -> Doc:
     """Pass the files from the point's node to the volume's, and return what that has done."""
     kept = ""  # It is set once a folder may be partly back.
     try:
@@ -357,7 +363,7 @@ def _require_room(found: Doc, free: int) -> None:
         raise Failure(f"nothing was changed: {message}", "make room, or add --to DIR")
 
 
-def _needs(source: Source, found: Doc) -> str:
+def _needs(source: PathInPoint, found: Doc) -> str:
     """Say that a database of the point is incomplete without its journal."""
     return f"{source.title()} is a database, and the point has a part of it in {found['journal']}"
 
@@ -373,7 +379,7 @@ def _pass_tree(reading: Records, writing: Records) -> None:
     writing.flush()
 
 
-def _result_lines(source: Source, what: str, done: Doc, restarts: list[str]) -> Iterator[str]:
+def _result_lines(source: PathInPoint, what: str, done: Doc, restarts: list[str]) -> Iterator[str]:
     counts = f"{counted(done['added'], 'file')} added, {done['replaced']} replaced"
     yield f"{what} is back: {counts}, {done['unchanged']} unchanged."
     for path in done.get("displaced", ()):

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from edgek.api.answers.projects import History, Point, RestorePlan
 from edgek.client import projects
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
@@ -66,7 +66,7 @@ def _with_doubts(
     from edgek.procedures.backups.repository import Repository
 
     last = chooser.newest(backups)
-    source = Repository(client, Access(last["schedule"]), console)
+    source = Repository(client, RepositoryAccess(last["schedule"]), console)
     saved = source.up_to(last["name"].removeprefix("backup-"), None)
     copies = doubts.copies(project, saved, source.contents(saved[-1]["id"]))
     names = {copy["name"] for copy in copies if copy["standing"] == "Doubtful"}
@@ -139,7 +139,7 @@ def _time_of(history: History) -> datetime:
 
 def plan(
     stack: ExitStack, client: Client, options: RestoreOptions, console: Console
-) -> rewind.Plan | bring_back.Plan | move.Plan:
+) -> rewind.PlannedRewind | bring_back.PlannedBringBack | move.ProjectMovePlan:
     """Plan the restore of the whole project. A login to its future host lasts until `stack` ends.
 
     If an earlier command was interrupted after the data was back, only its move is left."""
@@ -155,7 +155,7 @@ def plan(
         if options.to is not None:
             hint = f"to move the project, run: edgek project move {project} NODE:PATH"
             raise Failure("--to is only for --file, or for a project whose host is lost", hint)
-        return rewind.Plan(answer, options)
+        return rewind.PlannedRewind(answer, options)
     if options.to and not options.to.startswith("/"):
         raise Failure("the project's new folder must be an absolute path")
     if "needsHomeOn" in answer:

@@ -28,7 +28,7 @@ from edgek.util.humanize import binary_size, counted
 DIFFERENCES_MAX = 12  # lines in the text
 
 
-class Plan(NamedTuple):
+class PlannedRewind(NamedTuple):
     answer: RewindPlan
     options: RestoreOptions
 
@@ -52,7 +52,7 @@ class Plan(NamedTuple):
         return self.answer
 
 
-class Result(TypedDict):
+class RewindResult(TypedDict):
     project: str
     point: Point
     alreadyRestored: bool
@@ -70,13 +70,13 @@ class Result(TypedDict):
 class Restored(NamedTuple):
     """The data is back, and the services are starting."""
 
-    result: Result
+    result: RewindResult
     request: str
     deadline: Deadline
     lacks_image: bool
 
 
-def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Restored:
+def run(client: Client, plan: PlannedRewind, console: Console, timeout_s: float) -> Restored:
     """Ask the person, and wait until the data is back. `await_ready` follows. Raises Failure."""
     answer = plan.answer
     project = answer["project"]
@@ -95,7 +95,7 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
     local = answer["point"].copy()
     if "fetch" in answer:
         local["name"] = answer["fetch"]["point"]
-    result: Result = {
+    result: RewindResult = {
         "project": project,
         "point": answer["point"],
         "alreadyRestored": plan.is_repeated,
@@ -114,13 +114,13 @@ def run(client: Client, plan: Plan, console: Console, timeout_s: float) -> Resto
     return Restored(result, request, deadline, lacks_image=bool(waiting))
 
 
-def rehearse(client: Client, plan: Plan, console: Console) -> None:
+def rehearse(client: Client, plan: PlannedRewind, console: Console) -> None:
     """Raise Undecided in a dry run if `run` would ask about the data."""
     if not (plan.is_repeated or plan.answer["request"]):
         projects.require_whole(client, plan.answer, console, discard=plan.options.discards)
 
 
-def _begin(client: Client, plan: Plan, console: Console) -> RewindPlan:
+def _begin(client: Client, plan: PlannedRewind, console: Console) -> RewindPlan:
     """Ask the person and then the agent, and return its answer. Raises Failure."""
     answer, options = plan
     if not options.ignores_images:
@@ -225,7 +225,7 @@ def _counts(files: FileChanges, *verbs: str) -> str:
     return f"{parts[0]}, {parts[1]}, and {parts[2]}." if any(counts.values()) else ""
 
 
-def _outcome_lines(result: Result) -> Iterator[str]:
+def _outcome_lines(result: RewindResult) -> Iterator[str]:
     project = result["project"]
     time = local_time.show(result["point"]["takenAt"])
     back = f"{project} is back at {time}{points.exception(result['point'])}."
@@ -242,7 +242,7 @@ def _outcome_lines(result: Result) -> Iterator[str]:
         yield f"If you miss a file, choose an older point from `edgek project history {project}`."
 
 
-def result_lines(result: Result) -> Iterator[str]:
+def result_lines(result: RewindResult) -> Iterator[str]:
     project = result["project"]
     differences = result["differences"]
     if not result["alreadyRestored"]:

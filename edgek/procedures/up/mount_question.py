@@ -27,7 +27,7 @@ from edgek.procedures.manifests import compose, origin, survey
 from edgek.procedures.up import disk
 from edgek.projects.compose import mount_lists, mounts
 from edgek.projects.compose.host import Host
-from edgek.projects.compose.mounts import Finding, Mount, Place, State
+from edgek.projects.compose.mounts import Finding, Mount, MountPlace, State
 from edgek.projects.compose.project import Project
 from edgek.projects.membership import compose_project
 
@@ -108,7 +108,7 @@ class MountPlan:
         choice = Choice("", " and ".join(texts), " && ".join(steps))
         return Question(facts, [choice], ", and ".join(remedies))
 
-    def _absence(self, place: Place) -> str:
+    def _absence(self, place: MountPlace) -> str:
         if place in self._forbidden:
             return f"{place.path} is missing, and its mount has `create_host_path: false`."
         return f"The data {'file' if self._is_file(place) else 'folder'} {place.path} is missing."
@@ -143,10 +143,10 @@ class MountPlan:
             )
         return remedies
 
-    def _is_file(self, place: Place) -> bool:
+    def _is_file(self, place: MountPlace) -> bool:
         return place.volume in self._claims and ONLY in self._claims[place.volume].marks
 
-    def _is_open(self, places: Sequence[Place]) -> bool:
+    def _is_open(self, places: Sequence[MountPlace]) -> bool:
         """Return whether a running container has mounted one of the places."""
         if not places:
             return False

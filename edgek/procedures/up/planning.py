@@ -21,7 +21,7 @@ from edgek.projects.compose.dependencies import with_dependencies
 from edgek.projects.compose.names import dns_name
 from edgek.projects.compose.project import Project
 from edgek.projects.membership import service_of
-from edgek.projects.start_report import Report, Stage
+from edgek.projects.start_report import Stage, StartReport
 
 if TYPE_CHECKING:
     from edgek.api.workload import Workload
@@ -34,11 +34,11 @@ class Scaling(NamedTuple):
     replicas: int
 
 
-class Plan(NamedTuple):
+class UpPlan(NamedTuple):
     """The steps of one apply, in their order."""
 
     stated: Sequence[Loaded]  # all objects of the project, also those that are not applied
-    request: apply_request.Request
+    request: apply_request.ApplyRequest
     preview: Doc  # the agent's answer to a dry run of the request
     to_stop: Collection[str]  # services: removed orphans, and those that failed in a running pod
     changed: Collection[str]  # the containers that the apply replaces
@@ -53,7 +53,11 @@ class Planner:
     """Plans one apply of the named services. Its methods raise Failure."""
 
     def __init__(
-        self, up: Command, choice: one_project.Choice, names: Sequence[str], data_for: Sequence[str]
+        self,
+        up: Command,
+        choice: one_project.ProjectChoice,
+        names: Sequence[str],
+        data_for: Sequence[str],
     ) -> None:
         """Read the project, and choose its services. Without any name, all are chosen.
 
@@ -69,12 +73,12 @@ class Planner:
         active = self.project.doc["services"]
         self.named = list(names if names or data_for else active)
         self.names = self.named if up.flags.no_deps else with_dependencies(active, self.named)
-        self.before: dict[str, Report] = {}  # by container, as the command found it
+        self.before: dict[str, StartReport] = {}  # by container, as the command found it
         for name in up.flags.scale:
             if name not in active:
                 raise Failure(f"no such service: {name}")
 
-    def note_reports(self, reports: Sequence[Report]) -> None:
+    def note_reports(self, reports: Sequence[StartReport]) -> None:
         """Take the agent's reports on the project's workloads. Call it before `plan`."""
         self.before = {name: report for report in reports for name in report.containers}
 
@@ -106,7 +110,7 @@ class Planner:
         keys = selection.needed_by([it.doc for it in stated], chosen, _in_objects(self.data_for))
         return [it for it in stated if key_of(it.doc) in keys]
 
-    def plan(self, stated: Sequence[Loaded], *, retry: bool) -> Plan:
+    def plan(self, stated: Sequence[Loaded], *, retry: bool) -> UpPlan:
         """Have the agent preview the apply, check the result, and return the steps."""
         up = self._up
         present = list(projects.present(up.client, up.namespace))
@@ -129,7 +133,7 @@ class Planner:
         if self._flags.no_start:
             unchanged = set()
         reports = [self.before[name] for name in unchanged]
-        return Plan(
+        return UpPlan(
             stated=stated,
             request=request,
             preview=preview,
@@ -142,11 +146,13 @@ class Planner:
             orphans=orphans,
         )
 
-    def _request(self, stated: Sequence[Loaded], present: Sequence[Doc]) -> apply_request.Request:
+    def _request(
+        self, stated: Sequence[Loaded], present: Sequence[Doc]
+    ) -> apply_request.ApplyRequest:
         up = self._up
         loaded = projects.without_namespaces(up.client, self.choose(stated))
         validate = partial(one_project.validate, self._choice, stated)
-        request = apply_request.Request(up.client, up.reader, loaded, validate)
+        request = apply_request.ApplyRequest(up.client, up.reader, loaded, validate)
         request.flags["takeImages"] = not self.data_for
         if self.data_for:
             request.flags["firstImages"] = _images_in(stated)

@@ -14,18 +14,18 @@ from edgek.procedures.point_question import Pending
 from edgek.procedures.up import asking, grants, links, selection, versions
 from edgek.procedures.up.command import Command
 from edgek.procedures.up.mount_question import MountPlan
-from edgek.procedures.up.planning import Plan, Planner
+from edgek.procedures.up.planning import Planner, UpPlan
 
 
 class Agreed(NamedTuple):
-    plan: Plan
+    plan: UpPlan
     mounts: MountPlan
     shown_grants: Collection[str]  # their commands, so that none is printed twice
     kept_earlier: Sequence[str]  # the containers whose earlier image was chosen
 
 
 class _Answers(NamedTuple):
-    plan: Plan  # for the chosen images
+    plan: UpPlan  # for the chosen images
     was_asked: bool  # A person has answered, and so has agreed to the needed grants too.
     to_store: Sequence[tuple[Pending, Choice]]
     kept_earlier: Sequence[str]
@@ -75,7 +75,7 @@ def agree(up: Command, planner: Planner, stated: Sequence[Loaded]) -> Agreed:
 
 
 def _ask(
-    up: Command, planner: Planner, plan: Plan, others: Sequence[Question], *, lacks_grants: bool
+    up: Command, planner: Planner, plan: UpPlan, others: Sequence[Question], *, lacks_grants: bool
 ) -> _Answers:
     """Ask about the versions together with the `others`. It changes nothing. Raises Undecided.
 
@@ -114,7 +114,7 @@ def _prepare_host(up: Command, mounts: MountPlan, lacking: grants.Lacking, *, gi
     return has_given or bool(mounts.linked)
 
 
-def _undone_question(up: Command, planner: Planner, plan: Plan) -> Question | None:
+def _undone_question(up: Command, planner: Planner, plan: UpPlan) -> Question | None:
     return versions.undone_question(
         up.client,
         up.namespace,

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any, cast
 
 from edgek.api.document import Doc
-from edgek.api.machinery.places import Place, Spot
+from edgek.api.machinery.places import Spot, TextPosition
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE
 from edgek.errors import FieldError
 from edgek.projects.compose.host import Host, Ungranted
@@ -32,14 +32,14 @@ class Node:
     """A value of the project. One that is missing is None, and has the place of its parent."""
 
     value: Any
-    place: Place
+    place: TextPosition
     path: str = ""
 
     def __bool__(self) -> bool:
         return bool(self.value)
 
     def __getitem__(self, key: str) -> Node:
-        place = self.place.keys[key][1] if key in self.place.keys else Place(self.place.spot)
+        place = self.place.keys[key][1] if key in self.place.keys else TextPosition(self.place.spot)
         value = self.value.get(key) if isinstance(self.value, dict) else None
         return Node(value, place, f"{self.path}.{key}".removeprefix("."))
 
@@ -50,7 +50,9 @@ class Node:
     def each(self) -> Iterator[Node]:
         """Yield the entries of a list as nodes."""
         for n, value in enumerate(self.value or ()):
-            place = self.place.items[n] if n < len(self.place.items) else Place(self.place.spot)
+            place = (
+                self.place.items[n] if n < len(self.place.items) else TextPosition(self.place.spot)
+            )
             yield Node(value, place, f"{self.path}[{n}]")
 
 
@@ -181,15 +183,15 @@ class Draft:
         self.admit(unit, at, {"port": port})
         return name
 
-    def place(self, value: Any, spot: Spot) -> Place:
+    def place(self, value: Any, spot: Spot) -> TextPosition:
         """Return the places in the Compose file of a value and of all its parts."""
         if isinstance(value, list):
-            return Place(spot, items=[self.place(item, spot) for item in value])
+            return TextPosition(spot, items=[self.place(item, spot) for item in value])
         if not isinstance(value, dict):
-            return Place(spot)
+            return TextPosition(spot)
         spot = self._marks.get((id(value), ""), (value, spot))[1]
         spots = {key: self._marks.get((id(value), key), (value, spot))[1] for key in value}
-        return Place(spot, {k: (at, self.place(value[k], at)) for k, at in spots.items()})
+        return TextPosition(spot, {k: (at, self.place(value[k], at)) for k, at in spots.items()})
 
 
 def _note(found: list[FieldError], at: Node, message: str, hint: str) -> None:

@@ -18,7 +18,7 @@ from edgek.api.stored.project_record import ProjectRecord
 from edgek.errors import Invalid
 from edgek.projects.compose import survey
 from edgek.projects.compose.host import Held, Host, Mounted
-from edgek.projects.compose.mounts import Mount, Place
+from edgek.projects.compose.mounts import Mount, MountPlace
 from edgek.projects.compose.names import dns_name
 from edgek.projects.compose.project import Project
 from edgek.projects.membership import service_of
@@ -87,7 +87,7 @@ def of_files(project: Project, folder: str, host: Host) -> list[Mount]:
             target = _below("/", entry["target"])
             is_writable = not entry.get("read_only")
             image = doc.get("image", "")
-            mount = Mount(dns_name(service), target, Place(), is_writable, image=image)
+            mount = Mount(dns_name(service), target, MountPlace(), is_writable, image=image)
             if entry["type"] == "bind":
                 mount = mount._replace(
                     place=_bound(folder, entry["source"], host),
@@ -100,7 +100,7 @@ def of_files(project: Project, folder: str, host: Host) -> list[Mount]:
     return found
 
 
-def _bound(folder: str, source: str, host: Host) -> Place:
+def _bound(folder: str, source: str, host: Host) -> MountPlace:
     """Return the place of a bind mount's source."""
     from edgek.projects.compose.storage import bind_claim
 
@@ -112,16 +112,24 @@ def _bound(folder: str, source: str, host: Host) -> Place:
             return _in_folder(tops[top], part)
     shared = bind_claim(posixpath.normpath(source))
     if shared.name in host.claims:
-        return Place(shared.name, shared.sub_path)
-    return Place(path=path) if _may_hold_data(path) and not _PLACEHOLDER.search(path) else Place()
+        return MountPlace(shared.name, shared.sub_path)
+    return (
+        MountPlace(path=path)
+        if _may_hold_data(path) and not _PLACEHOLDER.search(path)
+        else MountPlace()
+    )
 
 
-def _volume(project: Project, entry: Document, host: Host) -> Place:
+def _volume(project: Project, entry: Document, host: Host) -> MountPlace:
     """Return the place of a mount of a named volume."""
     key = entry.get("source", "")
     names = (project.doc.get("volumes", {}).get(key) or {}).get("name"), key
     claims = [dns_name(name) for name in names if name and dns_name(name) in host.claims]
-    return Place(claims[0], entry.get("volume", {}).get("subpath", "")) if claims else Place()
+    return (
+        MountPlace(claims[0], entry.get("volume", {}).get("subpath", ""))
+        if claims
+        else MountPlace()
+    )
 
 
 def _placed(mounted: Iterable[Mounted], claims: Mapping[str, Held]) -> Iterator[Mount]:
@@ -130,18 +138,18 @@ def _placed(mounted: Iterable[Mounted], claims: Mapping[str, Held]) -> Iterator[
         if it.claim in claims:
             place = _in_folder(claims[it.claim], it.sub_path)
         elif it.claim or it.share:
-            place = Place(it.claim or it.share, it.sub_path)
+            place = MountPlace(it.claim or it.share, it.sub_path)
         elif it.host_path and _may_hold_data(it.host_path):
-            place = Place(path=_below(it.host_path, it.sub_path), node=it.node)
+            place = MountPlace(path=_below(it.host_path, it.sub_path), node=it.node)
         else:
             continue
         is_writable = not it.is_read_only
         yield Mount(it.service, it.target, place, is_writable, it.has_started, image=it.image)
 
 
-def _in_folder(held: Held, part: str) -> Place:
+def _in_folder(held: Held, part: str) -> MountPlace:
     path = held.path if ONLY in held.marks else _below(held.path, part)
-    return Place(held.name, part, path, held.node)
+    return MountPlace(held.name, part, path, held.node)
 
 
 def _below(top: str, part: str) -> str:

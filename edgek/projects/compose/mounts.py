@@ -18,7 +18,7 @@ from edgek.projects.compose.host import SOURCE, Held
 from edgek.projects.compose.names import application_of
 
 
-class Place(NamedTuple):
+class MountPlace(NamedTuple):
     """Where a mount's files are. A project's folder has both a volume and a path."""
 
     volume: str = ""  # a claim, or the SERVER:PATH of a file server
@@ -37,7 +37,7 @@ class Place(NamedTuple):
 class Mount(NamedTuple):
     service: str
     target: str  # the path in the container
-    place: Place
+    place: MountPlace
     is_writable: bool = True
     has_started: bool = True  # An old mount's service has run with it.
     source: str = ""  # the absolute path that the Compose file names, if that is at hand
@@ -74,8 +74,8 @@ class State(enum.Enum):
 class Finding(NamedTuple):
     state: State
     mount: Mount  # the new one
-    place: Place
-    other: Place = Place()
+    place: MountPlace
+    other: MountPlace = MountPlace()
 
     def switch(self) -> str:
         """Return the value of --switch-data that accepts it."""
@@ -161,7 +161,7 @@ def _left(old: Mount, new: Mount, disk: Disk) -> Finding | None:
     return Finding(State.LEFT, new, old.place, new.place)
 
 
-def _is_same(one: Place, other: Place, disk: Disk) -> bool:
+def _is_same(one: MountPlace, other: MountPlace, disk: Disk) -> bool:
     if one.volume and one.volume == other.volume and one.part == other.part:
         return True
     if not (one.path and other.path) or len({one.node, other.node} - {""}) > 1:
@@ -171,7 +171,7 @@ def _is_same(one: Place, other: Place, disk: Disk) -> bool:
     return one.path == other.path
 
 
-def _is_missing(place: Place, disk: Disk) -> bool:
+def _is_missing(place: MountPlace, disk: Disk) -> bool:
     return disk.has(place.node) and place.path in disk.missing
 
 
@@ -179,7 +179,7 @@ def _missing(old: Sequence[Mount], new: Mount, held: Held | None, disk: Disk) ->
     """Find a path that is gone although a service has run on it. A new one may be created."""
     started = [mount.place for mount in old if mount.has_started]
     if held and new.is_data and held.volume:
-        top = Place(held.name, path=held.path, node=held.node)
+        top = MountPlace(held.name, path=held.path, node=held.node)
         is_unstarted = any(mount.place.volume == held.name for mount in old)
         is_unstarted &= all(place.volume != held.name for place in started)
         if _is_missing(top, disk) and (held.name in disk.reported_missing or not is_unstarted):
@@ -206,13 +206,16 @@ def _relocated(mount: Mount, held: Held | None, disk: Disk) -> Finding | None:
     if not held.is_linked and _home(held) != here:
         if not _is_within(at_hand, here):
             return None
-        home, files = Place(path=_home(held), node=disk.node), Place(path=here, node=disk.node)
+        home, files = (
+            MountPlace(path=_home(held), node=disk.node),
+            MountPlace(path=here, node=disk.node),
+        )
         return Finding(State.MOVED, mount, home, files)
     is_in_place = disk.has(held.node) and held.path == held.folder and disk.real(here) == here
     if ONLY in held.marks or written in disk.missing or not is_in_place:
         return None
-    folder = Place(held.name, path=held.folder, node=disk.node)
-    return Finding(State.LINKED, mount, folder, Place(path=at_hand, node=disk.node))
+    folder = MountPlace(held.name, path=held.folder, node=disk.node)
+    return Finding(State.LINKED, mount, folder, MountPlace(path=at_hand, node=disk.node))
 
 
 def _home(held: Held) -> str:

@@ -28,7 +28,7 @@ _PLAIN_RESOURCES = {"cpu", "memory", "ephemeral-storage"}
 _GRANTED = {"host-network": "hostNetwork", "host-pid": "hostPID", "privileged": "privileged: true"}
 
 
-class Need(NamedTuple):
+class HostNeed(NamedTuple):
     """Something that a person can agree to. With a `digest`, that holds only for this content."""
 
     kind: str
@@ -43,9 +43,9 @@ class Mount(NamedTuple):
     path: str  # on the host
     is_writable: bool
 
-    def need(self) -> Need:
+    def need(self) -> HostNeed:
         """Return this mount as something that a person can agree to."""
-        return Need(MOUNT if self.is_writable else MOUNT_READ_ONLY, self.path)
+        return HostNeed(MOUNT if self.is_writable else MOUNT_READ_ONLY, self.path)
 
 
 def pod_of(doc: Doc) -> Doc:
@@ -88,15 +88,15 @@ def mounts(docs: Iterable[Doc], claims: dict[str, str]) -> Iterator[Mount]:
                 yield Mount(path, not mount.get("readOnly"))
 
 
-def settings(pods: Iterable[Doc]) -> set[Need]:
+def settings(pods: Iterable[Doc]) -> set[HostNeed]:
     """Return each access to the host, other than a mount, that a Compose file can ask for."""
-    return {Need(SETTING, setting) for pod in pods for setting in _of_pod(pod)}
+    return {HostNeed(SETTING, setting) for pod in pods for setting in _of_pod(pod)}
 
 
-def addresses(docs: Iterable[Doc]) -> set[Need]:
+def addresses(docs: Iterable[Doc]) -> set[HostNeed]:
     """Return the addresses of the LAN that `x-edgek.address` asks for."""
     asked = (doc["spec"].get("loadBalancerIP") for doc in docs if doc["kind"] == "Service")
-    return {Need(SETTING, f"the address {address}") for address in asked if address}
+    return {HostNeed(SETTING, f"the address {address}") for address in asked if address}
 
 
 def _containers(pod: Doc) -> list[Doc]:

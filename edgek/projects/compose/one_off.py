@@ -33,7 +33,7 @@ class Mount:
 
 
 @frozen(kw_only=True)
-class Request:
+class OneOffRequest:
     """How the one-off differs from its service."""
 
     service: str  # its name in objects; it must have a workload of its own
@@ -69,7 +69,7 @@ class OneOff:
     owned: list[Doc]  # the Secret and the NetworkPolicies, which are deleted with the pod
 
 
-def make(request: Request, project: Sequence[Doc]) -> OneOff:
+def make(request: OneOffRequest, project: Sequence[Doc]) -> OneOff:
     """Return the one-off's objects, given those of the translated project. Raises BadRequest."""
     own = [
         doc for doc in project if doc["metadata"].get("labels", {}).get(SERVICE) == request.service
@@ -87,7 +87,7 @@ def make(request: Request, project: Sequence[Doc]) -> OneOff:
     return OneOff(pod, [*_policies(request, container, own), *_secrets(request, container, own)])
 
 
-def _pod_of(request: Request, workload: Doc) -> Doc:
+def _pod_of(request: OneOffRequest, workload: Doc) -> Doc:
     """Return a pod with the service's container alone, which is neither probed nor restarted."""
     template = deepcopy(workload["spec"]["template"])
     container = next(c for c in template["spec"]["containers"] if c["name"] == request.service)
@@ -106,7 +106,7 @@ def _pod_of(request: Request, workload: Doc) -> Doc:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 
-def _annotations(request: Request, of_service: Doc) -> Doc:
+def _annotations(request: OneOffRequest, of_service: Doc) -> Doc:
     """Return the service's annotations that apply to a one-off, under its container's name."""
     dropped = {CONFIG_HASH, options.RESTART, options.HEALTHCHECK, options.PROBE_VARIABLES}
     if request.no_deps:
@@ -127,7 +127,7 @@ def _annotations(request: Request, of_service: Doc) -> Doc:
     return {key: value for key, value in kept.items() if value}
 
 
-def _set_program(request: Request, container: Doc) -> None:
+def _set_program(request: OneOffRequest, container: Doc) -> None:
     """Set the container's command and directory. A new entrypoint drops the service's command."""
     argv = [literal(word) for word in request.argv]
     if request.entrypoint is not None:
@@ -139,7 +139,7 @@ def _set_program(request: Request, container: Doc) -> None:
         container["workingDir"] = request.workdir
 
 
-def _set_user(request: Request, pod: Doc) -> None:
+def _set_user(request: OneOffRequest, pod: Doc) -> None:
     if not request.user:
         return
     security = pod["spec"]["containers"][0].get("securityContext", {})
@@ -148,7 +148,7 @@ def _set_user(request: Request, pod: Doc) -> None:
     pod["metadata"]["annotations"][options.USERS] = f"{request.container}={request.user}"
 
 
-def _set_mounts(request: Request, pod: Doc) -> None:
+def _set_mounts(request: OneOffRequest, pod: Doc) -> None:
     """Add the requested mounts, each in place of any that the service has at that path."""
     spec = pod["spec"]
     container = spec["containers"][0]
@@ -164,7 +164,7 @@ def _set_mounts(request: Request, pod: Doc) -> None:
         raise BadRequest(message, hint="run the command there")
 
 
-def _secrets(request: Request, container: Doc, own: Sequence[Doc]) -> list[Doc]:
+def _secrets(request: OneOffRequest, container: Doc, own: Sequence[Doc]) -> list[Doc]:
     """Give the container its secret and requested variables, and return their Secret, if any."""
     of_service = ("Secret", f"{request.service}-env")
     stated = (doc for doc in own if (doc["kind"], doc["metadata"]["name"]) == of_service)
@@ -181,7 +181,7 @@ def _secrets(request: Request, container: Doc, own: Sequence[Doc]) -> list[Doc]:
     ]
 
 
-def _policies(request: Request, container: Doc, own: Sequence[Doc]) -> list[Doc]:
+def _policies(request: OneOffRequest, container: Doc, own: Sequence[Doc]) -> list[Doc]:
     """Return NetworkPolicies that confine the pod like its service and open its published ports."""
     stated = (doc["spec"] for doc in own if doc["kind"] == "NetworkPolicy")
     specs = [spec for spec in stated if "Egress" in spec["policyTypes"]]

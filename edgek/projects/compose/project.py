@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 from typing import Any, NamedTuple, Protocol
 
-from edgek.api.machinery.places import Place
+from edgek.api.machinery.places import TextPosition
 from edgek.errors import FieldError
 from edgek.util.classes import field, frozen
 
@@ -54,7 +54,7 @@ class Project:
     folder: str
     file: str
     doc: dict[str, Any] = field(repr=False)
-    place: Place
+    place: TextPosition
     warnings: tuple[FieldError, ...] = ()
     passwords: Passwords = field(factory=dict, repr=False)  # of Report
     built: frozenset[str] = frozenset()  # the services that have `build`

@@ -16,7 +16,7 @@ from typing import BinaryIO
 
 from edgek.api.document import Doc
 from edgek.projects.compose import needs
-from edgek.projects.compose.needs import Mount, Need
+from edgek.projects.compose.needs import HostNeed, Mount
 from edgek.projects.compose.project import Project
 from edgek.util.classes import Factory, define
 
@@ -49,9 +49,11 @@ class Guard:
 
     folder: str
     writable: Collection[str]  # the paths that pods can write
-    ask: Callable[[list[Need]], None]  # It raises an exception to refuse.
-    agreed: set[Need] = Factory(set)
-    needed: set[Need] = Factory(set)  # also while it is not exposed, since an apply may expose it
+    ask: Callable[[list[HostNeed]], None]  # It raises an exception to refuse.
+    agreed: set[HostNeed] = Factory(set)
+    needed: set[HostNeed] = Factory(
+        set
+    )  # also while it is not exposed, since an apply may expose it
     definitions: set[str] = Factory(set)
     was_asked: bool = False
 
@@ -72,7 +74,7 @@ class Guard:
         """Return whether a pod can write the folder or a file that defines the project."""
         return bool(self.exposed_by(self.writable))
 
-    def require(self, wanted: Collection[Need], *, always: bool = False) -> None:
+    def require(self, wanted: Collection[HostNeed], *, always: bool = False) -> None:
         """Note the needs. Ask for the new ones if the project is exposed, or with `always`."""
         self.needed.update(wanted)
         new = sorted({*wanted} - self.agreed)
@@ -92,7 +94,7 @@ class Guard:
         real = os.path.realpath(path)
         escapes = self._escapes(path)
         if escapes or not is_within(real, [self.folder]):
-            self.require([Need(needs.READ, real)], always=escapes)
+            self.require([HostNeed(needs.READ, real)], always=escapes)
         return real
 
     def open(self, path: str, opener: Callable[[str], BinaryIO] | None = None) -> BinaryIO:

@@ -100,7 +100,7 @@ def older_versions(
     return older
 
 
-def is_only_read(place: places.Place, snapshot: Snapshot) -> bool:
+def is_only_read(place: places.WorkloadPlace, snapshot: Snapshot) -> bool:
     """Return whether nothing writes to a claim, and a workload says that it mounts it read-only."""
     for workload in Project(place.namespace, snapshot).workloads() if place.read_only else ():
         spec = new_home.template_of(workload).spec

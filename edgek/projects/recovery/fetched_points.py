@@ -45,7 +45,7 @@ BACKUP = "backup"
 
 
 @frozen(kw_only=True)
-class Part:
+class FetchedClaim:
     """One claim's data in a replica or a backup."""
 
     time: float
@@ -61,7 +61,7 @@ class OtherPoint:
     store: str
     id: str  # restic's id of a backup's objects; a replica's node, with @TIME for a former copy
     taken_at: float  # Later writes may be missing from it.
-    parts: Mapping[str, Part]  # by the claim's name
+    parts: Mapping[str, FetchedClaim]  # by the claim's name
     schedule: str = ""  # of a backup
     lacks: tuple[str, ...] = ()
     is_whole: bool = True  # It has every claim that was to be copied.

@@ -26,7 +26,7 @@ from edgek.controllers.claims import folders
 from edgek.controllers.claims.space import report_on
 from edgek.controllers.storage import move, move_checks
 from edgek.controllers.storage.move import Move
-from edgek.controllers.storage.places import Place
+from edgek.controllers.storage.places import WorkloadPlace
 from edgek.errors import Conflict
 from edgek.projects.project import Project, updatable
 from edgek.projects.recovery import moved_workloads, new_home
@@ -38,7 +38,7 @@ from edgek.util.classes import evolve, frozen
 
 
 @frozen
-class Part:
+class ClaimToMove:
     """One claim of the project."""
 
     claim: PersistentVolumeClaim
@@ -54,12 +54,12 @@ class Part:
 
 
 @frozen
-class Plan:
+class ClaimsMovePlan:
     project: str
     change: Change
-    parts: tuple[Part, ...]  # without those on a file server, which any node reaches
+    parts: tuple[ClaimToMove, ...]  # without those on a file server, which any node reaches
 
-    def moving(self) -> list[Part]:
+    def moving(self) -> list[ClaimToMove]:
         """Return the parts whose data is copied."""
         return [p for p in self.parts if not p.why_it_stays and not p.is_at(self.change.node)]
 
@@ -92,14 +92,14 @@ class Plan:
         return not self.moving() and not self.following(snapshot)
 
 
-def of(project: str, node: str, path: str, snapshot: Snapshot) -> Plan:
+def of(project: str, node: str, path: str, snapshot: Snapshot) -> ClaimsMovePlan:
     """Return the plan that moves the project to `node`, into `path` or else its present folder."""
     former_path = new_home.folder_of(project, snapshot)
     path = posixpath.normpath(path) if path else former_path
     change = Change(node=node, former_nodes=frozenset(), path=path, former_path=former_path)
     parts = tuple(_parts(project, change, snapshot))
     former_nodes = _former_nodes(project, parts, snapshot) - {node}
-    return Plan(project, evolve(change, former_nodes=frozenset(former_nodes)), parts)
+    return ClaimsMovePlan(project, evolve(change, former_nodes=frozenset(former_nodes)), parts)
 
 
 def host_of(project: str, snapshot: Snapshot) -> str:
@@ -109,7 +109,7 @@ def host_of(project: str, snapshot: Snapshot) -> str:
     return nodes.pop() if len(nodes) == 1 else ""
 
 
-def _parts(project: str, change: Change, snapshot: Snapshot) -> Iterator[Part]:
+def _parts(project: str, change: Change, snapshot: Snapshot) -> Iterator[ClaimToMove]:
     known = {p.name: p for p in Project(project, snapshot).places() if p.claim is not None}
     for claim in snapshot.list(PersistentVolumeClaim, project):
         volume = claims.volume_of(claim, snapshot)
@@ -117,11 +117,14 @@ def _parts(project: str, change: Change, snapshot: Snapshot) -> Iterator[Part]:
         if volume and volume.node() and not is_ephemeral and not claim.metadata.deletion_timestamp:
             directory = new_home.directory_for(claim, change) if claim.folder() else ""
             why = _why_it_stays(claim, volume, known.get(claim.key.name), snapshot)
-            yield Part(claim, volume, directory, why)
+            yield ClaimToMove(claim, volume, directory, why)
 
 
 def _why_it_stays(
-    claim: PersistentVolumeClaim, volume: PersistentVolume, place: Place | None, snapshot: Snapshot
+    claim: PersistentVolumeClaim,
+    volume: PersistentVolume,
+    place: WorkloadPlace | None,
+    snapshot: Snapshot,
 ) -> str:
     if folders.is_abandoned(claim, snapshot):
         return "its folder is gone, and nothing mounts it"
@@ -130,7 +133,7 @@ def _why_it_stays(
     return folders.why_fixed(volume, snapshot)
 
 
-def _former_nodes(project: str, parts: tuple[Part, ...], snapshot: Snapshot) -> set[str]:
+def _former_nodes(project: str, parts: tuple[ClaimToMove, ...], snapshot: Snapshot) -> set[str]:
     """Return the nodes on which the project has been. A service that is pinned to any other node
     stays there, unless such pins are all that the project has."""
     specs = [new_home.template_of(each).spec for each in Project(project, snapshot).workloads()]
@@ -147,7 +150,7 @@ def moving_volumes(project: str, snapshot: Snapshot) -> list[PersistentVolume]:
     return [volume for volume in bound if pv.WITH_PROJECT in volume.metadata.annotations]
 
 
-def check_start(plan: Plan, snapshot: Snapshot, *, has_grants: bool) -> None:
+def check_start(plan: ClaimsMovePlan, snapshot: Snapshot, *, has_grants: bool) -> None:
     """Raise Conflict unless the move can begin. Before the target `has_grants`, it is unknown on
     which of its disks the folders will be."""
     node = plan.change.node
@@ -175,7 +178,7 @@ def check_start(plan: Plan, snapshot: Snapshot, *, has_grants: bool) -> None:
         raise _refusal(plan, problem)
 
 
-def check(plan: Plan, snapshot: Snapshot) -> None:
+def check(plan: ClaimsMovePlan, snapshot: Snapshot) -> None:
     """Raise Conflict unless the project could be switched to the target now."""
     volumes = [part.volume for part in plan.moving()]
     if problem := move_checks.why_no_storage(volumes, plan.change.node, snapshot):
@@ -193,7 +196,7 @@ def check(plan: Plan, snapshot: Snapshot) -> None:
     _check_paths(plan, snapshot)
 
 
-def current(running: Move, snapshot: Snapshot) -> Plan:
+def current(running: Move, snapshot: Snapshot) -> ClaimsMovePlan:
     """Return the plan of a move that is under way. Raises Conflict if it cannot end now."""
     plan = of(running.project, running.node, running.path, snapshot)
     if plan.as_move(running.id, running.asked_at, running.bytes_per_s) != running:
@@ -202,7 +205,9 @@ def current(running: Move, snapshot: Snapshot) -> Plan:
     return plan
 
 
-def of_failover(project: str, node: str, names: Collection[str], snapshot: Snapshot) -> Plan | None:
+def of_failover(
+    project: str, node: str, names: Collection[str], snapshot: Snapshot
+) -> ClaimsMovePlan | None:
     """Return the plan that puts the replicas of these claims into folders at the paths that they
     had. It is None unless they are all that would move, and those paths are free."""
     plan = of(project, node, "", snapshot)
@@ -223,7 +228,7 @@ def _why_busy(project: str, snapshot: Snapshot) -> str:
     return ""
 
 
-def _check_one_source(plan: Plan) -> None:
+def _check_one_source(plan: ClaimsMovePlan) -> None:
     """Raise Conflict if the data is on several nodes, since only one can decide the switch."""
     moving = plan.moving()
     sources = [part.volume.node() for part in moving]
@@ -234,7 +239,7 @@ def _check_one_source(plan: Plan) -> None:
         raise _refusal(plan, f"its data is on both {main} and {others[0].node()}", hint)
 
 
-def _check_paths(plan: Plan, snapshot: Snapshot) -> None:
+def _check_paths(plan: ClaimsMovePlan, snapshot: Snapshot) -> None:
     change = plan.change
     record = Project(plan.project, snapshot).own_files()
     if change.path and not (change.former_path or (record and record.folder)):
@@ -249,7 +254,7 @@ def _check_paths(plan: Plan, snapshot: Snapshot) -> None:
                 raise _refusal(plan, f"{target} overlaps {whose}", "name another path")
 
 
-def _why_no_fit(plan: Plan, snapshot: Snapshot) -> str:
+def _why_no_fit(plan: ClaimsMovePlan, snapshot: Snapshot) -> str:
     """Explain why the target could not run the pods that go there. A service with a host path is
     not checked, because the plan says that it may have to wait."""
     change = plan.change
@@ -273,9 +278,9 @@ def _with_placement_of(spec: PodSpec, template: PodSpec) -> PodSpec:
     return evolve(spec, affinity=template.affinity, node_selector=template.node_selector)
 
 
-def _name(part: Part) -> str:
+def _name(part: ClaimToMove) -> str:
     return f"{part.claim.key.namespace}/{part.claim.key.name}"
 
 
-def _refusal(plan: Plan, problem: str, hint: str = "") -> Conflict:
+def _refusal(plan: ClaimsMovePlan, problem: str, hint: str = "") -> Conflict:
     return Conflict(f"cannot move {plan.project}: {problem}", hint=hint)

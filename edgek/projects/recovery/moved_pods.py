@@ -21,11 +21,11 @@ from edgek.controllers.workloads.moves import Move
 from edgek.errors import Conflict
 from edgek.projects.project import Project
 from edgek.projects.recovery import addresses, displaced, new_home
-from edgek.projects.recovery.move_plan import Plan
+from edgek.projects.recovery.move_plan import ClaimsMovePlan
 from edgek.util.classes import evolve
 
 
-def replace_strays(plan: Plan, snapshot: Snapshot, now: float, me: str) -> list[Write]:
+def replace_strays(plan: ClaimsMovePlan, snapshot: Snapshot, now: float, me: str) -> list[Write]:
     """Return the writes that replace the stray pods with ones on the target. Raises Conflict."""
     node, pods = plan.change.node, list(_strays(plan, snapshot))
     if pods and (problem := move_checks.why_unschedulable(pods, node, snapshot)):
@@ -40,7 +40,7 @@ def replace_strays(plan: Plan, snapshot: Snapshot, now: float, me: str) -> list[
     return writes
 
 
-def _strays(plan: Plan, snapshot: Snapshot) -> Iterator[Pod]:
+def _strays(plan: ClaimsMovePlan, snapshot: Snapshot) -> Iterator[Pod]:
     """A service that prefers no host counts only in a project without data."""
     node = plan.change.node
     for service in snapshot.list(Deployment, plan.project):
@@ -50,7 +50,7 @@ def _strays(plan: Plan, snapshot: Snapshot) -> Iterator[Pod]:
             yield pod
 
 
-def address_changes(plan: Plan, snapshot: Snapshot) -> Iterator[AddressChange]:
+def address_changes(plan: ClaimsMovePlan, snapshot: Snapshot) -> Iterator[AddressChange]:
     """Yield the addresses of the running services that the move changes."""
     project, change = Project(plan.project, snapshot), plan.change
     strays = {pod.key for pod in _strays(plan, snapshot)}

@@ -23,11 +23,11 @@ from edgek.controllers.storage import emptied, switch
 from edgek.errors import Conflict
 from edgek.projects.project import every_project
 from edgek.projects.recovery import move_plan, moved_workloads, new_home
-from edgek.projects.recovery.move_plan import Part, Plan
+from edgek.projects.recovery.move_plan import ClaimsMovePlan, ClaimToMove
 from edgek.util.classes import evolve
 
 
-def is_possible(plan: Plan, snapshot: Snapshot) -> bool:
+def is_possible(plan: ClaimsMovePlan, snapshot: Snapshot) -> bool:
     """Return whether the move changes nothing but the path of the project's folder."""
     change = plan.change
     outer, inner = sorted(map(PurePosixPath, (change.path, change.former_path)))
@@ -41,13 +41,13 @@ def is_possible(plan: Plan, snapshot: Snapshot) -> bool:
     return all(p.volume.data_path() == p.claim.folder() for p in plan.parts if p.directory)
 
 
-def parts_inside(plan: Plan) -> list[Part]:
+def parts_inside(plan: ClaimsMovePlan) -> list[ClaimToMove]:
     """Return the claims whose data is in the project's folder."""
     former_path = plan.change.former_path
     return [p for p in plan.parts if p.directory and _is_in(p.volume.path(), former_path)]
 
 
-def folders_with_files(plan: Plan, snapshot: Snapshot) -> Iterator[str]:
+def folders_with_files(plan: ClaimsMovePlan, snapshot: Snapshot) -> Iterator[str]:
     """Yield the data folders that had files when they were last saved, except for inboxes."""
     points = [point.spec for point in snapshot.list(RestorePoint, plan.project)]
     for claim in (part.claim for part in parts_inside(plan)):
@@ -61,7 +61,7 @@ def folders_with_files(plan: Plan, snapshot: Snapshot) -> Iterator[str]:
             yield claim.folder()
 
 
-def other_user(plan: Plan, snapshot: Snapshot) -> str:
+def other_user(plan: ClaimsMovePlan, snapshot: Snapshot) -> str:
     """Name something that would lose its files if the folder were renamed, or return ""."""
     node, folder = plan.change.node, plan.change.former_path
     own = {part.volume.key for part in parts_inside(plan)}
@@ -78,7 +78,7 @@ def other_user(plan: Plan, snapshot: Snapshot) -> str:
     return ""
 
 
-def check(plan: Plan, snapshot: Snapshot) -> None:
+def check(plan: ClaimsMovePlan, snapshot: Snapshot) -> None:
     """Raise Conflict unless the path can change now."""
     if not is_possible(plan, snapshot):
         message = f"cannot move {plan.project}: its data would have to be copied"
@@ -88,7 +88,7 @@ def check(plan: Plan, snapshot: Snapshot) -> None:
         _refuse_busy(part)
 
 
-def _refuse_busy(part: Part) -> None:
+def _refuse_busy(part: ClaimToMove) -> None:
     if part.volume.metadata.annotations.keys() & {pv.MOVE, pv.HOLD, pv.FROM_COPY, pv.PLACING}:
         message = f"cannot move {part.claim.key.namespace}: {part.claim.folder()} is being copied"
         raise Conflict(message, hint="try again when that has ended; see `edgek status`")
@@ -105,12 +105,14 @@ def follow_link(key: ObjectKey, target: str, snapshot: Snapshot, now: float) -> 
         if other.key != volume.key and _is_in(other.path(), target):
             hint = "move the data into a folder of its own"
             raise Conflict(f"{target} holds the volume {other.key.name}", hint=hint)
-    part = Part(claim, volume, target, "")
+    part = ClaimToMove(claim, volume, target, "")
     _refuse_busy(part)
     return [*_repoint(part, {pvc.FOLDER: target, pvc.LINKED: "true"}, snapshot, now, is_found=True)]
 
 
-def writes(plan: Plan, snapshot: Snapshot, now: float, *, is_found: bool) -> Iterator[Write]:
+def writes(
+    plan: ClaimsMovePlan, snapshot: Snapshot, now: float, *, is_found: bool
+) -> Iterator[Write]:
     """Yield the one commit. A folder that `is_found` at the new path may be an older copy. So it
     begins an epoch, and each replica puts its previous copy into the trash until a dismissal."""
     change = evolve(plan.change, takes_all_files=True)
@@ -124,7 +126,12 @@ def writes(plan: Plan, snapshot: Snapshot, now: float, *, is_found: bool) -> Ite
 
 
 def _repoint(
-    part: Part, marks: dict[str, str | None], snapshot: Snapshot, now: float, *, is_found: bool
+    part: ClaimToMove,
+    marks: dict[str, str | None],
+    snapshot: Snapshot,
+    now: float,
+    *,
+    is_found: bool,
 ) -> Iterator[Write]:
     """Yield the writes that give a volume its new path, and its claim these annotations."""
     claim, volume = part.claim, part.volume

@@ -24,7 +24,7 @@ from edgek.controllers import findings, start_errors
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Result
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.controllers.settled import Judge, Settled
+from edgek.controllers.settled import Judge, Verdict
 from edgek.controllers.start_errors import last_exit
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import blame, rewind_limits, sole_host
@@ -42,7 +42,7 @@ class Reporter:
 
     node: str
     settled: Judge
-    failure: Callable[[Pod, Snapshot, float], Settled | None]  # of a container that stays ended
+    failure: Callable[[Pod, Snapshot, float], Verdict | None]  # of a container that stays ended
     log_end: Callable[[Pod, ContainerStatus], str]
     is_full: Callable[[str], bool]  # the disk of a volume
 
@@ -110,7 +110,7 @@ def _is_judged(workload: Workload, update: Update) -> bool:
     return probation.is_current(update, workload)
 
 
-def _can_be_blamed(pod: Pod, verdict: Settled, snapshot: Snapshot) -> bool:
+def _can_be_blamed(pod: Pod, verdict: Verdict, snapshot: Snapshot) -> bool:
     """Return whether the pod's trouble would be its template's, not its host's or a registry's."""
     statuses = podstate.container_statuses(pod)
     is_hindered = verdict.causes or verdict.topic or any(map(_is_held_up, statuses))
@@ -135,7 +135,7 @@ def _began_before(pod: Pod, moment: float) -> bool:
 
 
 def _exits(
-    pod: Pod, verdict: Settled, own: blame.Since, snapshot: Snapshot, now: float, host: Reporter
+    pod: Pod, verdict: Verdict, own: blame.Since, snapshot: Snapshot, now: float, host: Reporter
 ) -> str:
     """Describe the exits with which the pod has failed, or return ""."""
     if _began_before(pod, own.anything):
@@ -152,7 +152,7 @@ def _exits(
     return ""
 
 
-def _flapping(pod: Pod, verdict: Settled, own: blame.Since) -> str:
+def _flapping(pod: Pod, verdict: Verdict, own: blame.Since) -> str:
     """Describe how the pod keeps losing its readiness, or return ""."""
     if _began_before(pod, own.crashes):
         return ""
@@ -164,7 +164,7 @@ def _flapping(pod: Pod, verdict: Settled, own: blame.Since) -> str:
 
 def _missed_deadline(
     pod: Pod,
-    verdict: Settled,
+    verdict: Verdict,
     closed: str,
     since: float,
     deadline_s: float,

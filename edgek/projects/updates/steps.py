@@ -81,7 +81,7 @@ class Item:
 
 
 @frozen
-class Step:
+class VolumeStep:
     """The next thing to do to a pod's volumes."""
 
     do: Do
@@ -97,14 +97,16 @@ class Step:
         return f"{UPDATES_PREFIX}{self.workload.metadata.uid}"
 
 
-def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
+def next_step(pod: Pod, snapshot: Snapshot) -> VolumeStep | None:
     """Return what is due for the pod's volumes, such as a snapshot or a restore, or None."""
     owner = workload_of(pod, snapshot)
     top = _top_owner(pod, snapshot)
     if not isinstance(top, Deployment | StatefulSet):
         is_unknown = top is None and (owner or pod).metadata.controller_ref() is not None
         waits = is_unknown and revision_of(pod)
-        return Step(Do.WAIT, why="this node does not know its workload yet") if waits else None
+        return (
+            VolumeStep(Do.WAIT, why="this node does not know its workload yet") if waits else None
+        )
     uid = top.metadata.uid or ""
     rules = snapshots.restoring(top, snapshot)
     revision = revision_of(pod)
@@ -130,9 +132,9 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
     if foreign and not rules:  # Nothing keeps two revisions apart any more.
         return _revision_step(pod, top, foreign, "")
     if foreign and not _is_wanted(pod, top, update, snapshot):
-        return Step(Do.WAIT, why=f"the claim {foreign[0].claim} has another revision's data")
+        return VolumeStep(Do.WAIT, why=f"the claim {foreign[0].claim} has another revision's data")
     if rules and _repeats_the_update(pod, top, update, snapshot):
-        return Step(
+        return VolumeStep(
             Do.WAIT,
             why=(
                 "it would get the changed ConfigMap or Secret too, and no rollback would protect "
@@ -147,7 +149,7 @@ def next_step(pod: Pod, snapshot: Snapshot) -> Step | None:
         return step
     keep = (rules.keep_snapshots or KEEP_SNAPSHOTS) if rules else 0
     surplus = [evolve(i, taken=t) for i in items for t in i.marks.snapshots[:-keep]]
-    return Step(Do.PRUNE, top, surplus) if surplus else None
+    return VolumeStep(Do.PRUNE, top, surplus) if surplus else None
 
 
 def is_exposed(pod: Pod, snapshot: Snapshot) -> bool:
@@ -166,7 +168,7 @@ def _top_owner(pod: Pod, snapshot: Snapshot) -> Object | None:
 
 def _restore_step(
     revision: str, top: Top, update: Update, items: list[Item], exposed: bool
-) -> Step | None:
+) -> VolumeStep | None:
     """Return the step that restores a rollback's snapshots, or waits if they are gone, or None.
 
     A restore comes before anything else, even if the workload has moved on since."""
@@ -182,7 +184,7 @@ def _restore_step(
     lost = (why_not_restorable(item.claim, item.volume, item.taken) for item in owed.values())
     why = next(filter(None, lost), "")
     if owed and not why:
-        return Step(Do.RESTORE, top, [*owed.values()], "its data is being restored")
+        return VolumeStep(Do.RESTORE, top, [*owed.values()], "its data is being restored")
     foreign = next((item for item in items if item.marks.revision != revision), None)
     if foreign is None or not (is_undone or _is_undone_by_hand(top, update, foreign)):
         return None
@@ -193,7 +195,7 @@ def _restore_step(
         f"or start the older version on the newer data: {command('rollout undo', top.key)}"
     )
     facts = {"cause": "NotRestored", "why": why, "remedy": remedy}
-    return Step(Do.WAIT, why=f"{why}; {remedy}", facts=facts)
+    return VolumeStep(Do.WAIT, why=f"{why}; {remedy}", facts=facts)
 
 
 def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) -> bool:
@@ -214,7 +216,7 @@ def _repeats_the_update(pod: Pod, top: Top, update: Update, snapshot: Snapshot) 
 
 def _snapshot_step(
     pod: Pod, top: Top, update: Update, items: list[Item], foreign: list[Item]
-) -> Step | None:
+) -> VolumeStep | None:
     """Return the step that takes the update's snapshots or keeps the old pod stopped, or None.
 
     A snapshot is due when the controller stops an old pod, or at the latest before a new one."""
@@ -224,8 +226,10 @@ def _snapshot_step(
     lacking = [item for item in candidates if not item.marks.before(update.first)]
     if lacking:
         planned = [evolve(item, taken=_planned_snapshot(item, top, update)) for item in lacking]
-        return Step(Do.SNAPSHOT, top, planned, "a snapshot of its data is due" if foreign else "")
-    return Step(Do.WAIT, why="it has been stopped for an update") if asked else None
+        return VolumeStep(
+            Do.SNAPSHOT, top, planned, "a snapshot of its data is due" if foreign else ""
+        )
+    return VolumeStep(Do.WAIT, why="it has been stopped for an update") if asked else None
 
 
 def _is_undone_by_hand(top: Top, update: Update, item: Item) -> bool:
@@ -264,7 +268,7 @@ def _revision_step(
     revision: str,
     update: Update | None = None,
     exposed: bool = False,
-) -> Step | None:
+) -> VolumeStep | None:
     """Return the step that records which revision may run on the volumes, or None if nothing
     changes. The pod must wait if the step changes what a restore does."""
     key = f"{UPDATES_PREFIX}{top.metadata.uid}"
@@ -281,7 +285,7 @@ def _revision_step(
         if marks.encoded() != item.volume.metadata.annotations.get(key):
             changed.append(evolve(item, marks=marks))
     why = "its revision is being recorded on its volumes" if waits else ""
-    return Step(Do.NOTE, top, changed, why) if changed else None
+    return VolumeStep(Do.NOTE, top, changed, why) if changed else None
 
 
 def _assigned(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Marks:
@@ -296,12 +300,12 @@ def _assigned(marks: Marks, revision: str, undone: Sequence[Taken] = ()) -> Mark
 # --- commits -----------------------------------------------------------------------------------
 
 
-def record_marks(step: Step, problem: str = "") -> list[Write]:
+def record_marks(step: VolumeStep, problem: str = "") -> list[Write]:
     """Return the commit of the step's update annotations, with any problem, on its volumes."""
     return [w for i in step.items for w in _store(step, i, evolve(i.marks, problem=problem))]
 
 
-def record_snapshots(step: Step, pod: Pod, now: float) -> list[Write]:
+def record_snapshots(step: VolumeStep, pod: Pod, now: float) -> list[Write]:
     """Return the commit that records the snapshots of all of the pod's volumes."""
     writes = list[Write]()
     for item in step.items:
@@ -318,7 +322,7 @@ def record_snapshots(step: Step, pod: Pod, now: float) -> list[Write]:
 
 
 def record_restore(
-    step: Step, successors: Sequence[PersistentVolume], snapshot: Snapshot, now: float
+    step: VolumeStep, successors: Sequence[PersistentVolume], snapshot: Snapshot, now: float
 ) -> Sequence[Write]:
     """Return the commit that switches all of the pod's claims to the restored data."""
     marked = []
@@ -339,7 +343,7 @@ def record_restore(
     return switch.switch(marked, snapshot, keep=False, gap=gap)
 
 
-def _store(step: Step, item: Item, marks: Marks) -> tuple[Write, ...]:
+def _store(step: VolumeStep, item: Item, marks: Marks) -> tuple[Write, ...]:
     """Return the write of a volume's update annotation, which fails if the volume has changed."""
     marked = with_annotations(item.volume, {step.annotation: marks.encoded()})
     return edit(item.volume, marked, expected=True)

@@ -31,7 +31,7 @@ async def plan(context: Context, name: str) -> Doc:
     }
 
 
-def _lines(step: dismissal.Step, snapshot: Snapshot) -> list[str]:
+def _lines(step: dismissal.DismissalPatch, snapshot: Snapshot) -> list[str]:
     kind, project, name = step.key
     if step.service and (workload := snapshot.find(step.key)):
         service = wording.service_of(workload, snapshot) or step.service

@@ -51,7 +51,7 @@ async def serve(handle: Handle, context: Context, route: Route, request: Request
         for _ in range(PATCH_ATTEMPTS_MAX):
             if answer := await _save(caller, path, base, text):
                 return Reply.json(answer)
-    except editing.Refused as refused:
+    except editing.EditRefused as refused:
         return Reply.json({"errors": [{"line": n, "message": m} for n, m in refused.errors]})
     raise conflict(kind, key.name)
 

@@ -20,7 +20,7 @@ from edgek.controllers.access import project_rights
 from edgek.controllers.claims.replicas import is_lost
 from edgek.controllers.settled import UNSETTLED
 from edgek.controllers.storage import replica_points
-from edgek.controllers.storage.places import Place
+from edgek.controllers.storage.places import WorkloadPlace
 from edgek.errors import Forbidden
 from edgek.projects.project import Project
 from edgek.server.context import Context
@@ -35,7 +35,7 @@ _TO_REPLICATE = "sudo edgek protect --replicas"
 _TO_REVIEW = "sudo edgek protect"
 
 
-def in_brief(context: Context, project: Project, every_place: Sequence[Place]) -> Doc:
+def in_brief(context: Context, project: Project, every_place: Sequence[WorkloadPlace]) -> Doc:
     """Return the state of the project's backup, and the hosts that it can fail over from."""
     places = [place for place in every_place if not place.read_only]
     counted = [place for place in places if not place.waived]
@@ -52,7 +52,7 @@ def in_brief(context: Context, project: Project, every_place: Sequence[Place]) -
     return {"backup": backup, "failOverFrom": hosts}
 
 
-def of(context: Context, project: Project, every_place: Sequence[Place]) -> Doc | None:
+def of(context: Context, project: Project, every_place: Sequence[WorkloadPlace]) -> Doc | None:
     """Return the page's facts on a project's data, or None if the client may not see them."""
     if not _may_see(context, project):
         return None
@@ -89,7 +89,7 @@ def _allows(require: Callable[[], None]) -> bool:
     return True
 
 
-def _lost_nodes(project: Project, places: Sequence[Place]) -> list[str]:
+def _lost_nodes(project: Project, places: Sequence[WorkloadPlace]) -> list[str]:
     nodes = {place.node for place in places if place.claim and place.node}
     return sorted(node for node in nodes if is_lost(node, project.snapshot))
 
@@ -106,7 +106,7 @@ def _lost_host(project: Project, node: str) -> Doc:
     return {"node": node, "text": text}
 
 
-def _replica(context: Context, project: Project, places: Sequence[Place]) -> Doc:
+def _replica(context: Context, project: Project, places: Sequence[WorkloadPlace]) -> Doc:
     snapshot = project.snapshot
     row = partial(_row, "Replica")
     replicas = snapshot.list(VolumeReplica, project.name)
@@ -135,7 +135,7 @@ def _replica(context: Context, project: Project, places: Sequence[Place]) -> Doc
     return row("Partial", text, _TO_REVIEW) if lacking else row("Protected", text)
 
 
-def _backup(context: Context, places: Sequence[Place]) -> Doc:
+def _backup(context: Context, places: Sequence[WorkloadPlace]) -> Doc:
     """Only an administrator learns why a run failed, because that can name the repository."""
     snapshot = context.cache.snapshot
     row = partial(_row, "Backup")
@@ -165,13 +165,13 @@ def _backup(context: Context, places: Sequence[Place]) -> Doc:
     return row("Not yet" if not_yet_saved or not last else "Protected", text)
 
 
-def _not_yet_saved(context: Context, places: Sequence[Place]) -> list[Place]:
+def _not_yet_saved(context: Context, places: Sequence[WorkloadPlace]) -> list[WorkloadPlace]:
     """Return the places with a schedule that no complete backup has yet."""
     saved = (place for place in places if place.schedules)
     return [place for place in saved if not place.is_backed_up(context.cache.snapshot)]
 
 
-def _schedules(context: Context, places: Sequence[Place]) -> list[BackupSchedule]:
+def _schedules(context: Context, places: Sequence[WorkloadPlace]) -> list[BackupSchedule]:
     names = {name for place in places for name in place.schedules}
     return [each for each in context.cache.snapshot.list(BackupSchedule) if each.key.name in names]
 
@@ -181,7 +181,7 @@ def _last_success(schedules: Sequence[BackupSchedule]) -> float:
     return max(map(times.to_epoch, filter(None, successes)), default=0.0)
 
 
-def _notes(places: Sequence[Place]) -> Iterator[str]:
+def _notes(places: Sequence[WorkloadPlace]) -> Iterator[str]:
     if not places:
         yield "This project keeps no data."
     if waived := [place for place in places if place.waived]:
@@ -193,5 +193,5 @@ def _row(title: str, state: str, text: str, command: str = "") -> Doc:
     return {"title": title, "state": state, "tone": tone, "text": text, "command": command}
 
 
-def _names(places: Sequence[Place]) -> str:
+def _names(places: Sequence[WorkloadPlace]) -> str:
     return ", ".join(place.path if place.is_of_project() else place.name for place in places)

@@ -153,7 +153,7 @@ def _project_item(
     }
 
 
-def _step_items(steps: Iterable[stopping.Step]) -> list[Doc]:
+def _step_items(steps: Iterable[stopping.WorkloadStep]) -> list[Doc]:
     return [
         {
             "uid": step.workload["metadata"]["uid"],

@@ -26,7 +26,7 @@ PER_USER_MAX = 32  # codes, and also sessions. The oldest makes room for a new o
 _HINT = "get a new link with: edgek dashboard"
 
 
-class Entry(NamedTuple):
+class SessionEntry(NamedTuple):
     user: Principal
     until: float
     ttl_s: int | None  # A code has it if its login is to be stored.
@@ -41,7 +41,7 @@ class _Secrets:
 
     def __init__(self, lifetime_s: float) -> None:
         self._lifetime_s = lifetime_s
-        self._entries: dict[bytes, Entry] = {}
+        self._entries: dict[bytes, SessionEntry] = {}
 
     def add(self, user: Principal, now: float, prefix: str = "", ttl_s: int | None = None) -> str:
         self._entries = {key: entry for key, entry in self._entries.items() if now < entry.until}
@@ -49,10 +49,10 @@ class _Secrets:
         if len(own) >= PER_USER_MAX:
             del self._entries[own[0]]
         secret = new_secret(prefix)
-        self._entries[_hash(secret)] = Entry(user, now + self._lifetime_s, ttl_s)
+        self._entries[_hash(secret)] = SessionEntry(user, now + self._lifetime_s, ttl_s)
         return secret
 
-    def find(self, secret: str, now: float) -> Entry | None:
+    def find(self, secret: str, now: float) -> SessionEntry | None:
         entry = self._entries.get(_hash(secret))
         return entry if entry and now < entry.until and entry.user.valid() else None
 
@@ -82,7 +82,7 @@ class Sessions:
         """Exchange {"code": ...} for {"token": ...}, once. Raises BadRequest and Unauthorized."""
         return {"token": self.new_token(self.redeem(body).user)}
 
-    def redeem(self, body: bytes) -> Entry:
+    def redeem(self, body: bytes) -> SessionEntry:
         """Use up the code in this body. Raises BadRequest and Unauthorized."""
         try:
             code = str(orjson.loads(body)["code"])

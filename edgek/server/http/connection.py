@@ -284,7 +284,7 @@ class Connection:
         """Raises BrokenResourceError, and so cancels the handler, if the client has left."""
         answered = trio.Event()
 
-        async def report(steps: list[progress.Step]) -> None:
+        async def report(steps: list[progress.WorkStep]) -> None:
             while True:
                 with trio.move_on_after(progress.INTERVAL_S):
                     await answered.wait()
@@ -468,7 +468,7 @@ class _Refused(Exception):
         self.message = message
 
 
-def _processing(step: progress.Step) -> bytes:
+def _processing(step: progress.WorkStep) -> bytes:
     return f"HTTP/1.1 102 Processing\r\n{progress.HEADER}: {step.report()}\r\n\r\n".encode()
 
 

@@ -32,7 +32,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import hosts, port_reports
 from edgek.config import Config
 from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRoute
-from edgek.server.context import Cluster, Context, admission, commit
+from edgek.server.context import ClusterAdministration, Context, admission, commit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
 from edgek.server.routes import Route, not_allowed
@@ -151,7 +151,11 @@ def _shown_state(row: dict[str, Any], state: hosts.HostState) -> str:
 
 
 async def _tokens(
-    cluster: Cluster, config: Config, method: str, rest: tuple[str, ...], request: Request
+    cluster: ClusterAdministration,
+    config: Config,
+    method: str,
+    rest: tuple[str, ...],
+    request: Request,
 ) -> Reply:
     match method, rest:
         case "GET", ():

@@ -22,7 +22,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
 from edgek.api.steps import Step, edgek, remedy_of
-from edgek.cluster.replication.registers import Conflict, Record, Version, WriteStamp
+from edgek.cluster.replication.registers import Conflict, ObjectRecord, Version, WriteStamp
 from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import DismissDropped, DismissEdit, Restore
 from edgek.cluster.store.authors import is_by_person
@@ -99,18 +99,20 @@ def _listed(context: Context) -> dict[str, Any]:
     }
 
 
-def _records(context: Context) -> dict[ObjectKey, Record]:
+def _records(context: Context) -> dict[ObjectKey, ObjectRecord]:
     found = cast("LmdbStore", context.store).replica.with_lost_values()
     return {key: record for key, record in found if _may_get(context, key)}
 
 
-def _conflicts(context: Context, records: dict[ObjectKey, Record]) -> Iterator[dict[str, Any]]:
+def _conflicts(
+    context: Context, records: dict[ObjectKey, ObjectRecord]
+) -> Iterator[dict[str, Any]]:
     names = _node_names(context)
     for key, record in records.items():
         yield from _registers(key, record, names)
 
 
-def _dropped(records: dict[ObjectKey, Record]) -> Iterator[dict[str, Any]]:
+def _dropped(records: dict[ObjectKey, ObjectRecord]) -> Iterator[dict[str, Any]]:
     for key, record in records.items():
         if count := lost_edits.of(record).dropped_count:
             yield {**key._asdict(), "count": count}
@@ -140,7 +142,9 @@ def _visible(context: Context, keys: Iterable[ObjectKey]) -> list[dict[str, str]
     return [key._asdict() for key in islice(allowed, LISTED_MAX)]
 
 
-def _registers(key: ObjectKey, record: Record, names: dict[str, str]) -> Iterator[dict[str, Any]]:
+def _registers(
+    key: ObjectKey, record: ObjectRecord, names: dict[str, str]
+) -> Iterator[dict[str, Any]]:
     """One row for each register, with the value that was kept and those that lost."""
     by_register: dict[str, list[Conflict]] = {}
     for conflict in lost_edits.shown(record):
@@ -155,7 +159,7 @@ def _registers(key: ObjectKey, record: Record, names: dict[str, str]) -> Iterato
         }
 
 
-def _lost(record: Record, conflict: Conflict, names: dict[str, str]) -> dict[str, Any]:
+def _lost(record: ObjectRecord, conflict: Conflict, names: dict[str, str]) -> dict[str, Any]:
     version = _version(conflict.lost, names)
     if conflict.is_earlier:
         return version | {"byPerson": True, "editedSince": True}

@@ -23,7 +23,15 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.saved_path import SavedPath
 from edgek.controllers.claims.folders import target_of
-from edgek.controllers.storage.places import CLAIM, FOLDER, IMAGE, SHARE, STATIC, Place, inclusion
+from edgek.controllers.storage.places import (
+    CLAIM,
+    FOLDER,
+    IMAGE,
+    SHARE,
+    STATIC,
+    WorkloadPlace,
+    inclusion,
+)
 from edgek.errors import Conflict, EdgekError
 from edgek.projects import wording
 from edgek.projects.project import Project, compose_name
@@ -120,7 +128,7 @@ async def _backups(context: Context) -> tuple[list[layout.Saved], list[str]]:
     return parts, sorted(problems)
 
 
-def _holds(part: layout.Saved, place: Place) -> bool:
+def _holds(part: layout.Saved, place: WorkloadPlace) -> bool:
     """The backup of an earlier claim of the same name counts only if it was restored from that."""
     if place.claim and part.is_former_copy_of(place.claim.metadata.annotations):
         return True
@@ -131,7 +139,7 @@ def _holds(part: layout.Saved, place: Place) -> bool:
 
 def _item(
     context: Context,
-    place: Place,
+    place: WorkloadPlace,
     taken: dict[tuple[str, str], str],
     parts: Sequence[layout.Saved],
     *,
@@ -171,13 +179,13 @@ def _item(
     }
 
 
-def _left_out(context: Context, place: Place) -> list[str]:
+def _left_out(context: Context, place: WorkloadPlace) -> list[str]:
     """Return the kept answers that leave the place, or sub-folders of it, out of restore points."""
     names = coverage.left_out(place.namespace, context.cache.snapshot)
     return sorted(name for name in names if place.name in (name, name.partition("/")[0]))
 
 
-def _row(context: Context, place: Place, item: DataPlace) -> tuple[str, ...]:
+def _row(context: Context, place: WorkloadPlace, item: DataPlace) -> tuple[str, ...]:
     def age(copy: str | None, otherwise: str = "none") -> str:
         time = copy and datetime.fromisoformat(copy).timestamp()
         return human(max(0, int(context.now() - time))) if time else otherwise
@@ -214,7 +222,7 @@ def _row(context: Context, place: Place, item: DataPlace) -> tuple[str, ...]:
     )
 
 
-def _is_of_compose(context: Context, place: Place) -> bool:
+def _is_of_compose(context: Context, place: WorkloadPlace) -> bool:
     objects = [place.claim] if place.claim else map(context.cache.snapshot.find, place.users)
     return any(obj and compose_name(obj) for obj in objects)
 

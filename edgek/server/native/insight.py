@@ -32,8 +32,8 @@ from edgek.controllers.settled import (
     UNSETTLED,
     WARNING,
     Cause,
-    Settled,
     Summary,
+    Verdict,
     summarise,
 )
 from edgek.server.context import Context, not_found
@@ -52,7 +52,7 @@ from edgek.status.behaviours.registry import (
 from edgek.util.timeslice import TimeSlice, in_turns
 
 if TYPE_CHECKING:
-    from edgek.controllers.storage.places import Place
+    from edgek.controllers.storage.places import WorkloadPlace
 
 DATA_KINDS = ("Pod", "PersistentVolumeClaim")  # Who may list both sees a namespace's data.
 # These sections hold counters. Their changes do not wake a watcher.
@@ -114,7 +114,7 @@ def _has_failed_for_good(key: ObjectKey, snapshot: Snapshot, now: float) -> bool
     return starts.has_failed_for_good(snapshot.find(key), snapshot, now)
 
 
-def visible_places(context: Context) -> list[Place]:
+def visible_places(context: Context) -> list[WorkloadPlace]:
     """The places with data in the namespaces that the client's roles cover."""
     from edgek.controllers.storage import places
 
@@ -281,7 +281,7 @@ def without_clocks(value: Any) -> Any:
     return value
 
 
-def _entry(key: ObjectKey, verdict: Settled, now: float) -> dict[str, Any]:
+def _entry(key: ObjectKey, verdict: Verdict, now: float) -> dict[str, Any]:
     optional = {
         "findings": [_finding(finding, now) for finding in verdict.findings],
         "remedy": verdict.remedy,

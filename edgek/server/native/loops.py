@@ -17,7 +17,7 @@ from edgek.api.registry import KINDS
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import Settled
+from edgek.controllers.settled import Verdict
 from edgek.errors import UnknownRoute
 from edgek.server import autoscaling
 from edgek.server.context import Context, caught_up
@@ -98,7 +98,7 @@ def _newer(*actions: Action | None) -> Action | None:
 
 
 def _item(
-    obj: Object, loop: ControlLoop, action: Action | None, verdict: Settled, now: float
+    obj: Object, loop: ControlLoop, action: Action | None, verdict: Verdict, now: float
 ) -> dict[str, Any]:
     return {
         **obj.key._asdict(),

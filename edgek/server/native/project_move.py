@@ -35,7 +35,7 @@ from edgek.host.mounts.folders import Folders
 from edgek.network.bandwidth import bandwidth
 from edgek.projects.project import Project, every_project
 from edgek.projects.recovery import move_plan, moved_pods, new_home, renaming
-from edgek.projects.recovery.move_plan import Part, Plan
+from edgek.projects.recovery.move_plan import ClaimsMovePlan, ClaimToMove
 from edgek.projects.wording import has_compose
 from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
@@ -89,7 +89,7 @@ async def _follow_link(context: Context, project: str, request: Request) -> dict
     return {"path": target}
 
 
-async def _start(context: Context, plan: Plan, request: Request) -> answers.MovePlan:
+async def _start(context: Context, plan: ClaimsMovePlan, request: Request) -> answers.MovePlan:
     """Ask for the move, unless it is under way or done. Raises Conflict."""
     snapshot = context.cache.snapshot
     if snapshot.presence.behind:
@@ -124,7 +124,7 @@ async def _start(context: Context, plan: Plan, request: Request) -> answers.Move
     return answer
 
 
-def _require_same_place(plan: Plan, volume: PersistentVolume) -> None:
+def _require_same_place(plan: ClaimsMovePlan, volume: PersistentVolume) -> None:
     """Raise Conflict unless the volume's move has the plan's target."""
     running = move.move_of(volume)
     node, path = (running.node, running.path) if running else (volume.node(), "")
@@ -147,7 +147,7 @@ async def _cancel(context: Context, project: str, request: Request) -> answers.D
     return {"project": project, "node": running.node, "path": running.path}
 
 
-def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:
+def _described(plan: ClaimsMovePlan, snapshot: Snapshot) -> answers.MovePlan:
     change = plan.change
     leaving = plan.leaving()
     points = snapshot.list(RestorePoint, plan.project)
@@ -183,12 +183,12 @@ def _described(plan: Plan, snapshot: Snapshot) -> answers.MovePlan:
     return answer
 
 
-def _replicas_inside(plan: Plan, snapshot: Snapshot) -> Iterator[VolumeReplica]:
+def _replicas_inside(plan: ClaimsMovePlan, snapshot: Snapshot) -> Iterator[VolumeReplica]:
     for part in renaming.parts_inside(plan):
         yield from replicas.replicas_of(part.claim.key, snapshot)
 
 
-def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> answers.MovedClaim:
+def _claim_item(part: ClaimToMove, plan: ClaimsMovePlan, snapshot: Snapshot) -> answers.MovedClaim:
     volume = part.volume
     folder = plan.change.relocated(part.claim.folder())
     known = [v for v in claims.every_volume_of(part.claim, snapshot) if v.is_folder()]
@@ -204,7 +204,7 @@ def _claim_item(part: Part, plan: Plan, snapshot: Snapshot) -> answers.MovedClai
     }
 
 
-def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[answers.StayingPlace]:
+def _staying(plan: ClaimsMovePlan, snapshot: Snapshot) -> Iterator[answers.StayingPlace]:
     """Yield the places that cannot follow, each with the workloads that use it."""
     workloads = Project(plan.project, snapshot).workloads()
     for part in plan.parts:
@@ -232,7 +232,7 @@ def _staying(plan: Plan, snapshot: Snapshot) -> Iterator[answers.StayingPlace]:
             }
 
 
-def _old_folders(plan: Plan, snapshot: Snapshot) -> Iterator[answers.OldFolder]:
+def _old_folders(plan: ClaimsMovePlan, snapshot: Snapshot) -> Iterator[answers.OldFolder]:
     """Yield the stale folders that are still there, each with its grant if nothing needs that.
 
     One that has writes which the claim lacks, or may have them, is not offered for removal."""
@@ -264,7 +264,7 @@ def _is_used(top: Path, node: str, snapshot: Snapshot) -> bool:
     return any(Path(path).is_relative_to(top) for path in paths)
 
 
-def _state(plan: Plan, snapshot: Snapshot, now: float) -> answers.MoveProgress:
+def _state(plan: ClaimsMovePlan, snapshot: Snapshot, now: float) -> answers.MoveProgress:
     noun = "host" if has_compose(snapshot, plan.project) else "node"
     moving = move_plan.moving_volumes(plan.project, snapshot)
     states = [move.state(volume, snapshot, noun) for volume in moving]

@@ -281,7 +281,9 @@ def _checks_damage(request: Request) -> bool:
     return not dry_run(request) or request.query.flag("damage")
 
 
-async def _require_whole(context: Context, point: RestorePoint, plan: restore_plan.Plan) -> None:
+async def _require_whole(
+    context: Context, point: RestorePoint, plan: restore_plan.PointRestorePlan
+) -> None:
     """Raise Conflict if the point is damaged, unless a person has accepted that."""
     from edgek.server.volumes import other_points
 
@@ -331,7 +333,11 @@ async def _with_files(
 
 
 def _request_under_way(
-    context: Context, project: Project, point: RestorePoint, plan: restore_plan.Plan, discards: bool
+    context: Context,
+    project: Project,
+    point: RestorePoint,
+    plan: restore_plan.PointRestorePlan,
+    discards: bool,
 ) -> str:
     """Return the open request for this restore, or "". Raises Conflict if none may be made."""
     if under_way := reports.open_request(project, group_record.RESTORE):

@@ -31,7 +31,7 @@ async def serve(context: Context, _route: Route, request: Request) -> Reply:
     if namespace and not (snapshot.get(Namespace, "", namespace) or found):
         raise NotFound(f'there is no namespace "{namespace}"; edgek get namespaces lists them')
     chosen = [w for w in found if rebalancing.wish(w, snapshot) is not False]
-    plan, moves, turn = rebalancing.Plan(chosen, snapshot, now), [], TimeSlice()
+    plan, moves, turn = rebalancing.RebalancePlan(chosen, snapshot, now), [], TimeSlice()
     for workload, move, text in islice(plan.moves(), None if is_dry else int(not waiting)):
         moves.append(f"{workload.key}: {text}")
         if is_dry:

@@ -56,7 +56,7 @@ class BadGateway(EdgekError):
 
 
 @frozen
-class Target:
+class ProxyTarget:
     scheme: str
     address: str
     port: int
@@ -79,7 +79,7 @@ async def proxy(context: Context, route: Route, request: Request) -> Answer:
     return Stream(exchange.produce, head=lambda: exchange.head)
 
 
-def _target(context: Context, route: Route) -> Target:
+def _target(context: Context, route: Route) -> ProxyTarget:
     match route.name.split(":"):
         case [name]:
             scheme, port = "http", ""
@@ -94,7 +94,7 @@ def _target(context: Context, route: Route) -> Target:
     address, number = _of_pod(doc, port) if is_pod else _of_service(context, doc, port)
     if problem := address_problem(address):
         raise Forbidden(f"proxy request to {address}: {problem}")
-    return Target(scheme, address, number)
+    return ProxyTarget(scheme, address, number)
 
 
 def _of_pod(pod: Document, port: str) -> tuple[str, int]:
@@ -137,7 +137,7 @@ def _of_service(context: Context, service: Document, port: str) -> tuple[str, in
 class _Exchange:
     """One request and its answer, over a connection of their own."""
 
-    def __init__(self, target: Target, request: Request, prefix: str, path: str) -> None:
+    def __init__(self, target: ProxyTarget, request: Request, prefix: str, path: str) -> None:
         self._target, self._request, self._prefix, self._path = target, request, prefix, path
         self.head: tuple[int, Headers] = (0, ())
 
@@ -196,7 +196,7 @@ class _Exchange:
         try:
             url = urlsplit(urljoin(f"{target.scheme}://{target.authority}{self._path}", value))
             default = 443 if url.scheme == "https" else 80
-            found = Target(url.scheme, url.hostname or "", url.port or default)
+            found = ProxyTarget(url.scheme, url.hostname or "", url.port or default)
         except ValueError:
             return ""
         if found != target or ".." in re.split(r"[/\\]", unquote(url.path)):
@@ -208,7 +208,7 @@ def _passed(headers: Iterable[tuple[str, str]], dropped: re.Pattern[str]) -> lis
     return [(name, value) for name, value in headers if not dropped.fullmatch(name)]
 
 
-async def connect(target: Target) -> trio.abc.Stream:
+async def connect(target: ProxyTarget) -> trio.abc.Stream:
     """Raises BadGateway."""
     try:
         with trio.fail_after(CONNECT_TIMEOUT_S):
@@ -222,5 +222,5 @@ async def connect(target: Target) -> trio.abc.Stream:
     return trio.SSLStream(stream, unverified_tls(), https_compatible=True)
 
 
-def _failed(target: Target, why: str) -> BadGateway:
+def _failed(target: ProxyTarget, why: str) -> BadGateway:
     return BadGateway(f"proxy request to {target.authority}: {why}")

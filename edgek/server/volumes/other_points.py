@@ -26,7 +26,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
 from edgek.controllers.access import project_rights
 from edgek.errors import Forbidden, NotFound, Unavailable, UnknownRoute
-from edgek.projects.recovery.fetched_points import BACKUP, Contents, OtherPoint, Part
+from edgek.projects.recovery.fetched_points import BACKUP, Contents, FetchedClaim, OtherPoint
 from edgek.projects.updates.points import timeline
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
@@ -175,7 +175,7 @@ def require_administrator(context: Context, what: str) -> None:
 
 def decode(doc: Mapping[str, Any]) -> OtherPoint:
     """Return the point that another member has sent."""
-    parts = {claim: Part(**part) for claim, part in doc["parts"].items()}
+    parts = {claim: FetchedClaim(**part) for claim, part in doc["parts"].items()}
     restores = tuple(doc.get("after_restore_of", ()))  # 2026.12.6 does not send them.
     converted = {"parts": parts, "lacks": tuple(doc["lacks"]), "after_restore_of": restores}
     return OtherPoint(**{**doc, **converted})

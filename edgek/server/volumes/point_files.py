@@ -250,7 +250,7 @@ async def _reporting(socket: Socket) -> AsyncIterator[Callable[[], Awaitable[Non
     is_stopped = trio.Event()
     ended = trio.Event()
 
-    async def report(steps: list[progress.Step]) -> None:
+    async def report(steps: list[progress.WorkStep]) -> None:
         with suppress(trio.BrokenResourceError):  # The client has left, which cancels the block.
             while not is_stopped.is_set():
                 if steps:

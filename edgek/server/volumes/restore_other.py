@@ -43,7 +43,7 @@ def is_deleted(other: OtherPoint, snapshot: Snapshot) -> bool:
 
 
 def fetch_plan(
-    project: Project, other: OtherPoint, point: RestorePoint, plan: restore_plan.Plan
+    project: Project, other: OtherPoint, point: RestorePoint, plan: restore_plan.PointRestorePlan
 ) -> RewindPlan:
     """Say what the restore would rewind, once the point has been fetched as `point`."""
     answer = reports.described_plan(project, point, plan)

@@ -111,9 +111,9 @@ class _Run:
             return None
         from edgek.api import manifest
         from edgek.api.files.documents import Written
-        from edgek.api.machinery.places import Place
+        from edgek.api.machinery.places import TextPosition
 
-        found = [Written(doc, Place((1, 1))) for doc, _ in self._objects]
+        found = [Written(doc, TextPosition((1, 1))) for doc, _ in self._objects]
         try:
             loaded = manifest.load_written(found, "", namespace=self._question["namespace"])
         except Invalid:

@@ -17,7 +17,7 @@ from edgek.api.files import documents
 from edgek.errors import FieldError, Invalid
 from edgek.sources.applications.parameters import assignments, documentation, shapes, source
 from edgek.sources.applications.parameters.construction import finish
-from edgek.sources.applications.parameters.merging import WRONG, Draft, Origin, merge
+from edgek.sources.applications.parameters.merging import WRONG, Draft, ValueOrigin, merge
 
 P = TypeVar("P")
 
@@ -30,7 +30,7 @@ def build(cls: type[P], values_files: Sequence[tuple[str, bytes]], sets: Sequenc
     for file, data in values_files:
         unreadable: list[FieldError] = []
         for doc, place in documents.plain(data, file, unreadable):
-            complete &= merge(root, draft, doc, "", Origin(file, place), errors) is not WRONG
+            complete &= merge(root, draft, doc, "", ValueOrigin(file, place), errors) is not WRONG
         errors += [attrs.evolve(error, file=file) for error in unreadable]
         complete &= all(error.reason == "FieldValueDuplicate" for error in unreadable)
     for argument in sets:

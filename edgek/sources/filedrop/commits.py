@@ -32,7 +32,7 @@ from edgek.controllers.lifecycle.namespace import content_kinds
 from edgek.controllers.runtime import writes
 from edgek.errors import Conflict, EdgekError, FieldError, Invalid, Unavailable
 from edgek.sources.filedrop import core, records
-from edgek.sources.filedrop.core import Applied, Elsewhere, Keyed, Origin
+from edgek.sources.filedrop.core import Applied, Elsewhere, FileOrigin, Keyed
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.util.timeslice import TimeSlice
 
@@ -67,7 +67,7 @@ class Committer:
         deletes: Keyed,
         held: Keyed,
         own_files: Collection[ProjectRecord] = (),
-        origin: Origin = Origin(),  # noqa: B008
+        origin: FileOrigin = FileOrigin(),  # noqa: B008
     ) -> tuple[Applied, tuple[ObjectKey, ...]]:
         """Applies a file. Returns its record and the keys of the objects that changed. The stored
         record lacks the uids of new objects until `complete` is called.
@@ -163,7 +163,9 @@ class Committer:
         # The cache may not have the previous apply yet.
         return [w for w in added if not (isinstance(w, Create) and self._store.get(w.key))]
 
-    async def remove(self, before: Applied, removal: core.Delete, origin: Origin) -> Applied | None:
+    async def remove(
+        self, before: Applied, removal: core.Delete, origin: FileOrigin
+    ) -> Applied | None:
         """Deletes a file's objects. Returns what remains of its record, if anything."""
         changes = self.deletes(removal.deletes)
         left = _left(evolve(before, origin=origin), removal)
@@ -260,7 +262,9 @@ class Committer:
             return [*store.list(kind, namespace).docs, *(unstructure(m.obj) for m in new)]
 
         behind = {*presence.away, *presence.back}
-        cluster = pruning.Cluster(docs, is_empty=is_empty, behind=behind, unheard=presence.unheard)
+        cluster = pruning.PruningView(
+            docs, is_empty=is_empty, behind=behind, unheard=presence.unheard
+        )
 
         def until(key: ObjectKey) -> str:
             doc = None if is_ensured(key) else store.get(key)
@@ -285,7 +289,7 @@ class Committer:
         while the agent was down. Also fills in the origin, which earlier releases did not note."""
         if not applied.origin.installation:
             stamp = self._store.last_write(records.key_of(self._node, applied.file))
-            applied = evolve(applied, origin=Origin(stamp.node, written_s=stamp.wall_ms / 1000))
+            applied = evolve(applied, origin=FileOrigin(stamp.node, written_s=stamp.wall_ms / 1000))
         if "" not in applied.objects.values():
             return applied
         return evolve(

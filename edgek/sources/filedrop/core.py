@@ -54,7 +54,7 @@ class ManifestFile:
 
 
 @frozen
-class Origin:
+class FileOrigin:
     """Who saw a file in which directory. Cards from one image have the same inode numbers."""
 
     installation: str = ""  # the node's id, which is new when a host is installed anew
@@ -73,7 +73,7 @@ class Applied:
     directory: str  # identity of the directory it lay in
     objects: Mapping[ObjectKey, str] = field(factory=dict)
     held: frozenset[ObjectKey] = frozenset()
-    origin: Origin = field(factory=Origin)
+    origin: FileOrigin = field(factory=FileOrigin)
 
     @property
     def listed(self) -> tuple[ObjectKey, ...]:
@@ -132,7 +132,7 @@ def plan(
     busy: bool = False,
     linked: Mapping[str, str] | None = None,
     is_kept: Callable[[ObjectKey], object] = lambda key: False,
-    origin: Callable[[str], Origin] = lambda name: Origin(),
+    origin: Callable[[str], FileOrigin] = lambda name: FileOrigin(),
     exists: Callable[[ObjectKey], object] = lambda key: True,
     moved: Mapping[str, str] | None = None,
 ) -> list[Action]:
@@ -198,7 +198,7 @@ def may_release(changed: ObjectKey, kept: Iterable[ObjectKey]) -> bool:
     return any(anywhere or changed.namespace == (key.namespace or key.name) for key in kept)
 
 
-def _replaced(applied: Applied, directory: str, now: Origin) -> bool:
+def _replaced(applied: Applied, directory: str, now: FileOrigin) -> bool:
     """Whether another directory is at the same path, as after an unmount, or the host was installed
     anew. A link that was removed or points to another path is deliberate, and does not count."""
     old, new, then = applied.directory.split("\n"), directory.split("\n"), applied.origin
@@ -316,7 +316,7 @@ def _apply(name: str, file: ManifestFile, before: Applied | None, keep: _Keep) -
     return Apply(name, *keep.part({k: uid for k, uid in objects.items() if k not in listed}))
 
 
-def _tidy(applied: Applied, origin: Origin, keep: _Keep) -> list[Action]:
+def _tidy(applied: Applied, origin: FileOrigin, keep: _Keep) -> list[Action]:
     """Deletes the held objects of an applied file that no longer need to wait. A new origin is
     noted without applying the file, which would undo changes by hand and run Jobs again."""
     deletes, held = keep.part({k: applied.objects[k] for k in applied.held})

@@ -35,7 +35,7 @@ from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.projects.compose.names import VARIABLE_PREFIX, files_in
 from edgek.sources import process, upgrade_hold
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 from edgek.sources.filedrop import upgrade, watching
 from edgek.sources.filedrop.commits import author_of
 from edgek.sources.filedrop.core import UNSURE, Applied, ManifestFile
@@ -67,7 +67,7 @@ class Projects:
     _config: Config
     _watcher: watching.DirectoryWatcher
     _applied: Callable[[str], Applied | None]
-    _cluster: Cluster
+    _cluster: SourceCluster
     _nursery: trio.Nursery
     _built: dict[str, _Project] = Factory(dict)
     parts: dict[str, str] = Factory(dict)  # files that are not applied by themselves -> their head

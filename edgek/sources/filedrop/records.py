@@ -14,7 +14,7 @@ from typing import Any
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE, RECORDS_PREFIX
-from edgek.sources.filedrop.core import Applied, Elsewhere, Origin
+from edgek.sources.filedrop.core import Applied, Elsewhere, FileOrigin
 
 FORMAT = "1"
 
@@ -65,7 +65,7 @@ def parse(doc: Document) -> tuple[str, Applied] | None:
             if mark:
                 held.add(key)
         installation, *births = data.get("origin", "").split(" ")
-        origin = Origin(installation, tuple(map(int, births)), release=data.get("release", ""))
+        origin = FileOrigin(installation, tuple(map(int, births)), release=data.get("release", ""))
         return data["node"], Applied(
             data["file"], data["hash"], data["directory"], objects, frozenset(held), origin
         )

@@ -243,14 +243,14 @@ class FileDrop:
             )
             return Read(ManifestFile("", error=message, mentions=None))
         if found.head and self._projects is None:
-            from edgek.sources.cluster import Cluster
+            from edgek.sources.cluster import SourceCluster
             from edgek.sources.filedrop.projects import Projects
 
             self._projects = Projects(
                 self._config,
                 self._watching,
                 lambda head: self._index.get(head),
-                Cluster(self._store, self._images),
+                SourceCluster(self._store, self._images),
                 self._nursery,
             )
         if self._projects is not None:
@@ -364,11 +364,13 @@ class FileDrop:
                 moved[name] = await trio.to_thread.run_sync(reading.find_moved, *where)
         return moved
 
-    def _origin(self, name: str) -> core.Origin:
+    def _origin(self, name: str) -> core.FileOrigin:
         folders = sorted({"", os.path.dirname(name)})
         births = tuple(self._watching.listing.births.get(folder, 0) for folder in folders)
         is_compose = self._projects is not None and self._projects.is_compose(name)
-        return core.Origin(self._store.node_id, births, release=__version__ if is_compose else "")
+        return core.FileOrigin(
+            self._store.node_id, births, release=__version__ if is_compose else ""
+        )
 
     def _plan(self, identity: str, moved: dict[str, str]) -> list[core.Action]:
         before = self._elsewhere

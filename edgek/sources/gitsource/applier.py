@@ -171,7 +171,7 @@ class Applier:
         admitted = [w if objects[w.key] == ADOPTED else self._marked(w) for w in admitted]
         objects |= action.held
         held = frozenset(key for key, _ in action.held)
-        origin = core.Origin(release=__version__)
+        origin = core.FileOrigin(release=__version__)
         after = core.Applied(before.file, commit.digest, before.directory, objects, held, origin)
         key = records.key_of(me, f"{before.directory} {commit.digest} {sorted(self._records)}")
         writes = [*self._committer.deletes(action.deletes, replaced), *admitted]

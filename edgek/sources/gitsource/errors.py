@@ -9,7 +9,7 @@ class Unreachable(Unavailable):
     reason = "Unreachable"
 
 
-class Refused(EdgekError):
+class GitRefused(EdgekError):
     """The server refuses edgek, or edgek refuses the server or what it has sent."""
 
     reason = "Refused"

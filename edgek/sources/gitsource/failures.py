@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from edgek.errors import EdgekError, Unavailable
-from edgek.sources.gitsource.errors import Refused, Unreachable
+from edgek.sources.gitsource.errors import GitRefused, Unreachable
 
 SMALLER = "keep large files in another repository"
 # The first row that matches decides. Without a message of its own, it reports the matched words.
@@ -19,63 +19,63 @@ _CAUSES: tuple[tuple[str, type[EdgekError], str, str], ...] = (
     ),
     (
         "File too large|out of memory|Cannot allocate memory",
-        Refused,
+        GitRefused,
         "the repository is too large",
         SMALLER,
     ),
     (
         "(tunnel failed, response|Received HTTP code) 40[17]|returned error: 407",
-        Refused,
+        GitRefused,
         "the proxy refuses the login",
         "check the user and password in http_proxy",
     ),
     (
         "Host key verification failed",
-        Refused,
+        GitRefused,
         "the server's host key is unknown or has changed",
         "check it, and put the output of ssh-keyscan into the Secret's key known_hosts",
     ),
     (
         r"Permission denied \(|Too many authentication failures",
-        Refused,
+        GitRefused,
         "the server refuses the login",
         "the Secret's key identity needs a private key, without a passphrase, "
         "that the server knows",
     ),
     (
         "Authentication failed|could not read (Username|Password)|(returned error:|HTTP) 40[13]",
-        Refused,
+        GitRefused,
         "the server refuses the login",
         "check the Secret's keys username and password",
     ),
     (
         "certificate|CA cert",
-        Refused,
+        GitRefused,
         "the server's certificate is not trusted",
         "check its name and the clock, or put its authority into the Secret's key ca.crt",
     ),
     (
         "repository.* not found|does not appear to be a git repo|is this a git repo"
         "|could not be found|Cannot find repository|(returned error:|HTTP) 4(?!08|29)",
-        Refused,
+        GitRefused,
         "the server has no such repository",
         "check spec.url, and who may read it",
     ),
     (
         r"Protocol \S+ (not supported|(is )?disabled)|unable to update url base",
-        Refused,
+        GitRefused,
         "the server redirects to an address that is not allowed",
         "check spec.url",
     ),
     (
         "dumb http|does not support shallow|mismatched algorithms",
-        Refused,
+        GitRefused,
         "the repository cannot be fetched",
         "it needs SHA-1 ids, and git's smart protocol",
     ),
     (
         "fsck error|invalid path|File name too long",
-        Refused,
+        GitRefused,
         "the commit has a malformed object or a forbidden file name",
         "run git fsck",
     ),
@@ -99,4 +99,4 @@ def failure(what: str, printed: str) -> EdgekError:
         if match := re.search(pattern, text, re.IGNORECASE):
             return kind(f"{what}: {message or match[0].strip()[:200]}", hint=hint)
     first = text.strip().partition("\n")[0].strip()[:200]
-    return Refused(f"{what}: {first}") if first else Unavailable(f"{what}: git was killed")
+    return GitRefused(f"{what}: {first}") if first else Unavailable(f"{what}: git was killed")

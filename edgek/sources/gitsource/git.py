@@ -1,6 +1,6 @@
 """Asks a git server for its newest commit, and writes that commit's files into a folder.
 
-Both functions raise Unreachable, Refused, or Unavailable if this host is at fault.
+Both functions raise Unreachable, GitRefused, or Unavailable if this host is at fault.
 
 Hooks, filters and .gitattributes have no effect, and the dumb HTTP protocol is not supported. A PGP
 key does not count if it has expired or its listed block revokes it, nor does a tag's own signature.
@@ -19,7 +19,7 @@ import trio
 from edgek.api.kinds.gitsource import GitSourceSpec
 from edgek.host.install import packages
 from edgek.sources.gitsource import program
-from edgek.sources.gitsource.errors import Refused
+from edgek.sources.gitsource.errors import GitRefused
 from edgek.sources.gitsource.failures import SMALLER
 from edgek.util.humanize import binary_size
 
@@ -45,7 +45,7 @@ async def remote_commit(spec: GitSourceSpec, secret: Mapping[str, bytes]) -> str
         return found
     name = f"branch {spec.branch}" if spec.branch else f"tag {spec.tag}" if spec.tag else None
     hint = "push it, or correct spec.branch or spec.tag"
-    raise Refused(f"the repository has no {name or 'default branch'}", hint=hint)
+    raise GitRefused(f"the repository has no {name or 'default branch'}", hint=hint)
 
 
 async def checkout(spec: GitSourceSpec, secret: Mapping[str, bytes], into: Path) -> str:
@@ -104,14 +104,14 @@ async def _verify(commit: str, keys: Sequence[str], env: dict[str, str], store: 
     state = (await program.run("check the signature", env, FETCH_S, *command)).strip()
     if state != b"G":
         cause = "is not signed" if state == b"N" else "has no valid signature by a listed key"
-        raise Refused(f"the commit {cause}", hint="sign it with a key of spec.signedBy")
+        raise GitRefused(f"the commit {cause}", hint="sign it with a key of spec.signedBy")
 
 
 def _check_entries(listing: bytes, used: PurePath) -> list[str]:
     """Returns the links. A small download can hold a huge tree, so this precedes any writing."""
     entries, total, links = listing.split(b"\0")[:-1], 0, []
     if len(entries) > ENTRIES_MAX:
-        raise Refused(f"the commit has more than {ENTRIES_MAX} files and folders", hint=SMALLER)
+        raise GitRefused(f"the commit has more than {ENTRIES_MAX} files and folders", hint=SMALLER)
     for entry in entries:
         fields, _, raw = entry.partition(b"\t")
         (mode, _, _, size), name = fields.split(), os.fsdecode(raw)
@@ -123,10 +123,10 @@ def _check_entries(listing: bytes, used: PurePath) -> list[str]:
             used.is_relative_to(name) or PurePath(name).is_relative_to(used)
         ):
             hint = "copy its files, or give it a GitSource of its own outside spec.path"
-            raise Refused(f"{name!r} is a submodule, which is not fetched", hint=hint)
+            raise GitRefused(f"{name!r} is a submodule, which is not fetched", hint=hint)
     if total > program.BYTES_MAX:
         limit = binary_size(program.BYTES_MAX)
-        raise Refused(f"the commit's files have more than {limit}", hint=SMALLER)
+        raise GitRefused(f"the commit's files have more than {limit}", hint=SMALLER)
     return links
 
 
@@ -137,6 +137,6 @@ def _check_links(root: Path, links: Sequence[str]) -> None:
             (root / name).stat()
         except OSError as error:
             if error.errno == errno.ELOOP:
-                raise Refused(f"the link {name!r} leads in a circle", hint="remove it") from None
+                raise GitRefused(f"the link {name!r} leads in a circle", hint="remove it") from None
         if not PurePath(os.path.realpath(root / name)).is_relative_to(root):
-            raise Refused(f"the link {name!r} leads out of the repository", hint="remove it")
+            raise GitRefused(f"the link {name!r} leads out of the repository", hint="remove it")

@@ -18,7 +18,7 @@ import trio
 from edgek.api.kinds.gitsource import url_problem
 from edgek.errors import Unavailable
 from edgek.host.install import packages
-from edgek.sources.gitsource.errors import Refused, Unreachable
+from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from edgek.sources.gitsource.failures import SMALLER, failure
 from edgek.util import outbound
 
@@ -54,14 +54,14 @@ _SSH = (
 def require(package: packages.Package) -> None:
     if packages.locate(package) is None:
         hint = packages.install_command([package])
-        raise Refused(f"{package.provides[0]} is not installed", hint=hint)
+        raise GitRefused(f"{package.provides[0]} is not installed", hint=hint)
 
 
 @contextmanager
 def environment(url: str, secret: Mapping[str, bytes]) -> Iterator[dict[str, str]]:
     """The variables for `run`. They name files in memory, which exist until the block ends."""
     if problem := url_problem(url):
-        raise Refused(f"spec.url: {problem}")
+        raise GitRefused(f"spec.url: {problem}")
     require(packages.GIT)
     scheme = next((s for s in ("https", "http", "file") if url.startswith(f"{s}://")), "ssh")
     with ExitStack() as stack:
@@ -110,7 +110,7 @@ def _login(username: bytes, password: bytes) -> bytes:
     """A line break at the end comes from the file that the Secret was made of."""
     lines = b"username=" + username.rstrip(b"\r\n"), b"password=" + password.rstrip(b"\r\n")
     if any(byte in line for line in lines for byte in b"\0\r\n"):
-        raise Refused("the Secret's username and password must each be one line")
+        raise GitRefused("the Secret's username and password must each be one line")
     return b"\n".join(lines)
 
 
@@ -163,7 +163,7 @@ async def run(what: str, env: Mapping[str, str], limit_s: float, *command: str) 
             await child.stdout.aclose()
             await child.stderr.aclose()
     if len(output) > OUTPUT_BYTES_MAX:
-        raise Refused(f"{what}: the repository has too many files", hint=SMALLER)
+        raise GitRefused(f"{what}: the repository has too many files", hint=SMALLER)
     if scope.cancelled_caught:
         raise Unreachable(f"{what}: no result within {limit_s:g} s")
     if child.returncode:

@@ -15,7 +15,7 @@ from edgek.api.kinds.gitsource import GitSource
 from edgek.config import Config
 from edgek.errors import Invalid, Unavailable
 from edgek.sources import process
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 from edgek.sources.gitsource import git
 
 
@@ -24,7 +24,7 @@ class Repositories:
 
     head = staticmethod(git.remote_commit)
 
-    def __init__(self, config: Config, cluster: Cluster | None = None) -> None:
+    def __init__(self, config: Config, cluster: SourceCluster | None = None) -> None:
         self._cluster = cluster
         self._config, self._turn = config, trio.Lock()
         self._numbers = count()

@@ -38,7 +38,7 @@ from edgek.sources.filedrop.core import may_release
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
 from edgek.sources.gitsource import held_projects, marks
 from edgek.sources.gitsource.applier import Applier, Changes, Commit
-from edgek.sources.gitsource.errors import Refused, Unreachable
+from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from edgek.sources.gitsource.hiding import hidden
 from edgek.sources.gitsource.repository import Repositories
 from edgek.util.backoff import next_backoff_s
@@ -360,7 +360,7 @@ class _Follower:
             self._events.append(event)
 
     def _hidden(self, text: str) -> str:
-        with suppress(Refused):
+        with suppress(GitRefused):
             return hidden(text, self._data(self._source.spec.variables_ref))
         return text
 
@@ -376,7 +376,7 @@ class _Follower:
             return {}
         secret = self._agent.cache.snapshot.get(Secret, kind.SECRETS_NAMESPACE, ref.name)
         if secret is None:
-            raise Refused(f"there is no Secret {ref.name} in {kind.SECRETS_NAMESPACE}")
+            raise GitRefused(f"there is no Secret {ref.name} in {kind.SECRETS_NAMESPACE}")
         return {name: base64.b64decode(value) for name, value in secret.data.items()}
 
 

@@ -12,7 +12,7 @@ from edgek.api.kinds.service import held_addresses
 from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import UNSETTLED, Caution, Settled, named, seconds_since
+from edgek.controllers.settled import UNSETTLED, Caution, Verdict, named, seconds_since
 from edgek.network.external import announcers
 from edgek.network.pools import Pool, covered, selected_nodes, spans_of
 from edgek.projects.wording import edit
@@ -52,10 +52,10 @@ def _missing_pools(advertisement: L2Advertisement, snapshot: Snapshot) -> Iterat
             yield Caution(f"there is no IPAddressPool {name!a}", remedy, steps=steps)
 
 
-def _settled(advertisement: L2Advertisement, snapshot: Snapshot, now: float) -> Settled:
+def _settled(advertisement: L2Advertisement, snapshot: Snapshot, now: float) -> Verdict:
     able = announcers(snapshot, None)
     if advertisement.spec.node_selectors and not able & selected_nodes(advertisement, snapshot):
-        return Settled(
+        return Verdict(
             UNSETTLED,
             "its nodeSelectors match no node that can announce addresses",
             seconds_since(advertisement.metadata.creation_timestamp, now),

@@ -37,8 +37,8 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Caution,
-    Settled,
-    Told,
+    Explanation,
+    Verdict,
     seconds_since,
 )
 from edgek.network.backends import selected_pods, workloads_in
@@ -54,7 +54,7 @@ FIRST_ENDPOINT_S = 30.0
 RECOVERY_S = 15.0  # A sensor has this long to get an answer from a pod that has become ready.
 
 
-def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Settled:
+def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Verdict:
     status, age_s = autoscaler.status, seconds_since(autoscaler.metadata.creation_timestamp, now)
     able = get_condition(status.conditions, ABLE_TO_SCALE)
     able_s = seconds_since(able.last_transition_time, now) if able else age_s
@@ -64,7 +64,7 @@ def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Settl
         return _paused(autoscaler)
     if able is not None and able.reason == "FailedUpdateScale":
         step = Step("on each node, check the disk:", edgek("doctor"))
-        return Settled(UNSETTLED, able.message or "", able_s, remedy=step)
+        return Verdict(UNSETTLED, able.message or "", able_s, remedy=step)
     active = get_condition(status.conditions, SCALING_ACTIVE)
     if active is None:
         step = Step("on each node, read the log:", Command(("sudo", "journalctl", "-u", "edgek")))
@@ -73,37 +73,37 @@ def _settled(autoscaler: AnyAutoscaler, snapshot: Snapshot, now: float) -> Settl
     return evolve(found, warnings=tuple(_cannot_wake(autoscaler, snapshot)))
 
 
-def _waiting(reason: str, since_s: float, remedy: Step) -> Settled:
+def _waiting(reason: str, since_s: float, remedy: Step) -> Verdict:
     if since_s < PATIENCE_S:
-        return Settled(SETTLING, reason, since_s)
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        return Verdict(SETTLING, reason, since_s)
+    return Verdict(UNSETTLED, reason, since_s, remedy=remedy)
 
 
-def _blocked(autoscaler: AnyAutoscaler, reason: str, message: str, snapshot: Snapshot) -> Settled:
+def _blocked(autoscaler: AnyAutoscaler, reason: str, message: str, snapshot: Snapshot) -> Verdict:
     if reason != "AmbiguousTarget":
         steps = Step("create the target"), edit("name another", autoscaler)
-        return Settled(UNSETTLED, message, remedy=steps)
+        return Verdict(UNSETTLED, message, remedy=steps)
     rivals = autoscalers_of(snapshot, autoscaler.target_key())
     newest = max(rivals, key=lambda a: (str(a.metadata.creation_timestamp), a.key)).key
     remedy = f"keep only one, for example: {command('delete', newest)}"
     causes = () if newest == autoscaler.key else (newest,)
-    return Settled(UNSETTLED, message, remedy=remedy, causes=causes)
+    return Verdict(UNSETTLED, message, remedy=remedy, causes=causes)
 
 
-def _paused(autoscaler: AnyAutoscaler) -> Settled:
+def _paused(autoscaler: AnyAutoscaler) -> Verdict:
     """Its sensors may fail meanwhile."""
     resume = command("rollout resume", autoscaler.key)
-    return Settled(SETTLED, f"it is paused, until you run: {resume}")
+    return Verdict(SETTLED, f"it is paused, until you run: {resume}")
 
 
 def _by_readings(
     autoscaler: AnyAutoscaler, active: Condition, snapshot: Snapshot, now: float
-) -> Settled:
+) -> Verdict:
     status = autoscaler.status
     message, since_s = active.message or "", seconds_since(active.last_transition_time, now)
     limited = get_condition(status.conditions, SCALING_LIMITED)
     if active.reason == "ScalingDisabled":
-        return Settled(SETTLED, message, since_s)
+        return Verdict(SETTLED, message, since_s)
     if active.status == "False":
         each = [_failure(autoscaler, failure, snapshot, now) for failure in sensor_failures(active)]
         worst = min(each, key=lambda it: (it.state != UNSETTLED, bool(it.causes)))
@@ -112,9 +112,11 @@ def _by_readings(
     if limited is not None and is_overloaded(autoscaler):
         reason = f"it is held at its maximum of {status.current_replicas}, and {OVERLOADED}"
         step = edit("raise maxReplicas or the sensor's target", autoscaler)
-        told = Told(f"{autoscaler.key}: {reason}", f"{autoscaler.target_key()} gets no more pods")
+        told = Explanation(
+            f"{autoscaler.key}: {reason}", f"{autoscaler.target_key()} gets no more pods"
+        )
         held_s = seconds_since(limited.last_transition_time, now)
-        return Settled(UNSETTLED, reason, held_s, remedy=step, told=told)
+        return Verdict(UNSETTLED, reason, held_s, remedy=step, told=told)
     if active.status != "True":
         found = _waiting(message, since_s, edit("check what its sensors read", autoscaler))
         silent = active.facts.get("silent", "").split()
@@ -122,19 +124,19 @@ def _by_readings(
         no_pods = active.facts.get("cause") == "NoPods"
         return evolve(found, causes=(autoscaler.target_key(),) if no_pods else away)
     if status.observed_generation != autoscaler.metadata.generation:
-        return Settled(SETTLING, "waiting for its loop to see the change")
+        return Verdict(SETTLING, "waiting for its loop to see the change")
     if limited is not None and limited.reason == "TooManyReplicas":
-        return Settled(SETTLED, f"the sensors ask for more, but {limited.message}", since_s)
-    return Settled(SETTLED, "", since_s)
+        return Verdict(SETTLED, f"the sensors ask for more, but {limited.message}", since_s)
+    return Verdict(SETTLED, "", since_s)
 
 
 def _failure(
     autoscaler: AnyAutoscaler, facts: dict[str, str], snapshot: Snapshot, now: float
-) -> Settled:
+) -> Verdict:
     """Judge one sensor's failure by the state of what it reads."""
     namespace = autoscaler.key.namespace
     steps = Step("provide what the sensor needs"), edit("correct it", autoscaler)
-    failed = Settled(UNSETTLED, remedy=steps)
+    failed = Verdict(UNSETTLED, remedy=steps)
     if name := facts.get("ingress"):  # Requests arrive, and none is answered.
         return evolve(failed, causes=(ObjectKey("Ingress", namespace, name),))
     if name := facts.get("pod"):
@@ -152,13 +154,13 @@ def _failure(
     workloads = workloads_in(namespace, snapshot, selector) if selector else ()
     makers = (w.key for w in workloads if w.desired())
     remedy = f"start the server that the sensor reads: {command('why', service.key)}"
-    failed = Settled(UNSETTLED, remedy=remedy, causes=(service.key, *makers))
+    failed = Verdict(UNSETTLED, remedy=remedy, causes=(service.key, *makers))
     left_s = FIRST_ENDPOINT_S - seconds_since(autoscaler.metadata.creation_timestamp, now)
     return _patient(failed, left_s, *failed.causes)
 
 
-def _patient(failed: Settled, left_s: float, *causes: ObjectKey) -> Settled:
-    return Settled(SETTLING, changes_in_s=left_s, causes=causes) if left_s > 0 else failed
+def _patient(failed: Verdict, left_s: float, *causes: ObjectKey) -> Verdict:
+    return Verdict(SETTLING, changes_in_s=left_s, causes=causes) if left_s > 0 else failed
 
 
 def _cannot_wake(autoscaler: AnyAutoscaler, snapshot: Snapshot) -> Iterator[Caution]:

@@ -32,8 +32,8 @@ from edgek.controllers.settled import (
     SETTLED,
     SETTLING,
     UNSETTLED,
-    Settled,
-    Told,
+    Explanation,
+    Verdict,
     named,
     seconds_since,
 )
@@ -60,7 +60,7 @@ def patch_command(key: ObjectKey, patch: object) -> Command:
 # --- the route -------------------------------------------------------------------------------
 
 
-def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
+def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Verdict:
     """Return whether every reachable host has a proxy that has taken the routes of `key`."""
     for node in snapshot.list(Node):
         name, problem = node.metadata.name, get_condition(node.status.conditions, ROUTES_SERVED)
@@ -75,11 +75,11 @@ def proxy_verdict(snapshot: Snapshot, key: ObjectKey | None = None) -> Settled:
                 if key is None or str(key) not in problem.facts:
                     continue
                 reason = f"HAProxy on host {name} refuses one of its routes or its certificate"
-            return Settled(UNSETTLED, reason, remedy=remedy, causes=(node.key,), topic="proxy")
-    return Settled(SETTLED)
+            return Verdict(UNSETTLED, reason, remedy=remedy, causes=(node.key,), topic="proxy")
+    return Verdict(SETTLED)
 
 
-def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled | None:
+def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Verdict | None:
     """Return the fault if a host's proxy keeps failing to get answers for the routes of `key`."""
     for node in snapshot.list(Node):
         name, found = node.metadata.name, get_condition(node.status.conditions, BACKENDS_REACHED)
@@ -89,18 +89,20 @@ def failing_verdict(snapshot: Snapshot, key: ObjectKey, now: float) -> Settled |
         with suppress(ValueError):
             since_s = seconds_since(from_wire(found.facts.get(f"{key} since", "")), now)
         reason = f"its requests fail on host {name}: {found.facts[f'{key} fault']}"
-        return Settled(UNSETTLED, reason, since_s, remedy=found.facts.get(f"{key} remedy", ""))
+        return Verdict(UNSETTLED, reason, since_s, remedy=found.facts.get(f"{key} remedy", ""))
     return None
 
 
-def route_verdict(service: Service, port: ServicePort, snapshot: Snapshot, now: float) -> Settled:
+def route_verdict(service: Service, port: ServicePort, snapshot: Snapshot, now: float) -> Verdict:
     """Return what the backend means for a route that sends requests to this port of it."""
     found = backend_verdict(service, (port,), (port,), snapshot, now)
     pods = selected_pods(service, snapshot) if service.spec.selector else ()
     if kept_out := _kept_out(service, port, pods, snapshot):
         reason, step = kept_out
-        told = Told(f"A route fails because {reason}", "Requests that arrive there do not reach it")
-        return Settled(UNSETTLED, reason, remedy=step, told=told)
+        told = Explanation(
+            f"A route fails because {reason}", "Requests that arrive there do not reach it"
+        )
+        return Verdict(UNSETTLED, reason, remedy=step, told=told)
     if found.state == SETTLED:
         return found
     reason = f"Service {service.metadata.name}: {found.reason}"
@@ -139,28 +141,28 @@ def _kept_out(
 
 def backend_verdict(
     service: Service, ports: Ports, routed: Ports, snapshot: Snapshot, now: float
-) -> Settled:
+) -> Verdict:
     """Judge these ports of the Service inside the cluster. Those in `routed` must answer."""
     since_s = seconds_since(service.metadata.creation_timestamp, now)
     if service.spec.type == "ExternalName":
-        return Settled(SETTLED, f"an alias for {service.spec.external_name}", since_s)
+        return Verdict(SETTLED, f"an alias for {service.spec.external_name}", since_s)
     if not service.spec.cluster_ip:
         if since_s <= PATIENCE_S:
-            return Settled(SETTLING, "waiting for an address", since_s)
+            return Verdict(SETTLING, "waiting for an address", since_s)
         events = edgek("events", "-n", service.key.namespace, "--warnings")
         step = Step("see why none is free:", events)
-        return Settled(UNSETTLED, "waiting for an address", since_s, remedy=step)
+        return Verdict(UNSETTLED, "waiting for an address", since_s, remedy=step)
     if not service.spec.selector:
         return evolve(_listed(service, ports, routed, snapshot, now), since_s=since_s)
     pods = [p for p in selected_pods(service, snapshot) if podstate.is_active(p)]
     if not pods:
         found = _no_pod(service, snapshot) if routed else None
-        return evolve(found or Settled(SETTLED, "its selector matches no pod"), since_s=since_s)
+        return evolve(found or Verdict(SETTLED, "its selector matches no pod"), since_s=since_s)
     if lost := [p for p in ports if all(target_port(p, pod) is None for pod in pods)]:
         names = sorted({p.name for c in pods[0].spec.containers for p in c.ports if p.name})
         remedy = f"set targetPort to {' or '.join((*names, 'a number'))}"
         reason = f"none of its pods has a port named {lost[0].target_port!r}"
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+        return Verdict(UNSETTLED, reason, since_s, remedy=remedy)
     ready = [p for p in serving_pods(pods, snapshot.presence) if p.status.pod_ip]
     for group in backends.needs(service, routed) if ready else ():
         if not any(backends.answers(pod, group) for pod in ready):
@@ -170,7 +172,7 @@ def backend_verdict(
 
 def _readiness(
     service: Service, pods: Sequence[Pod], ready: Sequence[Pod], snapshot: Snapshot, now: float
-) -> Settled:
+) -> Verdict:
     unsteady = all(_oscillates(pod, snapshot, now) for pod in pods)
     if unsteady and (worst := worst_pod(pods, snapshot, now)):
         return _because("no endpoint is steadily ready", *worst)
@@ -178,10 +180,10 @@ def _readiness(
     if _published(service, snapshot) != due - {""}:
         reason = "its endpoints are being updated"
         told = tell(service, snapshot, reason, in_compose="its addresses are being updated")
-        return Settled(SETTLING, reason, told=told)
+        return Verdict(SETTLING, reason, told=told)
     if ready or service.spec.publish_not_ready_addresses:
         wanted = [p for p in pods if not is_lost(p, snapshot, now)]
-        return Settled(
+        return Verdict(
             SETTLED, f"{len(ready)} of {len(wanted)} pods ready", all_ready_s(ready, now)
         )
     if worst := worst_pod(pods, snapshot, now):
@@ -190,16 +192,16 @@ def _readiness(
         reason = "no endpoint is ready: its pods have completed"
         steps = Step("give the service `restart: always`"), Step("remove its route")
         told = tell(service, snapshot, reason, _UNANSWERED, "its container has ended")
-        return Settled(UNSETTLED, reason, remedy=steps, told=told)
+        return Verdict(UNSETTLED, reason, remedy=steps, told=told)
     since_s = seconds_since(service.metadata.creation_timestamp, now)
     reason = "no endpoints: its pods have no IP address yet"
     told = tell(service, snapshot, reason, in_compose="its container has no IP address yet")
-    return Settled(SETTLING, reason, since_s, told=told)
+    return Verdict(SETTLING, reason, since_s, told=told)
 
 
-def _because(what: str, pod: ObjectKey, its: Settled) -> Settled:
+def _because(what: str, pod: ObjectKey, its: Verdict) -> Verdict:
     reason = f"{what}; {pod}: {its.reason}"
-    return Settled(its.state, reason, its.since_s, remedy=its.steps, causes=(pod,), quotes=(pod,))
+    return Verdict(its.state, reason, its.since_s, remedy=its.steps, causes=(pod,), quotes=(pod,))
 
 
 def _oscillates(pod: Pod, snapshot: Snapshot, now: float) -> bool:
@@ -218,23 +220,23 @@ def _published(service: Service, snapshot: Snapshot) -> set[str | None]:
     }
 
 
-def _no_pod(service: Service, snapshot: Snapshot) -> Settled:
+def _no_pod(service: Service, snapshot: Snapshot) -> Verdict:
     """Judge a routed Service that selects no pod."""
     selector = service.spec.selector
     makers = backends.workloads_in(service.key.namespace, snapshot, selector)
     if wanting := tuple(workload.key for workload in makers if workload.desired()):
         key = wanting[0]
         remedy = f"see why: edgek why {key.kind.lower()}/{key.name} -n {key.namespace}"
-        return Settled(UNSETTLED, f"no pod of {key} runs yet", remedy=remedy, causes=wanting)
+        return Verdict(UNSETTLED, f"no pod of {key} runs yet", remedy=remedy, causes=wanting)
     if makers:
-        return Settled(SETTLED, f"its selector matches no pod: {makers[0].key} is scaled to zero")
+        return Verdict(SETTLED, f"its selector matches no pod: {makers[0].key} is scaled to zero")
     reason = f"its selector {selector_text(selector)} matches no pod, so its routes answer 503"
     ways = ("correct the selector", "create the workload", "delete the routes")
     steps = selector_step(service, snapshot) or tuple(map(Step, ways))
     if wording.is_of_compose(service):
         steps = wording.edit("check that the service is still", service)
     told = tell(service, snapshot, reason, _UNANSWERED, "it has a route, but no container")
-    return Settled(UNSETTLED, reason, remedy=steps, told=told)
+    return Verdict(UNSETTLED, reason, remedy=steps, told=told)
 
 
 def selector_step(service: Service, snapshot: Snapshot) -> Step | None:
@@ -261,7 +263,7 @@ def _closed(
     ready: Sequence[Pod],
     snapshot: Snapshot,
     now: float,
-) -> Settled:
+) -> Verdict:
     """Judge a Service whose ready pods answer on none of these ports.
 
     A pod without a readiness probe is ready before it listens. It gets as long as a pod that is not
@@ -295,13 +297,13 @@ def _closed(
     reason, state = f"{closed} of its pods{detail}", "It runs, but refuses connections to that port"
     told = tell(service, snapshot, reason, state, f"{closed} of its containers{detail}")
     if left_s > 0:
-        return Settled(SETTLING, reason, since_s, changes_in_s=left_s, told=told)
-    return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
+        return Verdict(SETTLING, reason, since_s, changes_in_s=left_s, told=told)
+    return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told)
 
 
 def _listed(
     service: Service, ports: Ports, routed: Ports, snapshot: Snapshot, now: float
-) -> Settled:
+) -> Verdict:
     """Judge a Service without a selector by the addresses that were listed for it."""
     key = service.key
     label = LabelSelector(match_labels={SERVICE_NAME_LABEL: key.name})
@@ -310,12 +312,12 @@ def _listed(
     if routed and listed is not None and not slices:
         left_s = MIRROR_S - seconds_since(listed.metadata.creation_timestamp, now)
         if left_s > 0:
-            return Settled(SETTLING, "its endpoints are being updated", changes_in_s=left_s)
+            return Verdict(SETTLING, "its endpoints are being updated", changes_in_s=left_s)
     usable = [s for s in slices if any(e.conditions.ready is not False for e in s.endpoints)]
     if routed and not usable:
         by_hand = Step(f"list addresses in an Endpoints object named {key.name}")
         steps = Step("give it a selector"), by_hand
-        return Settled(UNSETTLED, "it has no selector and no ready endpoint", remedy=steps)
+        return Verdict(UNSETTLED, "it has no selector and no ready endpoint", remedy=steps)
     offered = {(p.name or "", p.protocol or "TCP") for s in usable for p in s.ports}
     lacking = [p for p in routed or ports if (p.name or "", p.protocol or "TCP") not in offered]
     unused = not routed and (len(lacking) < len(ports) or service.spec.cluster_ip == HEADLESS)
@@ -323,5 +325,5 @@ def _listed(
         name = f"named {lacking[0].name}" if lacking[0].name else "without a name"
         reason = f"its endpoints have no {lacking[0].protocol or 'TCP'} port {name}"
         remedy = "give the port the same name and protocol in the Service and in its endpoints"
-        return Settled(UNSETTLED, reason, remedy=remedy)
-    return Settled(SETTLED, "no selector: you manage its endpoints yourself")
+        return Verdict(UNSETTLED, reason, remedy=remedy)
+    return Verdict(SETTLED, "no selector: you manage its endpoints yourself")

@@ -29,8 +29,8 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Caution,
-    Settled,
-    Told,
+    Explanation,
+    Verdict,
     named,
 )
 from edgek.projects import wording
@@ -56,14 +56,14 @@ def _protect_or(otherwise: Command, schedule: BackupSchedule, snapshot: Snapshot
     return otherwise
 
 
-def _told(schedule: BackupSchedule, rest: str, *, start: str = "The backups") -> Told:
+def _told(schedule: BackupSchedule, rest: str, *, start: str = "The backups") -> Explanation:
     last = "No backup there is complete yet."
     if time := schedule.status.last_success_time:
         last = f"The last complete backup there is of {times.to_wire(time)}."
-    return Told(f"{start} to {schedule.spec.repository} {rest}", last)
+    return Explanation(f"{start} to {schedule.spec.repository} {rest}", last)
 
 
-def _failed(schedule: BackupSchedule, snapshot: Snapshot) -> Settled:
+def _failed(schedule: BackupSchedule, snapshot: Snapshot) -> Verdict:
     status, is_complete = schedule.status, schedule.status.has_only_cleanup_failed()
     failure, advice, output = parsed_texts.backup_problem(status.problems[0])
     run_now = command("annotate", schedule.key, RUN_NOW, "--overwrite")
@@ -81,12 +81,12 @@ def _failed(schedule: BackupSchedule, snapshot: Snapshot) -> Settled:
         steps.append(Step(room))
     more = f" (and {len(status.problems) - 1} more)" if status.problems[1:] else ""
     told = _told(schedule, outcome(failure, is_complete=is_complete) + more, start="The backup")
-    told = Told(told.happened, f"{told.now} edgek keeps trying.", tuple(output.splitlines()))
+    told = Explanation(told.happened, f"{told.now} edgek keeps trying.", tuple(output.splitlines()))
     reason = f"the backup {outcome(status.problems[0], is_complete=is_complete)}{more}"
-    return Settled(UNSETTLED, reason, remedy=steps, told=told)
+    return Verdict(UNSETTLED, reason, remedy=steps, told=told)
 
 
-def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settled:
+def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Verdict:
     status, waiting = schedule.status, home.waiting(schedule, snapshot)
     leader = home.home_of(schedule, snapshot) if waiting else ""
     held = _told(schedule, f"wait for host {leader}") if leader in snapshot.presence.away else None
@@ -95,9 +95,9 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         step = Step("resume with", _protect_or(patch, schedule, snapshot))
         told = _told(schedule, "are suspended")
         caution = Caution("it is suspended, and saves nothing", str(patch), steps=step, told=told)
-        return Settled(SETTLED, warnings=(caution,))
+        return Verdict(SETTLED, warnings=(caution,))
     if schedule.is_requested() and not waiting:
-        return Settled(SETTLING, "a run is starting")
+        return Verdict(SETTLING, "a run is starting")
     if status.problems:
         return _failed(schedule, snapshot)
     due = schedule.next_run(now)
@@ -109,20 +109,20 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
         less = Step("run it less often"), Step("save less")
         ways = way_on(schedule, snapshot, "host" if held else "node") if waiting else less
         told = held or _told(schedule, f"have missed the run of {times.epoch_to_wire(due)}")
-        return Settled(UNSETTLED, reason, -left_s, remedy=ways, told=told)
+        return Verdict(UNSETTLED, reason, -left_s, remedy=ways, told=told)
     if failed := [each for each in status.rehearsals if each.problem]:
         more = f" (and {counted(len(failed) - 1, 'more project')})" if failed[1:] else ""
         reason = f"the backup of {failed[0].project} did not come back in a rehearsal{more}"
-        return Settled(UNSETTLED, f"{reason}: {failed[0].problem}", remedy=_AFTER_REHEARSAL)
+        return Verdict(UNSETTLED, f"{reason}: {failed[0].problem}", remedy=_AFTER_REHEARSAL)
     if is_stopped or schedule.is_requested() or (status.phase == RUNNING and status.requested):
-        return Settled(SETTLING, waiting or "a run is in progress", changes_in_s=left_s, told=held)
+        return Verdict(SETTLING, waiting or "a run is in progress", changes_in_s=left_s, told=held)
     if (selector := schedule.spec.selector) is not None and not any(
         snapshot.list(PersistentVolumeClaim, namespace, selector)
         for namespace in schedule.spec.namespaces or (None,)
     ):
         remedy = "label the claims that `edgek get pvc -A` lists, or correct or remove the selector"
         reason = "no claim matches spec.selector, so it saves no volume"
-        return Settled(UNSETTLED, reason, remedy=remedy)
+        return Verdict(UNSETTLED, reason, remedy=remedy)
     cautions = list(_warnings(schedule, waiting, held, snapshot))
     reason = ""
     if status.phase == PARTIAL:
@@ -133,11 +133,11 @@ def _settled(schedule: BackupSchedule, snapshot: Snapshot, now: float) -> Settle
             since = f"since {times.to_wire(last)}" if last else "yet"
             remedy = f"switch {hosts} on, and the rest is saved by itself"
             cautions.append(Caution(f"{reason}, and none has been complete {since}", remedy))
-    return Settled(SETTLED, reason, changes_in_s=left_s, warnings=tuple(cautions))
+    return Verdict(SETTLED, reason, changes_in_s=left_s, warnings=tuple(cautions))
 
 
 def _warnings(
-    schedule: BackupSchedule, waiting: str, held: Told | None, snapshot: Snapshot
+    schedule: BackupSchedule, waiting: str, held: Explanation | None, snapshot: Snapshot
 ) -> Iterator[Caution]:
     remedy = "mount its disk; if it is meant to be empty, create any file in it"
     for path in schedule.status.empty_paths():

@@ -33,8 +33,8 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Caution,
-    Settled,
-    Told,
+    Explanation,
+    Verdict,
     at_rest,
 )
 from edgek.network.routes.certificates import Validity, pem_of, store_command, validity
@@ -43,7 +43,7 @@ from edgek.network.routes.usage import is_served
 SKEW_S = 60.0  # A new certificate may come from a CA whose clock is this far ahead.
 
 
-def secret_verdict(secret: Secret, snapshot: Snapshot, now: float) -> Settled:
+def secret_verdict(secret: Secret, snapshot: Snapshot, now: float) -> Verdict:
     """Judge a Secret. It is read only if a route serves it, and that route reports a bad one.
 
     The dates of one that a Certificate renews are that Certificate's fault.
@@ -60,7 +60,7 @@ def _makers(secret: Secret, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
 
 def unissued(
     route: Ingress | Gateway | IngressRoute, snapshot: Snapshot, now: float
-) -> dict[str, Settled]:
+) -> dict[str, Verdict]:
     """The verdicts on missing Secrets that an issuer will fill, by the message they replace."""
     asks = any(name in route.metadata.annotations for name in (ISSUER, CLUSTER_ISSUER))
     if not (asks or snapshot.has(ClusterIssuer) or snapshot.has(Certificate)):
@@ -85,11 +85,11 @@ def unissued(
 
 def certificate_verdict(
     secret: Secret, hosts: Iterable[str], snapshot: Snapshot, now: float
-) -> Settled:
+) -> Verdict:
     """Return what the certificate means for a route that serves it for these host names."""
     found = validity(secret.data.get("tls.crt", ""))
     if found is None:
-        return Settled(SETTLED)
+        return Verdict(SETTLED)
     makers = _makers(secret, snapshot)
     others = [host for host in hosts if not found.covers(host)]
     if makers and (others or now >= found.not_after):
@@ -101,7 +101,7 @@ def certificate_verdict(
         reason = f"the certificate does not match {others[0]}: Secret {secret.metadata.name} is for"
         store = Step("store a certificate for it:", store_command(secret.key))
         steps = Step("correct the host name"), Step(f"add it to {makers[0]}") if makers else store
-        return Settled(UNSETTLED, f"{reason} {_names(found)}", remedy=steps, causes=makers)
+        return Verdict(UNSETTLED, f"{reason} {_names(found)}", remedy=steps, causes=makers)
     dated = _dates(secret, found, now)
     if makers:
         dated = evolve(dated, warnings=(), remedy=dated.steps and f"see {makers[0]}")
@@ -120,25 +120,25 @@ def certificate_lines(secret: Secret, now: float) -> Iterator[str]:
         yield f"browsers refuse the certificate of Secret {name}: it has no subjectAltName"
 
 
-def _dates(secret: Secret, found: Validity, now: float) -> Settled:
+def _dates(secret: Secret, found: Validity, now: float) -> Verdict:
     what, end = f"the certificate for {_names(found)}", epoch_to_wire(found.not_after)
     store = store_command(secret.key)
     renew = Step("renew it, and store the new one:", store)
     if now >= found.not_after:
         reason = f"{what} expired at {end}"
-        told = Told(f"{secret.key}: {reason}", "It is still served, and browsers refuse it")
-        return Settled(UNSETTLED, reason, now - found.not_after, remedy=renew, told=told)
+        told = Explanation(f"{secret.key}: {reason}", "It is still served, and browsers refuse it")
+        return Verdict(UNSETTLED, reason, now - found.not_after, remedy=renew, told=told)
     if now < found.not_before:
         wait_s = found.not_before - now
         reason = f"{what} is not valid before {epoch_to_wire(found.not_before)}"
         if wait_s <= SKEW_S:
-            return Settled(SETTLING, reason, changes_in_s=wait_s)
+            return Verdict(SETTLING, reason, changes_in_s=wait_s)
         steps = Step("check this host's clock"), Step("store a valid one:", store)
-        return Settled(UNSETTLED, reason, changes_in_s=wait_s, remedy=steps)
+        return Verdict(UNSETTLED, reason, changes_in_s=wait_s, remedy=steps)
     remedy = f"renew it, and store the new one: {store}"
     soon = Caution(f"{what} expires at {end}", remedy, steps=renew)
     is_soon = now >= found.warn_at()
-    return Settled(
+    return Verdict(
         SETTLED,
         f"{what} is valid until {end}",
         now - found.not_before,

@@ -18,7 +18,7 @@ from edgek.cluster.store.api import Document
 from edgek.controllers.jobs import cronjob as controller
 from edgek.controllers.jobs.records import CronRecord
 from edgek.controllers.partition import home
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, judge, seconds_since
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, judge, seconds_since
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.job import JOB, after_failure, describe_settings
 from edgek.status.behaviours.owned_pods import because_of, refused
@@ -41,7 +41,7 @@ _SETTINGS = {
 }
 
 
-def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
+def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Verdict:
     last = CronRecord.of(cron).last
     if last is not None and last.failure:
         reason = f"its last Job {last.job} failed: {last.failure}"
@@ -51,7 +51,7 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
         remedy = Step("run it again:", create)
         if job := snapshot.get(Job, namespace, last.job):
             remedy = after_failure(job, remedy, snapshot)
-        return Settled(UNSETTLED, reason, max(0.0, now - last.at), remedy=remedy, quotes=(failed,))
+        return Verdict(UNSETTLED, reason, max(0.0, now - last.at), remedy=remedy, quotes=(failed,))
     waiting = _undecided(cron, snapshot, now)
     if waiting is not None and waiting.state == UNSETTLED:
         return waiting
@@ -67,15 +67,15 @@ def _settled(cron: CronJob, snapshot: Snapshot, now: float) -> Settled:
             reason = f"FailedCreate: {why.message}"
             if why.claim:
                 step = "fetch the claim's files, and delete the earlier Jobs, whose pods keep it"
-                return Settled(UNSETTLED, reason, since_s, remedy=step, causes=(why.claim,))
+                return Verdict(UNSETTLED, reason, since_s, remedy=step, causes=(why.claim,))
             return refused(cron.key, reason, why.quota, since_s)
-        return Settled(SETTLED, _next_run(cron, now), since_s)
+        return Verdict(SETTLED, _next_run(cron, now), since_s)
     except ValueError:
         reason = f"this host does not know the time zone {cron.spec.time_zone}"
-        return Settled(UNSETTLED, reason, remedy="install or upgrade the package tzdata on it")
+        return Verdict(UNSETTLED, reason, remedy="install or upgrade the package tzdata on it")
 
 
-def _undecided(cron: CronJob, snapshot: Snapshot, now: float) -> Settled | None:
+def _undecided(cron: CronJob, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return the verdict if no reachable node may start its runs."""
     if cron.spec.suspend or not (waiting := home.waiting(cron, snapshot)):
         return None
@@ -85,7 +85,7 @@ def _undecided(cron: CronJob, snapshot: Snapshot, now: float) -> Settled | None:
         return None
     late_s = min(now - due, absences.undecided_s(cron, snapshot, now))
     if late_s < LATE_S:
-        return Settled(SETTLING, waiting, changes_in_s=LATE_S - late_s)
+        return Verdict(SETTLING, waiting, changes_in_s=LATE_S - late_s)
     reason = f"the run of {times.epoch_to_wire(due)} has not started: {waiting}"
     return absences.overdue(cron, reason, late_s, snapshot)
 

@@ -13,7 +13,7 @@ from edgek.api.pod import Pod
 from edgek.api.stored import running_images
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, named
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, named
 from edgek.controllers.workloads import daemonset, history
 from edgek.controllers.workloads.daemon_nodes import DaemonNode, nodes_of, spec_for
 from edgek.status.behaviours.base import Behaviour
@@ -40,7 +40,7 @@ _COUNTS = (
 )
 
 
-def _settled(ds: DaemonSet, snapshot: Snapshot, now: float) -> Settled:
+def _settled(ds: DaemonSet, snapshot: Snapshot, now: float) -> Verdict:
     """Only reachable nodes count. An unreachable one and its pod are Unsettled themselves."""
     nodes, status = _nodes(ds, snapshot), ds.status
     wanted = [node for node in nodes if not node.excluded]
@@ -54,7 +54,7 @@ def _settled(ds: DaemonSet, snapshot: Snapshot, now: float) -> Settled:
         return because_of(*bad, snapshot)
     seen = (status.observed_generation or 0) >= (ds.metadata.generation or 0)
     if not seen or status.desired_number_scheduled != len(wanted):
-        return Settled(SETTLING, "the controller has not processed the change yet")
+        return Verdict(SETTLING, "the controller has not processed the change yet")
     available = status.number_available or 0
     old = status.current_number_scheduled - (status.updated_number_scheduled or 0)
     rolls = ds.spec.update_strategy.type == ROLLING_UPDATE
@@ -63,14 +63,14 @@ def _settled(ds: DaemonSet, snapshot: Snapshot, now: float) -> Settled:
         reason += f", {counted(old, 'old pod')} left" + ("" if rolls else " to delete (OnDelete)")
     if bad is not None:
         pod, its = bad
-        return Settled(SETTLING, f"{reason}; {pod}: {its.reason}", its.since_s, quotes=(pod,))
+        return Verdict(SETTLING, f"{reason}; {pod}: {its.reason}", its.since_s, quotes=(pod,))
     if available < len(wanted) or len(pods) != len(wanted) or (old and rolls):
-        return Settled(SETTLING, reason)
+        return Verdict(SETTLING, reason)
     if leaving := [node.name for node in nodes if node.evicts and node.pods and not node.offline]:
-        return Settled(SETTLING, f"{reason}; removing its pod from {named('node', leaving)}")
+        return Verdict(SETTLING, f"{reason}; removing its pod from {named('node', leaving)}")
     if away := [n.name for n in nodes if n.name in snapshot.presence.away and not n.evicts]:
         reason += f", not counting unreachable {named('node', away)}"
-    return Settled(SETTLED, reason if wanted else "no node can run it", all_ready_s(pods, now))
+    return Verdict(SETTLED, reason if wanted else "no node can run it", all_ready_s(pods, now))
 
 
 def _why(ds: DaemonSet, snapshot: Snapshot, now: float) -> Iterator[str]:

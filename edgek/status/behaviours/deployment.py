@@ -15,7 +15,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.admission.chain import Room
 from edgek.controllers.policies import is_lost
-from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, named, seconds_since
+from edgek.controllers.settled import SETTLING, UNSETTLED, Verdict, named, seconds_since
 from edgek.controllers.workloads import progress, rollout
 from edgek.controllers.workloads.deployment import (
     REVISION,
@@ -46,12 +46,12 @@ from edgek.util.classes import evolve
 from edgek.util.humanize import counted
 
 
-def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
+def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Verdict:
     others = overlapping(d, snapshot)
     if others:
         names = named("Deployment", [o.metadata.name for o in others])
         remedy = "delete one of them, and apply it again with labels and a selector of its own"
-        return Settled(UNSETTLED, f"the selector of {names} matches its pods too", remedy=remedy)
+        return Verdict(UNSETTLED, f"the selector of {names} matches its pods too", remedy=remedy)
     if (d.status.observed_generation or 0) < (d.metadata.generation or 0):
         meta = ObjectMeta(name=d.metadata.name, namespace=d.metadata.namespace)
         if why := Room(snapshot).take(ReplicaSet(metadata=meta)):
@@ -83,7 +83,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Settled:
                 unready = snapshot.get(Pod, *found[0][1:]) if found else None
                 undo = wording.edit("correct it", d)  # There is no template to go back to.
                 steps = of_unready(unready, snapshot) if unready else ()
-            return Settled(
+            return Verdict(
                 UNSETTLED, reason, since_s, remedy=steps or undo, told=told or late, quotes=quotes
             )
     pods = [p for p in _pods_of(d, snapshot) if not is_lost(p, snapshot, now)]
@@ -123,14 +123,14 @@ def _rolling_s(d: Deployment, snapshot: Snapshot, waited_s: float, now: float) -
     return max(newest, default=waited_s)
 
 
-def _rolling(d: Deployment, bad_pod: tuple[ObjectKey, Settled] | None, since_s: float) -> Settled:
+def _rolling(d: Deployment, bad_pod: tuple[ObjectKey, Verdict] | None, since_s: float) -> Verdict:
     """Describe a rollout in progress. `bad_pod` is a pod that delays it, with its verdict."""
     want = d.desired()
     status = d.status
     if (status.observed_generation or 0) < (d.metadata.generation or 0):
-        return Settled(SETTLING, "the controller has not processed the change yet", since_s)
+        return Verdict(SETTLING, "the controller has not processed the change yet", since_s)
     if d.spec.paused:
-        return Settled(SETTLING, "paused in the middle of a rollout", since_s)
+        return Verdict(SETTLING, "paused in the middle of a rollout", since_s)
     updated = status.updated_replicas or 0
     reason = (
         f"{min(updated, want)} of {counted(want, 'pod')} updated, "
@@ -140,9 +140,9 @@ def _rolling(d: Deployment, bad_pod: tuple[ObjectKey, Settled] | None, since_s: 
         if left > 0:
             reason += f", {counted(left, noun)} left"
     if bad_pod is None:
-        return Settled(SETTLING, reason, since_s)
+        return Verdict(SETTLING, reason, since_s)
     pod, its = bad_pod
-    return Settled(SETTLING, f"{reason}; {pod}: {its.reason}", since_s, quotes=(pod,))
+    return Verdict(SETTLING, f"{reason}; {pod}: {its.reason}", since_s, quotes=(pod,))
 
 
 def _pods_of(d: Deployment, snapshot: Snapshot) -> list[Pod]:

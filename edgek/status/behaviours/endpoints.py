@@ -6,7 +6,7 @@ from edgek.api.kinds.endpoints import Endpoints
 from edgek.api.kinds.service import Service
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import SETTLED, UNSETTLED, Settled, seconds_since
+from edgek.controllers.settled import SETTLED, UNSETTLED, Verdict, seconds_since
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
@@ -15,15 +15,15 @@ from edgek.status.printers.tables import AGE, NAME, NONE, Column
 SHOWN_MAX = 3
 
 
-def _settled(endpoints: Endpoints, snapshot: Snapshot, now: float) -> Settled:
+def _settled(endpoints: Endpoints, snapshot: Snapshot, now: float) -> Verdict:
     key, since_s = endpoints.key, seconds_since(endpoints.metadata.creation_timestamp, now)
     service = snapshot.get(Service, key.namespace, key.name)
     if service is None or not service.spec.selector or not endpoints.subsets:
-        return Settled(SETTLED, "" if service else f"there is no Service {key.name}", since_s)
+        return Verdict(SETTLED, "" if service else f"there is no Service {key.name}", since_s)
     reason = f"its addresses are not used, because Service {key.name} has a selector"
     delete = f"edgek delete endpoints/{key.name} -n {key.namespace}"
     remedy = f"remove the selector, or the addresses: {delete}"
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+    return Verdict(UNSETTLED, reason, since_s, remedy=remedy)
 
 
 def _targets(doc: Document, field: str) -> list[str]:

@@ -20,7 +20,7 @@ from edgek.api.kinds.httproute import BackendTLSPolicy, HTTPRoute, ParentReferen
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Settled, at_rest
+from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Verdict, at_rest
 from edgek.network.routes import gateway_backends, gateway_rules, gateways
 from edgek.network.routes.model import Problem
 from edgek.status.behaviours.backends import proxy_verdict, route_verdict
@@ -36,7 +36,7 @@ def _problems(found: Iterable[object]) -> list[Problem]:
     return list(dict.fromkeys(each for each in found if isinstance(each, Problem)))
 
 
-def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settled:
+def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Verdict:
     if problem := gateways.class_problem(gateway, snapshot):
         name = gateway.spec.gateway_class_name  # The first Gateway of a class is the one cause.
         first = min(g.key for g in snapshot.list(Gateway) if g.spec.gateway_class_name == name)
@@ -59,7 +59,7 @@ def _gateway_settled(gateway: Gateway, snapshot: Snapshot, now: float) -> Settle
         )
     found += (Problem("AccessUnsupported", it.message, it.hint) for it in unhonoured.of(gateway))
     waits = unissued(gateway, snapshot, now)
-    parts.append(apart := Settled(SETTLED, warnings=tuple(_not_apart(gateway, snapshot))))
+    parts.append(apart := Verdict(SETTLED, warnings=tuple(_not_apart(gateway, snapshot))))
     if problems := [each for each in _problems(found) if each.message not in waits]:
         return evolve(faulty(gateway, problems, now), warnings=apart.warnings)
     note = f"edgek ignores {', '.join(ignored)}" if (ignored := gateway.ignored()) else ""
@@ -87,7 +87,7 @@ def _gateway_why(gateway: Gateway, snapshot: Snapshot, now: float) -> Iterator[s
             yield from certificate_lines(secret, now) if isinstance(secret, Secret) else ()
 
 
-def _route_settled(route: HTTPRoute, snapshot: Snapshot, now: float) -> Settled:
+def _route_settled(route: HTTPRoute, snapshot: Snapshot, now: float) -> Verdict:
     """Its own faults go before those of its backends and Gateways."""
     found = {ref: gateways.attach(route, ref, snapshot) for ref in route.spec.parent_refs}
     if not found:
@@ -124,7 +124,7 @@ def _can_answer(attached: gateways.Attachment, snapshot: Snapshot) -> bool:
     return not secrets or any(isinstance(each, Secret) for each in secrets)
 
 
-def _unserved(route: HTTPRoute, ref: ParentReference, snapshot: Snapshot) -> Settled | None:
+def _unserved(route: HTTPRoute, ref: ParentReference, snapshot: Snapshot) -> Verdict | None:
     """The fault of the Gateway, if it serves none of the listeners that the reference names."""
     if (gateway := gateways.parent_of(route, ref, snapshot)) is None:
         return None
@@ -135,13 +135,13 @@ def _unserved(route: HTTPRoute, ref: ParentReference, snapshot: Snapshot) -> Set
     return _because(gateway.key, problem) if problem else None
 
 
-def _because(cause: ObjectKey, problem: Problem) -> Settled:
-    return Settled(UNSETTLED, f"{cause}: {problem.message}", remedy=problem.remedy, causes=(cause,))
+def _because(cause: ObjectKey, problem: Problem) -> Verdict:
+    return Verdict(UNSETTLED, f"{cause}: {problem.message}", remedy=problem.remedy, causes=(cause,))
 
 
 def _certificate_verdicts(
     attached: gateways.Attachment, snapshot: Snapshot, now: float
-) -> Iterator[Settled]:
+) -> Iterator[Verdict]:
     gateway, listener = attached.gateway, attached.listener
     for host in filter(None, attached.hosts) if listener.certificates() else ():
         if secret := gateways.secret_for(host, gateway, listener, snapshot):
@@ -169,7 +169,7 @@ def _route_why(route: HTTPRoute, snapshot: Snapshot, now: float) -> Iterator[str
         yield f"backend {service.metadata.name}:{port.port} is {verdict.state}: {verdict.reason}"
 
 
-def _policy_settled(policy: BackendTLSPolicy, snapshot: Snapshot, now: float) -> Settled:
+def _policy_settled(policy: BackendTLSPolicy, snapshot: Snapshot, now: float) -> Verdict:
     tls = gateway_backends.tls_of(policy, snapshot)
     if problems := _problems((*gateway_backends.target_problems(policy, snapshot), tls)):
         return faulty(policy, problems, now)

@@ -15,7 +15,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers import settled
 from edgek.controllers.partition import home
-from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import PATIENCE_S, SETTLED, SETTLING, UNSETTLED, Caution, Verdict
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels
@@ -25,20 +25,20 @@ OFFLINE_S = 86400.0  # A server that is unreachable for longer is a warning.
 HOME_AWAY = "HomeUnreachable"
 
 
-def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
+def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Verdict:
     meta, status, sync = source.metadata, source.status, edgek("sync", source.key.name)
     ready, online = (get_condition(status.conditions, name) for name in (READY, REACHABLE))
     since_s = settled.seconds_since(ready.last_transition_time if ready else None, now)
     if source.spec.suspend:
-        return Settled(SETTLED, "it is suspended", since_s)
+        return Verdict(SETTLED, "it is suspended", since_s)
     if waiting := home.waiting(source, snapshot):
         away = snapshot.presence.away.get(home.home_of(source, snapshot))
-        return Settled(SETTLING, waiting, max(now - away.since, 0.0) if away else 0.0)
+        return Verdict(SETTLING, waiting, max(now - away.since, 0.0) if away else 0.0)
     answered = status.observed_generation, status.last_handled_sync
     if ready is None or answered != (meta.generation, meta.annotations.get(SYNC)):
-        return Settled(SETTLING, "fetching the repository")
+        return Verdict(SETTLING, "fetching the repository")
     if ready.reason == PENDING and since_s < PATIENCE_S:
-        return Settled(SETTLING, ready.message or "", since_s, changes_in_s=PATIENCE_S - since_s)
+        return Verdict(SETTLING, ready.message or "", since_s, changes_in_s=PATIENCE_S - since_s)
     if ready.status != "True":
         push = Step("push a commit that corrects or reverts it")
         steps = [push, Step("remove the cause and run:", sync)]
@@ -47,7 +47,7 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
         elif ready.reason != "Invalid":
             wait = sync.plus("--wait")
             steps = [Step("check the server, the spec and the Secret, then run:", wait)]
-        return Settled(UNSETTLED, ready.message or "", since_s, remedy=steps)
+        return Verdict(UNSETTLED, ready.message or "", since_s, remedy=steps)
     warnings, left_s = [], 0.0
     if ready.reason == HELD:
         steps = [Step("push a commit that changes it"), Step("apply it as it is with:", sync)]
@@ -63,7 +63,7 @@ def _settled(source: GitSource, snapshot: Snapshot, now: float) -> Settled:
         if left_s <= 0:
             text = f"its server has been unreachable for more than a day: {online.message}"
             warnings.append(Caution(text, f"check the site's connection, then run: {sync} --wait"))
-    return Settled(SETTLED, "", since_s, (), max(left_s, 0) or None, warnings=tuple(warnings))
+    return Verdict(SETTLED, "", since_s, (), max(left_s, 0) or None, warnings=tuple(warnings))
 
 
 def _why(source: GitSource, snapshot: Snapshot, _now: float) -> Iterator[str]:

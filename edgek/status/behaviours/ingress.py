@@ -21,7 +21,7 @@ from edgek.controllers.settled import (
     SETTLED,
     UNSETTLED,
     Caution,
-    Settled,
+    Verdict,
     at_rest,
     named,
     seconds_since,
@@ -52,7 +52,7 @@ _OF_LABELS = {
 }
 
 
-def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
+def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Verdict:
     """Judge the Ingress. Its own faults go before those of its backends and certificates."""
     waits = unissued(ingress, snapshot, now)
     if found := [each for each in problems(ingress, snapshot) if each.message not in waits]:
@@ -67,7 +67,7 @@ def _settled(ingress: Ingress, snapshot: Snapshot, now: float) -> Settled:
     return combined(ingress, parts, snapshot, now, ignored_message(annotations_of(ingress)))
 
 
-def _in_labels(ingress: Ingress, first: Problem, verdict: Settled, snapshot: Snapshot) -> Settled:
+def _in_labels(ingress: Ingress, first: Problem, verdict: Verdict, snapshot: Snapshot) -> Verdict:
     """A Compose file states its routes as Traefik's labels."""
     if first.reason not in _OF_LABELS or not wording.is_of_compose(ingress):
         return verdict
@@ -76,17 +76,17 @@ def _in_labels(ingress: Ingress, first: Problem, verdict: Settled, snapshot: Sna
     return evolve(verdict, remedy=wording.edit(mend, ingress), told=told)
 
 
-def faulty(obj: Object, found: list[Problem], now: float) -> Settled:
+def faulty(obj: Object, found: list[Problem], now: float) -> Verdict:
     reason = "; ".join(problem.message for problem in found[:NAMED_MAX])
     remedy = "; ".join(dict.fromkeys(problem.remedy for problem in found[:NAMED_MAX]))
     since_s = seconds_since(obj.metadata.creation_timestamp, now)
     about = found[0].about if len({problem.about for problem in found}) == 1 else None
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy, about=about)
+    return Verdict(UNSETTLED, reason, since_s, remedy=remedy, about=about)
 
 
 def combined(
-    obj: Named, parts: list[Settled], snapshot: Snapshot, now: float, note: str = ""
-) -> Settled:
+    obj: Named, parts: list[Verdict], snapshot: Snapshot, now: float, note: str = ""
+) -> Verdict:
     """The worst verdict of the parts, with the warnings of all. `note` is a settled reason."""
     changes_in_s = min((p.changes_in_s for p in parts if p.changes_in_s is not None), default=None)
     warnings = tuple(dict.fromkeys(warning for part in parts for warning in part.warnings))
@@ -96,7 +96,7 @@ def combined(
         bad = [failing]  # Any other fault explains it better.
     if not bad:
         since_s = seconds_since(obj.metadata.creation_timestamp, now)
-        return Settled(SETTLED, note, since_s, changes_in_s=changes_in_s, warnings=warnings)
+        return Verdict(SETTLED, note, since_s, changes_in_s=changes_in_s, warnings=warnings)
     worst = min(bad, key=lambda part: (part.state != UNSETTLED, bool(part.causes)))
     causes = dict.fromkeys(key for part in bad for key in part.causes) if worst.causes else ()
     return evolve(worst, changes_in_s=changes_in_s, causes=tuple(causes), warnings=warnings)

@@ -11,7 +11,7 @@ from edgek.api.kinds.ingress import Ingress
 from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import Settled
+from edgek.controllers.settled import Verdict
 from edgek.network.routes import ingressroutes, merge
 from edgek.network.routes.model import Match, Problem
 from edgek.status.behaviours.backends import proxy_verdict, route_verdict
@@ -21,7 +21,7 @@ from edgek.status.behaviours.ingress import combined, faulty
 from edgek.status.printers.tables import AGE, NAME, Column
 
 
-def _settled(route: IngressRoute, snapshot: Snapshot, now: float) -> Settled:
+def _settled(route: IngressRoute, snapshot: Snapshot, now: float) -> Verdict:
     waits = unissued(route, snapshot, now)
     found = [each for each in ingressroutes.problems(route, snapshot) if each.message not in waits]
     if found := found or list(dict.fromkeys(_taken(route, snapshot))):

@@ -20,7 +20,7 @@ from edgek.controllers.jobs import job as controller
 from edgek.controllers.jobs.records import CronRecord, JobRecord
 from edgek.controllers.partition import home
 from edgek.controllers.policies import is_lost
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, seconds_since
 from edgek.controllers.start_errors import last_exit
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
@@ -46,13 +46,13 @@ _SETTINGS = {
 }
 
 
-def _settled(job: Job, snapshot: Snapshot, now: float) -> Settled:
+def _settled(job: Job, snapshot: Snapshot, now: float) -> Verdict:
     record = JobRecord.of(job)
     verdict = _verdict(job, record, snapshot, now)
     return evolve(verdict, warnings=(*verdict.warnings, *interrupted.warnings(job, record)))
 
 
-def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Settled:
+def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Verdict:
     if record.verdict is not None:
         since_s = max(0.0, now - record.verdict.at)
         if not record.verdict.succeeded:
@@ -60,34 +60,34 @@ def _verdict(job: Job, record: JobRecord, snapshot: Snapshot, now: float) -> Set
             cron = controller.cron_job_of(job, snapshot)
             last = CronRecord.of(cron).last if cron is not None else None
             if record.finished_at is not None and last is not None and not last.failure:
-                return Settled(SETTLED, f"{reason}; a later run succeeded", since_s)
+                return Verdict(SETTLED, f"{reason}; a later run succeeded", since_s)
             told = owners.told(job, snapshot, " has failed", owners.STAYS_DOWN)
             step = Step("read why:", wording.compose_command("logs", job, snapshot))
             if told is None:
                 again = Step("run:", command("delete", job.key), ", and apply it again")
                 step = after_failure(job, again, snapshot)
-            return Settled(UNSETTLED, reason, since_s, remedy=step, told=told)
+            return Verdict(UNSETTLED, reason, since_s, remedy=step, told=told)
         if record.finished_at is None:
-            return Settled(SETTLING, "succeeded; waiting for its other pods to stop", since_s)
-        return Settled(SETTLED, "completed", since_s)
+            return Verdict(SETTLING, "succeeded; waiting for its other pods to stop", since_s)
+        return Verdict(SETTLED, "completed", since_s)
     since_s = seconds_since(job.status.start_time or job.metadata.creation_timestamp, now)
     pods = active_pods(job, snapshot)
     if job.spec.suspend:
-        return Settled(SETTLING if pods else SETTLED, "suspended", since_s)
+        return Verdict(SETTLING if pods else SETTLED, "suspended", since_s)
     if job.replaces_lost_pods():
         pods = [pod for pod in pods if not is_lost(pod, snapshot, now)]
     if (bad := worst_pod(pods, snapshot, now)) is not None:
         return evolve(bad[1], reason=f"{bad[0]}: {bad[1].reason}", topic="", quotes=(bad[0],))
     if len(pods) >= controller.wanted(job, record):
-        return Settled(SETTLED, f"running, {_progress(job)}", since_s)
+        return Verdict(SETTLED, f"running, {_progress(job)}", since_s)
     if why := controller.refusal(job, snapshot):
         return refused(job.key, why.message, why.quota, since_s)
     left_s, count = controller.rejections(controller.pods_of(job, snapshot), now)
     if left_s and count >= interrupted.OFTEN:
         find = "find that host with `edgek get pods -A -o wide`, and make room on it"
-        return Settled(UNSETTLED, "a host keeps rejecting its pods for lack of room", remedy=find)
+        return Verdict(UNSETTLED, "a host keeps rejecting its pods for lack of room", remedy=find)
     reason = home.waiting(job, snapshot) or _retry(record, now) or "waiting to create pods"
-    return Settled(SETTLING, reason, since_s)
+    return Verdict(SETTLING, reason, since_s)
 
 
 def after_failure(job: Job, again: Step, snapshot: Snapshot) -> Step:

@@ -10,17 +10,17 @@ from edgek.api.pod import Pod
 from edgek.api.steps import Step, edgek, sudo_edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import lan_policy, needs_lease
-from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.controllers.settled import SETTLING, UNSETTLED, Verdict, seconds_since
 from edgek.projects.wording import edit
 from edgek.status.explain.owners import tell
 from edgek.status.explain.remedies import GRACE_S
 
 
-def lacking(pod: Pod, condition: Condition, snapshot: Snapshot, now: float) -> Settled:
+def lacking(pod: Pod, condition: Condition, snapshot: Snapshot, now: float) -> Verdict:
     """A pod that moves waits for its predecessor's address, so there is a grace period."""
     since_s, reason = seconds_since(condition.last_transition_time, now), condition.message or ""
     if since_s < GRACE_S or (policy := lan_policy(pod, snapshot)) is None:
-        return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s % GRACE_S)
+        return Verdict(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s % GRACE_S)
     host, grant = pod.spec.node_name or "", sudo_edgek("host", "lan", "INTERFACE")
     other = Step("name another interface:", grant, host=host)
     steps = {
@@ -31,7 +31,7 @@ def lacking(pod: Pod, condition: Condition, snapshot: Snapshot, now: float) -> S
     }.get(condition.reason or "", [Step("run", edgek("doctor"), host=host)])
     plain = f"host {host} has no grant for a LAN" if condition.reason == "NotGranted" else ""
     told = tell(pod, snapshot, reason, "It has no address on the LAN", plain)
-    return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
+    return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told)
 
 
 def why(pod: Pod, policy: WorkloadPolicy, snapshot: Snapshot) -> Iterator[str]:

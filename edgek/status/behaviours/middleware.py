@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from edgek.api.kinds.middleware import Middleware
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import UNSETTLED, Settled, at_rest, seconds_since
+from edgek.controllers.settled import UNSETTLED, Verdict, at_rest, seconds_since
 from edgek.network.routes import middlewares, powers
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader, plain
@@ -15,11 +15,11 @@ from edgek.status.printers.describe_pods import Page
 from edgek.status.printers.tables import AGE, NAME, NONE, Column
 
 
-def _settled(middleware: Middleware, snapshot: Snapshot, now: float) -> Settled:
+def _settled(middleware: Middleware, snapshot: Snapshot, now: float) -> Verdict:
     key = middleware.key
     for it in powers.filters(key.namespace, key.name, "/", snapshot)[1]:
         since_s = seconds_since(middleware.metadata.creation_timestamp, now)
-        return Settled(UNSETTLED, it.message, since_s, remedy=it.remedy, about=it.about)
+        return Verdict(UNSETTLED, it.message, since_s, remedy=it.remedy, about=it.about)
     return at_rest(middleware, snapshot, now)
 
 

@@ -48,8 +48,8 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Caution,
-    Settled,
-    Told,
+    Explanation,
+    Verdict,
     seconds_since,
 )
 from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
@@ -89,18 +89,18 @@ _PRESSURES = {
 }
 
 
-def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
+def _settled(node: Node, snapshot: Snapshot, now: float) -> Verdict:
     ready, name = get_condition(node.status.conditions, "Ready"), node.metadata.name
     if ready is None:
         since_s = seconds_since(node.metadata.creation_timestamp, now)
-        return Settled(SETTLING, "the node has not reported yet", since_s)
+        return Verdict(SETTLING, "the node has not reported yet", since_s)
     if (away := snapshot.presence.away.get(name)) is not None:
         since_s = max(0.0, now - away.since)
         if snapshot.presence.removed:
             reason = "this host was removed from the cluster, so it hears of no other node"
             rejoin = Step("rejoin:", edgek("join", "--discard", "TOKEN"))
             ways = Step("stop this host's agent"), rejoin
-            return Settled(UNSETTLED, reason, since_s, remedy=ways, topic="removed")
+            return Verdict(UNSETTLED, reason, since_s, remedy=ways, topic="removed")
         from edgek.status.explain import absences  # An idle agent does not need its memory.
 
         verdict = absences.of_unreachable_node(node, snapshot, now)
@@ -113,14 +113,14 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Settled:
     return verdict
 
 
-def _as_reported(node: Node, ready: Condition, snapshot: Snapshot, now: float) -> Settled:
+def _as_reported(node: Node, ready: Condition, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict that follows from the Node's own status."""
     name = node.metadata.name
     since_s = seconds_since(ready.last_transition_time, now)
     reason = f"{ready.reason}: {ready.message}"
     if disk_pressure.is_failing(node):
         steps, told = shortages.of_failing_disk(name)
-        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
+        return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told)
     if (full := get_condition(node.status.conditions, DISKS_HAVE_ROOM)) is not None:
         since_s = seconds_since(full.last_transition_time, now)
         reason = f"a disk is full: {full.message}"
@@ -129,13 +129,13 @@ def _as_reported(node: Node, ready: Condition, snapshot: Snapshot, now: float) -
         warnings = tuple(_warnings(node, snapshot))
         steps = shortages.of_disk(full, name, snapshot)
         told = shortages.told(f"A disk of host {name} is full", full, snapshot)
-        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, warnings=warnings)
+        return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told, warnings=warnings)
     if ready.status == "True":
         verdict = _problem(node, snapshot, now)
         if verdict is None and ready.reason == "AgentDegraded":
             reason = f"degraded: {ready.message}"
-            verdict = Settled(UNSETTLED, reason, since_s, remedy=_doctor(name))
-        verdict = verdict or Settled(SETTLED, ready.message or "ready", since_s)
+            verdict = Verdict(UNSETTLED, reason, since_s, remedy=_doctor(name))
+        verdict = verdict or Verdict(SETTLED, ready.message or "ready", since_s)
         verdict = evolve(verdict, warnings=tuple(_warnings(node, snapshot)))
         if failed := get_condition(node.status.conditions, PODS_REACH_PEERS):
             from edgek.status.explain import paths
@@ -143,14 +143,14 @@ def _as_reported(node: Node, ready: Condition, snapshot: Snapshot, now: float) -
             verdict = paths.with_faults(verdict, name, failed, snapshot, now)
         return _with_encryption(verdict, node, snapshot)
     if ready.reason == "AgentStarting" and since_s <= PATIENCE_S:
-        return Settled(SETTLING, reason, since_s)
+        return Verdict(SETTLING, reason, since_s)
     short = get_condition(node.status.conditions, "DiskPressure")
     if short is not None and short.status == "True":
-        return Settled(UNSETTLED, reason, since_s, remedy=shortages.of_disk(short, name, snapshot))
-    return Settled(UNSETTLED, reason, since_s, remedy=_doctor(name))
+        return Verdict(UNSETTLED, reason, since_s, remedy=shortages.of_disk(short, name, snapshot))
+    return Verdict(UNSETTLED, reason, since_s, remedy=_doctor(name))
 
 
-def _with_encryption(verdict: Settled, node: Node, snapshot: Snapshot) -> Settled:
+def _with_encryption(verdict: Verdict, node: Node, snapshot: Snapshot) -> Verdict:
     """Any other problem comes first, since `node upgrade` goes on despite one of these."""
     report = report_of(node)
     if verdict.state != SETTLED or not (report.in_clear or report.cut_off):
@@ -165,7 +165,7 @@ def _doctor(node: str) -> Step:
     return Step("run", sudo_edgek("doctor"), host=node)
 
 
-def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
+def _problem(node: Node, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return what a ready node does not deliver."""
     if twice := get_condition(node.status.conditions, OLD_CONTAINERS_STOPPED):
         reason = f"Docker runs what edgek has adopted, which can ruin its data: {twice.message}"
@@ -173,35 +173,35 @@ def _problem(node: Node, snapshot: Snapshot, now: float) -> Settled | None:
         purpose = "to stop that and see which job may have started it"
         stop = Step("run:", sudo_edgek("adopt", *names), condition=purpose, host=node.key.name)
         since_s = seconds_since(twice.last_transition_time, now)
-        return Settled(UNSETTLED, reason, since_s, remedy=stop)
+        return Verdict(UNSETTLED, reason, since_s, remedy=stop)
     files = get_condition(node.status.conditions, MANIFESTS_APPLIED)
     if files is not None and files.status == "False":
         since_s = seconds_since(files.last_transition_time, now)
         if files.reason in data_switch.REASONS:
             reason = f"a change in the manifests folder waits for you: {files.message}"
             steps = data_switch.steps(files.reason, files.facts)
-            return Settled(UNSETTLED, reason, since_s, remedy=steps)
+            return Verdict(UNSETTLED, reason, since_s, remedy=steps)
         what = _FILE_REMEDIES.get(files.reason or "", "correct or remove that file")
         remedy = f"{what} in the manifests folder of {node.metadata.name}"
         if files.reason != MANIFEST_PENDING:
             reason = f"a manifest file is refused: {files.message}"
-            return Settled(UNSETTLED, reason, since_s, remedy=remedy)
+            return Verdict(UNSETTLED, reason, since_s, remedy=remedy)
         reason = f"a manifest file is waiting: {files.message}"
         if since_s <= PATIENCE_S:
-            return Settled(SETTLING, reason, since_s)
-        return Settled(UNSETTLED, reason, since_s, remedy=f"create what it needs, or {remedy}")
+            return Verdict(SETTLING, reason, since_s)
+        return Verdict(UNSETTLED, reason, since_s, remedy=f"create what it needs, or {remedy}")
     for type_, (what, remedy) in _PROBLEMS.items():
         if (problem := get_condition(node.status.conditions, type_)) is not None:
             since_s = seconds_since(problem.last_transition_time, now)
             step = remedy or _doctor(node.key.name)
-            return Settled(UNSETTLED, f"{what}: {problem.message}", since_s, remedy=step)
+            return Verdict(UNSETTLED, f"{what}: {problem.message}", since_s, remedy=step)
     if devices := [name for name in node.status.allocatable if "/" in name]:
         used = room(node, snapshot.on_node(node.metadata.name))
         for name in (name for name in devices if used.left(name) < 0):
             held = counted(used.used[name], "device")
             reason = f"a device is gone: its pods hold {held} of {name}, and it has"
             remedy = "attach it again"
-            return Settled(UNSETTLED, f"{reason} {used.capacity(name)}", remedy=remedy)
+            return Verdict(UNSETTLED, f"{reason} {used.capacity(name)}", remedy=remedy)
     return None
 
 
@@ -218,7 +218,7 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         elif condition.type == NAMES_RESOLVE:
             remedy = "start that host's name server, or name a working one in its /etc/resolv.conf"
             what = f"cannot resolve outside names: {condition.message}"
-            told = Told(f"Containers on host {name} {what}")
+            told = Explanation(f"Containers on host {name} {what}")
             yield Caution(f"its pods {what}", remedy, told=told)
         elif condition.reason == NEARLY_FULL:
             text = f"its disk is nearly full: {condition.message}"
@@ -239,7 +239,7 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
             "limits of its pods are not enforced",
             f"{_DOCTOR}, and then create those pods again",
             steps=evolve(_doctor(name), then=Step("create those containers again")),
-            told=Told(f"Host {name} does not enforce the limits of its containers"),
+            told=Explanation(f"Host {name} does not enforce the limits of its containers"),
         )
     if link := snapshot.presence.bad_links.get(node.key.name):
         from edgek.status.explain import links  # An idle agent does not need its memory.
@@ -288,7 +288,7 @@ def _displaced_projects(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
             text = f"these projects have left it, and run on another host: {', '.join(names)}"
             back = edgek("project", "move", "--back", node.key.name)
             step = Step("move them back with", back)
-            told = Told(f"Host {node.key.name}: {text}", projects=names)
+            told = Explanation(f"Host {node.key.name}: {text}", projects=names)
             yield Caution(text, f"move them back with `{back}`", steps=step, told=told)
 
 

@@ -13,7 +13,7 @@ from edgek.api.meta import get_condition
 from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled, at_rest, seconds_since
+from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Verdict, at_rest, seconds_since
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.notifications import record, status
 from edgek.status.notifications.decision import remind_s
@@ -25,7 +25,7 @@ from edgek.status.printers.tables import AGE, NAME, NONE, Column
 CHECK_S = 35.0  # A check takes no longer.
 
 
-def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:
+def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Verdict:
     warnings = tuple(
         Caution(
             f"it selects the namespace {name}, which does not exist",
@@ -37,9 +37,9 @@ def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:
     )
     ready = status.readiness(notifier, snapshot)
     left_s = CHECK_S - seconds_since(notifier.metadata.creation_timestamp, now)
-    if not ready.message and left_s > 0 and record.read(notifier) == record.Record():
+    if not ready.message and left_s > 0 and record.read(notifier) == record.NotifierRecord():
         reason = "its receiver is being checked"
-        return Settled(SETTLING, reason, changes_in_s=left_s, warnings=warnings)
+        return Verdict(SETTLING, reason, changes_in_s=left_s, warnings=warnings)
     if not ready.message:
         return evolve(at_rest(notifier, snapshot, now), warnings=warnings)
     shown = get_condition(notifier.status.conditions, status.READY)
@@ -49,7 +49,7 @@ def _settled(notifier: Notifier, snapshot: Snapshot, now: float) -> Settled:
         what = "check that its server is up, and the address and credentials"
     remedy = f"{what}, then try it: {_test_command(notifier)}"
     since_s = seconds_since(since, now)
-    return Settled(UNSETTLED, ready.message, since_s, remedy=remedy, warnings=warnings)
+    return Verdict(UNSETTLED, ready.message, since_s, remedy=remedy, warnings=warnings)
 
 
 def _test_command(notifier: Notifier) -> str:

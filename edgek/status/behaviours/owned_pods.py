@@ -21,7 +21,7 @@ from edgek.controllers.settled import (
     SETTLED,
     SETTLING,
     UNSETTLED,
-    Settled,
+    Verdict,
     seconds_since,
 )
 from edgek.controllers.start_errors import (
@@ -38,25 +38,25 @@ from edgek.util.humanize import counted
 
 def worst_pod(
     pods: Iterable[Pod], snapshot: Snapshot, now: float
-) -> tuple[ObjectKey, Settled] | None:
+) -> tuple[ObjectKey, Verdict] | None:
     """Return the least settled pod: Unsettled before Settling, then the longest in that state.
 
     Last comes a pod that waits for a part-time host. It is given as Unsettled because of itself, so
     that an owner which passes that on waits for the same host."""
     answers = [(pod.key, settled(pod, snapshot, now)) for pod in pods]
     bad = [a for a in answers if a[1].state != SETTLED] or [
-        (key, Settled(UNSETTLED, its.reason, its.since_s, causes=(key,)))
+        (key, Verdict(UNSETTLED, its.reason, its.since_s, causes=(key,)))
         for key, its in answers
         if its.awaited_hosts
     ]
     return min(bad, key=lambda a: (a[1].state != UNSETTLED, -a[1].since_s, a[0]), default=None)
 
 
-def because_of(key: ObjectKey, verdict: Settled, snapshot: Snapshot) -> Settled:
+def because_of(key: ObjectKey, verdict: Verdict, snapshot: Snapshot) -> Verdict:
     """Return the verdict of an owner that passes on that of what it owns."""
     owned = snapshot.find(key)
     is_service = owned is not None and wording.service_of(owned, snapshot)
-    return Settled(
+    return Verdict(
         verdict.state,
         verdict.reason if is_service else f"{key}: {verdict.reason}",
         verdict.since_s,
@@ -67,7 +67,7 @@ def because_of(key: ObjectKey, verdict: Settled, snapshot: Snapshot) -> Settled:
     )
 
 
-def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) -> Settled | None:
+def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) -> Verdict | None:
     """Return the verdict of a workload whose old pods run until their nodes have the new images."""
     asking = [pod for pod in pods if NEXT_IMAGES in pod.metadata.annotations]
     if not asking:
@@ -81,7 +81,7 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
     old = "the old version" if wording.service_of(pod, snapshot) else pod.key
     reason = f"{old} keeps running until node {pod.spec.node_name} has the new images"
     if not error:
-        return Settled(SETTLING, reason, quotes=(pod.key,))
+        return Verdict(SETTLING, reason, quotes=(pod.key,))
     running = {spec.image for spec in pod.spec.every_container}
     wanted = (spec.image for spec in workload.template().spec.every_container)
     image = next((name for name in wanted if name and name not in running), "")
@@ -89,12 +89,12 @@ def awaited_images(workload: Workload, pods: Iterable[Pod], snapshot: Snapshot) 
     reason += f": {parsed_texts.split_hint(error)[0][:MESSAGE_CHARS_MAX]}"
     now, said = "The old version keeps running.", parsed_texts.pull_error(error)
     told = owners.told(workload, snapshot, " cannot get its new image", now, said)
-    return Settled(UNSETTLED, reason, remedy=steps, told=told, quotes=(pod.key,))
+    return Verdict(UNSETTLED, reason, remedy=steps, told=told, quotes=(pod.key,))
 
 
 def if_placed(
     workload: Workload, reason: str, ready_s: float, snapshot: Snapshot, now: float
-) -> Settled:
+) -> Verdict:
     """Return the verdict of a workload whose pods are all ready: Settled, if its rules hold."""
     # An idle agent does not need its memory.
     from edgek.controllers.workloads.placement_rules import broken_rule
@@ -102,15 +102,15 @@ def if_placed(
     is_top = workload_of(workload, snapshot) is None
     breach = broken_rule(workload, snapshot, now) if is_top else None
     if breach is None:
-        return Settled(SETTLED, reason, ready_s)
+        return Verdict(SETTLED, reason, ready_s)
     if breach.move is None:
-        return Settled(UNSETTLED, breach.reason, remedy=breach.remedy)
-    return Settled(SETTLING, breach.reason)
+        return Verdict(UNSETTLED, breach.reason, remedy=breach.remedy)
+    return Verdict(SETTLING, breach.reason)
 
 
-def refused(key: ObjectKey, reason: str, quota: str, since_s: float = 0.0) -> Settled:
+def refused(key: ObjectKey, reason: str, quota: str, since_s: float = 0.0) -> Verdict:
     """Return the verdict of a workload that admission does not let create something."""
-    return Settled(UNSETTLED, reason, since_s, remedy=remedies.of_refusal(quota, key))
+    return Verdict(UNSETTLED, reason, since_s, remedy=remedies.of_refusal(quota, key))
 
 
 def all_ready_s(pods: Iterable[Pod], now: float) -> float:

@@ -50,7 +50,7 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Caution,
-    Settled,
+    Verdict,
     named,
     oscillating,
     seconds_since,
@@ -103,7 +103,7 @@ def _dry_run(pod: Pod, snapshot: Snapshot) -> PodSet:
     return pod_set(pod, PodTemplateSpec(metadata=pod.metadata, spec=pod.spec), None, active, (), 1)
 
 
-def _settled(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
+def _settled(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
     """Return the pod's verdict. A one-off is always Settled, since only its client is concerned.
     It has a remedy if it cannot start without a person."""
     verdict = _with_grants(pod, snapshot, now)
@@ -111,10 +111,10 @@ def _settled(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         return verdict
     is_stuck = verdict.state == UNSETTLED and not podstate.is_terminal(pod)
     remedy = verdict.steps or "see `edgek status`"
-    return Settled(SETTLED, verdict.reason, verdict.since_s, remedy=remedy if is_stuck else "")
+    return Verdict(SETTLED, verdict.reason, verdict.since_s, remedy=remedy if is_stuck else "")
 
 
-def _with_grants(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
+def _with_grants(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict, with the command for what the pod's host has not granted."""
     verdict, lack = _verdict(pod, snapshot, now), lacking(pod, snapshot)
     conditions = pod.status.conditions
@@ -141,26 +141,26 @@ def _with_grants(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             return evolve(verdict, remedy=lack.step(), told=told, causes=claims_)
         if any(container.state.waiting for container in podstate.container_statuses(pod)):
             reason = f"{verdict.reason}; its node lacks {lack.what}"
-            return Settled(UNSETTLED, reason, verdict.since_s, remedy=lack.step(), told=told)
+            return Verdict(UNSETTLED, reason, verdict.since_s, remedy=lack.step(), told=told)
     is_known = any(get_condition(conditions, it) for it in (DEVICES_ACCESSIBLE, FOLDERS_WRITABLE))
     if verdict.state != UNSETTLED or not pod.spec.node_name or is_known:
         return verdict
     return evolve(verdict, remedy=(lack.step(f"it may need {lack.what}"), *verdict.steps))
 
 
-def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
+def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
     ref = pod.metadata.controller_ref()
     if podstate.is_terminal(pod) and ref is not None and ref.kind == Job.KIND:
         ended_s = max(0.0, now - podstate.ended_at(pod))
         outcome = "completed" if pod.status.phase == podstate.SUCCEEDED else "failed"
-        return Settled(SETTLED, f"{outcome}; its Job has the result", ended_s)
+        return Verdict(SETTLED, f"{outcome}; its Job has the result", ended_s)
     if not pod.spec.node_name:
         return _unbound(pod, snapshot, now)
     if out_of_reach := _out_of_reach(pod, snapshot, now):
         return out_of_reach
     ended_s = max(0.0, now - podstate.ended_at(pod)) if podstate.is_terminal(pod) else 0.0
     if pod.status.phase == podstate.SUCCEEDED:
-        return Settled(SETTLED, "completed", ended_s)
+        return Verdict(SETTLED, "completed", ended_s)
     if (copy := results.pending_copy(pod)) and not podstate.is_deleting(pod):
         from edgek.status.explain.results import verdict as of_copy
 
@@ -171,7 +171,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
 
             since_s = seconds_since(lacks.last_transition_time, now)
             step = remedy(pod, lacks, remedies.restart(pod, snapshot), snapshot)
-            return Settled(UNSETTLED, lacks.message or "", since_s, remedy=step)
+            return Verdict(UNSETTLED, lacks.message or "", since_s, remedy=step)
     if pod.status.phase == podstate.FAILED:
         return evolve(_failed(pod, snapshot), since_s=ended_s)
     if taken := get_condition(pod.status.conditions, PORTS_FREE):
@@ -180,13 +180,13 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
         told = owners.told(pod, snapshot, f": {reason}", owners.IS_DOWN)
         other = remedies.change("publish another port", pod, snapshot)
         steps = (other, Step(hint)) if told else hint
-        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=reason)
+        return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=reason)
     closed = get_condition(pod.status.conditions, FOLDERS_WRITABLE)
     if closed is not None and not podstate.is_deleting(pod):
         reason, hint = parsed_texts.split_hint(closed.message or "")
         since_s = seconds_since(closed.last_transition_time, now)
         restart = Step(f"{hint}:", remedies.restart(pod, snapshot))
-        return Settled(UNSETTLED, reason, since_s, remedy=restart, causes=_removed(pod, snapshot))
+        return Verdict(UNSETTLED, reason, since_s, remedy=restart, causes=_removed(pod, snapshot))
     if (on_lan := get_condition(pod.status.conditions, LAN_ADDRESS)) and on_lan.status == "False":
         from edgek.status.behaviours import lan
 
@@ -202,13 +202,13 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     return verdict
 
 
-def _failed(pod: Pod, snapshot: Snapshot) -> Settled:
+def _failed(pod: Pod, snapshot: Snapshot) -> Verdict:
     if pod.status.reason == "NodePorts" and (in_use := remedies.taken_port(pod, snapshot)):
         return in_use
     why = ": ".join(filter(None, (pod.status.reason, pod.status.message))) or _last_exits(pod)
     told = owners.told(pod, snapshot, " has failed", owners.IS_DOWN, why)
     step = remedies.of_failure(pod, snapshot)
-    return Settled(UNSETTLED, f"failed: {why}", remedy=step, told=told)
+    return Verdict(UNSETTLED, f"failed: {why}", remedy=step, told=told)
 
 
 def _removed(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
@@ -217,7 +217,7 @@ def _removed(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
     return tuple(claim.key for claim in used if claim and is_removed(claim, snapshot))
 
 
-def _share_away(pod: Pod, snapshot: Snapshot) -> Settled | None:
+def _share_away(pod: Pod, snapshot: Snapshot) -> Verdict | None:
     if not any(volume.nfs or volume.host_path for volume in pod.spec.volumes):
         return None  # A verdict that reads the Node is judged again at each of its changes.
     node = snapshot.get(Node, "", pod.spec.node_name or "")
@@ -230,25 +230,25 @@ def _share_away(pod: Pod, snapshot: Snapshot) -> Settled | None:
         reason = f"node {node.key.name} cannot use the share {name}"
         told = owners.told(pod, snapshot, f" cannot use the share {name} on host {node.key.name}")
         problem = node.status.share_problems[name]
-        return Settled(UNSETTLED, reason, remedy=problem, told=told, topic=reason)
+        return Verdict(UNSETTLED, reason, remedy=problem, told=told, topic=reason)
     return None
 
 
-def _out_of_reach(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+def _out_of_reach(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     if (away := away_since(pod, snapshot.presence)) is not None:
         node = ObjectKey(Node.KIND, "", pod.spec.node_name or "")
         message, since_s = away_message(pod, snapshot, now) or "", max(0.0, now - away.since)
         steps = remedies.of_absence(node.name, snapshot)
-        return Settled(UNSETTLED, message, since_s, remedy=steps, causes=(node,))
+        return Verdict(UNSETTLED, message, since_s, remedy=steps, causes=(node,))
     stopped, cut_off = cut_off_message(pod, snapshot, now), snapshot.presence.cut_off
     if stopped is None or cut_off is None:
         return None
     others = tuple(ObjectKey(Node.KIND, "", name) for name in sorted(snapshot.presence.away))
     remedy = "connect this host to the others again"
-    return Settled(UNSETTLED, stopped, max(0.0, now - cut_off.since), remedy=remedy, causes=others)
+    return Verdict(UNSETTLED, stopped, max(0.0, now - cut_off.since), remedy=remedy, causes=others)
 
 
-def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
+def _active(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
     if not pod.metadata.annotations.keys().isdisjoint((RESTART, HEALTHCHECK)):
         from edgek.status.explain import services
 
@@ -268,7 +268,7 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             return evolve(verdict, reason=_stuck(container), since_s=since_s, findings=loops)
         if lacks:
             left_s = GRACE_S - since_s
-            return Settled(SETTLING, _waiting_reason(container), since_s, changes_in_s=left_s)
+            return Verdict(SETTLING, _waiting_reason(container), since_s, changes_in_s=left_s)
     if loops:
         return evolve(oscillating(loops, now), told=owners.of_exit(pod, crashes[0][0], snapshot))
     if unchecked := _unchecked(pod, snapshot, now):
@@ -280,8 +280,8 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             from edgek.controllers.workloads.placement_rules import broken_affinity
 
             if breach := broken_affinity((pod,), snapshot):
-                return Settled(UNSETTLED, breach.reason, remedy=breach.remedy)
-        ready = Settled(
+                return Verdict(UNSETTLED, breach.reason, remedy=breach.remedy)
+        ready = Verdict(
             SETTLED, "running and ready", since_s, warnings=priority_warnings(pod, snapshot)
         )
         if get_condition(pod.status.conditions, PORTS_OPEN):
@@ -292,14 +292,14 @@ def _active(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
     return _unready(pod, since_s, snapshot, now)
 
 
-def _unchecked(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+def _unchecked(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return the verdict of a pod whose probe edgek cannot run, so that its health is unknown."""
     probes = get_condition(pod.status.conditions, PROBES_PASSING)
     if probes is None or probes.reason != PROBE_NOT_RUN:
         return None
     host = pod.spec.node_name or ""
     doctor = Step("run", sudo_edgek("doctor"), host=host, condition="if that does not help")
-    return Settled(
+    return Verdict(
         UNSETTLED,
         f"its health is not checked: {probes.message}",
         seconds_since(probes.last_transition_time, now),
@@ -307,7 +307,7 @@ def _unchecked(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     )
 
 
-def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settled:
+def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict of a pod that is not ready, although no container is stuck or crashes."""
     probes = get_condition(pod.status.conditions, PROBES_PASSING)
     answer = f": {probes.message}" if probes is not None else ""
@@ -318,29 +318,29 @@ def _unready(pod: Pod, since_s: float, snapshot: Snapshot, now: float) -> Settle
     if failing := _no_longer_ready(pod, since_s, now):
         reason = f"{named('container', failing)} stopped passing the readiness probe{answer}"
         if since_s < GRACE_S:
-            return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
+            return Verdict(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
         remedy = remedies.of_unready(pod, snapshot)
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=told)
+        return Verdict(UNSETTLED, reason, since_s, remedy=remedy, told=told)
     if probes is not None and probes.reason == PROBE_REJECTED:
         slow = Step("add a startupProbe", condition="if it only starts slowly")
         steps = (*remedies.of_unready(pod, snapshot), slow)
-        return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told)
+        return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told)
     if start := remedies.of_stopped_dependency(pod, snapshot):
         if since_s < GRACE_S:
-            return Settled(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
-        return Settled(UNSETTLED, reason, since_s, remedy=start, told=told)
+            return Verdict(SETTLING, reason, since_s, changes_in_s=GRACE_S - since_s)
+        return Verdict(UNSETTLED, reason, since_s, remedy=start, told=told)
     if (first := unready_since(pod, snapshot)) < podstate.created_at(pod):
         since_s = max(since_s, now - first)
         group = group_of(top_workload(pod, snapshot))  # Its update replaces pods that never ran.
         if not (group and group.is_led):
             reason += "; the pods that it replaces were not ready either"
     if since_s <= PATIENCE_S:
-        return Settled(SETTLING, reason, since_s)
+        return Verdict(SETTLING, reason, since_s)
     causes = remedies.unmountable(pod, snapshot)
     if podstate.is_one_off(pod) and not causes:  # Its client waits for a pull of any length.
-        return Settled(SETTLING, reason, since_s)
+        return Verdict(SETTLING, reason, since_s)
     remedy = remedies.of_unready(pod, snapshot)
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=told, causes=causes)
+    return Verdict(UNSETTLED, reason, since_s, remedy=remedy, told=told, causes=causes)
 
 
 def _no_longer_ready(pod: Pod, unready_s: float, now: float) -> list[str]:
@@ -356,11 +356,11 @@ def _no_longer_ready(pod: Pod, unready_s: float, now: float) -> list[str]:
     return [container.name for container in statuses if container.started and not container.ready]
 
 
-def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
+def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
     condition = get_condition(pod.status.conditions, SCHEDULED)
     group = group_of(top_workload(pod, snapshot))
     if group and group.phase in (SWITCHING, REVERTING):  # Its predecessor may still have its ports.
-        return Settled(SETTLING, "its group is being updated")
+        return Verdict(SETTLING, "its group is being updated")
     if is_of_job(pod) or (condition is not None and snapshot.has(Job)):
         from edgek.status.explain import queued
 
@@ -371,7 +371,7 @@ def _unbound(pod: Pod, snapshot: Snapshot, now: float) -> Settled:
             remedies.unschedulable(pod, condition, snapshot),
             since_s=seconds_since(condition.last_transition_time, now),
         )
-    return Settled(
+    return Verdict(
         SETTLING, "waiting for a node", seconds_since(pod.metadata.creation_timestamp, now)
     )
 

@@ -10,14 +10,14 @@ from attrs import evolve
 
 from edgek.api.kinds.hostports import host_ports
 from edgek.api.pod import Pod
-from edgek.controllers.settled import NAMED_MAX, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import NAMED_MAX, UNSETTLED, Caution, Verdict
 from edgek.network.backends import sockets_of
 
 QUIET_S = 30.0  # A program that has no open port yet is probably still starting.
 MISTAKE_S = 120.0  # Some programs open their other ports well before the published one.
 
 
-def judged(pod: Pod, ready: Settled) -> Settled:
+def judged(pod: Pod, ready: Verdict) -> Verdict:
     ports, sockets = host_ports(pod), sockets_of(pod)
     closed = [p for p in ports if p.protocol == "TCP" and p.container_port in sockets.closed]
     if not closed:
@@ -38,7 +38,7 @@ def judged(pod: Pod, ready: Settled) -> Settled:
     is_misplaced = len(closed) == len(ports) and (is_local or bool(sockets.open))
     left_s = (MISTAKE_S if is_misplaced else QUIET_S) - ready.since_s
     if is_misplaced and left_s <= 0:
-        return Settled(UNSETTLED, reason, ready.since_s, remedy=remedy)
+        return Verdict(UNSETTLED, reason, ready.since_s, remedy=remedy)
     warnings = (Caution(reason, remedy),) if is_misplaced or left_s <= 0 else ()
     changes_in_s = left_s if left_s > 0 else None
     return evolve(ready, warnings=(*ready.warnings, *warnings), changes_in_s=changes_in_s)

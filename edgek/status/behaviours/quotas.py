@@ -10,7 +10,7 @@ from edgek.api.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.admission.quota import used
-from edgek.controllers.settled import UNSETTLED, Settled, at_rest
+from edgek.controllers.settled import UNSETTLED, Verdict, at_rest
 from edgek.controllers.workloads import quota as controller
 from edgek.projects.wording import edit
 from edgek.status.behaviours.base import Behaviour
@@ -27,12 +27,12 @@ _BOUNDS = {
 }
 
 
-def _settled(quota: ResourceQuota, snapshot: Snapshot, now: float) -> Settled:
+def _settled(quota: ResourceQuota, snapshot: Snapshot, now: float) -> Verdict:
     problem = controller.excess(quota, quota.status.used)
     if not problem:
         return at_rest(quota, snapshot, now)
     steps = Step("delete or scale down something"), edit("raise the quota", quota)
-    return Settled(UNSETTLED, problem, remedy=steps)
+    return Verdict(UNSETTLED, problem, remedy=steps)
 
 
 def _why(quota: ResourceQuota, snapshot: Snapshot, now: float) -> Iterator[str]:

@@ -10,7 +10,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.access.authorizer import role_key
 from edgek.controllers.access.built_in import ROLES
-from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, at_rest
+from edgek.controllers.settled import SETTLING, UNSETTLED, Verdict, at_rest
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.remedies import GRACE_S
 from edgek.status.printers.describe import Reader
@@ -29,7 +29,7 @@ _RULE = {
 }
 
 
-def _settled(binding: RoleBinding | ClusterRoleBinding, snapshot: Snapshot, now: float) -> Settled:
+def _settled(binding: RoleBinding | ClusterRoleBinding, snapshot: Snapshot, now: float) -> Verdict:
     verdict = at_rest(binding, snapshot, now)
     role = role_key(binding.role_ref, binding.key.namespace)
     built_in = role.kind == ClusterRole.KIND and role.name in ROLES
@@ -37,9 +37,9 @@ def _settled(binding: RoleBinding | ClusterRoleBinding, snapshot: Snapshot, now:
         return verdict
     reason, left_s = f"its {role.kind} {role.name} does not exist", GRACE_S - verdict.since_s
     if left_s > 0:
-        return Settled(SETTLING, reason, verdict.since_s, changes_in_s=left_s)
+        return Verdict(SETTLING, reason, verdict.since_s, changes_in_s=left_s)
     steps = Step(f"create the {role.kind}"), Step("run:", command("delete", binding.key))
-    return Settled(UNSETTLED, f"{reason}, so it grants nothing", verdict.since_s, remedy=steps)
+    return Verdict(UNSETTLED, f"{reason}, so it grants nothing", verdict.since_s, remedy=steps)
 
 
 def _describe_role(page: Page, doc: Document, _reader: Reader, _now: float) -> None:

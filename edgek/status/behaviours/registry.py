@@ -29,7 +29,7 @@ from edgek.api.workload import MOVED_FROM, Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import findings
 from edgek.controllers.policies import is_rebalanced
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled, Summary, judge
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Summary, Verdict, judge
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
 from edgek.status.explain.causes import summarising
@@ -110,7 +110,7 @@ class Remembering(ABC):
     """A view of a snapshot that keeps the verdicts, as several objects ask for a pod's."""
 
     @abstractmethod
-    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Settled]) -> Settled:
+    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Verdict]) -> Verdict:
         """Return the kept verdict, or else that of `judge`, which is given a snapshot."""
 
 
@@ -119,9 +119,9 @@ class _Pass(Remembering):
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._snapshot = snapshot
-        self._verdicts: dict[int, tuple[Object, float, Settled]] = {}  # by the object's identity
+        self._verdicts: dict[int, tuple[Object, float, Verdict]] = {}  # by the object's identity
 
-    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Settled]) -> Settled:
+    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Verdict]) -> Verdict:
         known = self._verdicts.get(id(obj))
         if known is None or known[1] != now:
             known = self._verdicts[id(obj)] = obj, now, judge(cast("Snapshot", self))
@@ -137,14 +137,14 @@ def remembering(snapshot: Snapshot) -> Snapshot:
     return snapshot if isinstance(snapshot, _Pass) else cast("Snapshot", _Pass(snapshot))
 
 
-def settled(obj: Object, snapshot: Snapshot, now: float) -> Settled:
+def settled(obj: Object, snapshot: Snapshot, now: float) -> Verdict:
     """Judge one object. A consequence of something that is only Settling is Settling."""
     if isinstance(snapshot, Remembering):
         return snapshot.verdict(obj, now, lambda view: _settled(obj, view, now, ()))
     return _settled(obj, snapshot, now, ())
 
 
-def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]) -> Settled:
+def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]) -> Verdict:
     verdict = judge(as_run(obj), snapshot, now, _load(obj.KIND).settled)
     if isinstance(obj, Workload) and (update := update_of(obj)):
         from edgek.status.explain import rollback
@@ -201,8 +201,8 @@ def _unhonoured(obj: Object) -> list[Caution]:
 
 
 def _with_absences(
-    obj: Object, verdict: Settled, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]
-) -> Settled:
+    obj: Object, verdict: Verdict, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]
+) -> Verdict:
     from edgek.status.explain import absences
 
     def hosts_of(cause: Object) -> tuple[str, ...]:
@@ -249,7 +249,7 @@ def judging_all(snapshot: Snapshot, now: float) -> Sliced[Summary]:
     return evolve((yield from summarising(answers, snapshot)), waiting=waiting)
 
 
-def judging(obj: Object, view: Snapshot, now: float, depth: int = PARTS_DEPTH) -> Sliced[Settled]:
+def judging(obj: Object, view: Snapshot, now: float, depth: int = PARTS_DEPTH) -> Sliced[Verdict]:
     """Judge the object's parts, and then the object. `view` comes from `remembering`."""
     for part in _parts(obj, view) if depth else ():
         yield from judging(part, view, now, depth - 1)
@@ -282,7 +282,7 @@ def preparing(obj: Object, snapshot: Snapshot) -> Sliced[None]:
 
 def judging_around(obj: Object, view: Snapshot, now: float) -> Sliced[Summary]:
     """Summarise the object's verdict and those that can explain it."""
-    verdicts: dict[ObjectKey, Settled] = {}
+    verdicts: dict[ObjectKey, Verdict] = {}
     waiting = [obj]
     while waiting:
         if (each := waiting.pop()).key not in verdicts:

@@ -13,16 +13,16 @@ from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import replica_policy
 from edgek.controllers.claims import replicas
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Verdict
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.tables import AGE, NAME, Column, at
 from edgek.util.humanize import counted
 
 
-def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Settled:
+def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Verdict:
     if not replica_policy.has_second_host(snapshot):
         text = "it copies nothing, because there is no second host"
-        return Settled(SETTLED, warnings=(Caution(text, "add one: edgek node add USER@HOST"),))
+        return Verdict(SETTLED, warnings=(Caution(text, "add one: edgek node add USER@HOST"),))
     namespaces = filter(policy.covers, replica_policy.bare_namespaces(snapshot))
     lacks = [lack for name in namespaces for lack in replica_policy.lacks(snapshot, name)]
     for lack in lacks:
@@ -33,17 +33,17 @@ def _settled(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Settled:
             steps = [Step("accept that with", waive)]
             if lack.needs_consent:
                 steps.insert(0, Step("let one keep it with", edgek("protect", "--replicas")))
-            return Settled(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=tuple(steps))
+            return Verdict(UNSETTLED, f"{reason}: {lack.obstacle}", remedy=tuple(steps))
         if replicas.is_lost(lack.node, snapshot):
-            return Settled(
+            return Verdict(
                 UNSETTLED,
                 f"{reason}, and its node {lack.node} is lost",
                 remedy="bring that host back",
                 causes=(ObjectKey(Node.KIND, "", lack.node),),
             )
     if lacks:
-        return Settled(SETTLING, f"creating {counted(len(lacks), 'VolumeReplica')}")
-    return Settled(SETTLED)
+        return Verdict(SETTLING, f"creating {counted(len(lacks), 'VolumeReplica')}")
+    return Verdict(SETTLED)
 
 
 def _why(policy: ReplicaPolicy, snapshot: Snapshot, now: float) -> Iterator[str]:

@@ -14,7 +14,7 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.cluster.store.api import Document
 from edgek.controllers.policies import is_lost
-from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, seconds_since
+from edgek.controllers.settled import SETTLING, UNSETTLED, Verdict, seconds_since
 from edgek.controllers.workloads import progress
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.status.behaviours.base import Behaviour
@@ -34,7 +34,7 @@ from edgek.status.printers.tables import AGE, NAME, TEMPLATE, Column, count, sel
 from edgek.util.humanize import counted
 
 
-def _settled(rs: Workload, snapshot: Snapshot, now: float) -> Settled:
+def _settled(rs: Workload, snapshot: Snapshot, now: float) -> Verdict:
     want = rs.desired()
     failure = get_condition(rs.status.conditions, progress.REPLICA_FAILURE)
     if failure is not None and failure.status == "True":
@@ -55,9 +55,9 @@ def _settled(rs: Workload, snapshot: Snapshot, now: float) -> Settled:
     if not seen or rs.status.replicas != want or available != want:
         reason = f"{available} of {counted(want, 'pod')} available"
         if bad is None:
-            return Settled(SETTLING, reason)
+            return Verdict(SETTLING, reason)
         pod, its = bad
-        return Settled(SETTLING, f"{reason}; {its.reason}", its.since_s, quotes=(pod,))
+        return Verdict(SETTLING, f"{reason}; {its.reason}", its.since_s, quotes=(pod,))
     reason = f"{want} of {counted(want, 'pod')} available"
     return if_placed(rs, reason, all_ready_s(pods, now), snapshot, now)
 

@@ -10,7 +10,7 @@ from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePo
 from edgek.api.steps import remedy_of
 from edgek.api.stored.point_requests import open_requests
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Settled, at_rest
+from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Verdict, at_rest
 from edgek.projects.updates import history
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.describe import Reader, created
@@ -20,7 +20,7 @@ from edgek.util.classes import evolve
 from edgek.util.humanize import binary_size
 
 
-def _history_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settled:
+def _history_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict on the requests, with a warning for each service that is overtaken."""
     verdict = _request_state(own, snapshot, now)
     if not history.overtaken(own):
@@ -34,7 +34,7 @@ def _history_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settl
     return evolve(verdict, warnings=tuple(warnings))
 
 
-def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settled:
+def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict on the oldest open request for a snapshot or a restore."""
     requests = open_requests(own)
     if not requests:
@@ -47,9 +47,9 @@ def _request_state(own: ProjectHistory, snapshot: Snapshot, now: float) -> Settl
     since_s = max(0.0, now - request.asked_at)
     if state and state.wait.steps:
         reason = f"{work} waits: {state.wait.awaited}"
-        return Settled(UNSETTLED, reason, since_s, remedy=state.wait.steps)
+        return Verdict(UNSETTLED, reason, since_s, remedy=state.wait.steps)
     detail = f": {state.wait.awaited}" if state and state.wait.awaited else ""
-    return Settled(SETTLING, f"{work} is under way{detail}", since_s)
+    return Verdict(SETTLING, f"{work} is under way{detail}", since_s)
 
 
 def _why_point(point: RestorePoint, _snapshot: Snapshot, _now: float) -> Iterator[str]:

@@ -32,7 +32,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.networking.shared_addresses import awaits_consent, obstacle, ungranted
-from edgek.controllers.settled import UNSETTLED, Caution, Settled, named, seconds_since
+from edgek.controllers.settled import UNSETTLED, Caution, Verdict, named, seconds_since
 from edgek.network.backends import selected_pods, sockets_of, target_port
 from edgek.network.external import EXCLUDED, announcers, devices_near, networks_of, read_claims
 from edgek.network.nftables.render import is_local, ready_nodes
@@ -54,7 +54,7 @@ from edgek.util.humanize import counted
 _Problem = tuple[str, str | Step | Steps] | tuple[str, Step | Steps, str] | None
 
 
-def _settled(service: Service, snapshot: Snapshot, now: float) -> Settled:
+def _settled(service: Service, snapshot: Snapshot, now: float) -> Verdict:
     """Judge whether the Service is provided as requested, outside and then inside the cluster."""
     found = _restriction_problem(service, snapshot) if is_reached_from_outside(service) else None
     if service.spec.type == "LoadBalancer" and service.spec.cluster_ip:
@@ -64,7 +64,7 @@ def _settled(service: Service, snapshot: Snapshot, now: float) -> Settled:
         held = ", ".join(held_addresses(service))
         state = f"It holds the address {held}" if held else "It has no address on the LAN"
         told = tell(service, snapshot, found[0], state, *found[2:])
-        return Settled(UNSETTLED, found[0], since_s, remedy=found[1], told=told)
+        return Verdict(UNSETTLED, found[0], since_s, remedy=found[1], told=told)
     routed = routed_ports(service, snapshot)
     verdict = backend_verdict(service, service.spec.ports, routed, snapshot, now)
     warnings = (*_on_wifi(service, snapshot), *_unguarded(service, snapshot))

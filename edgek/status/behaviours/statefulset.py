@@ -17,7 +17,7 @@ from edgek.api.volume import EphemeralVolumeSource, Volume
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.partition import home
-from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, named
+from edgek.controllers.settled import SETTLING, UNSETTLED, Verdict, named
 from edgek.controllers.workloads.statefulset import State, observe, plan, status_of
 from edgek.controllers.workloads.statefulset_pods import missing_claims, pod_name
 from edgek.status.behaviours.base import Behaviour
@@ -38,7 +38,7 @@ from edgek.status.printers.tables import AGE, NAME, NONE, TEMPLATE, selector_tex
 from edgek.util.humanize import counted
 
 
-def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Settled:
+def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Verdict:
     state = observe(sts, snapshot, now)
     step = plan(state, may_decide=False)
     if step.refusal:
@@ -54,9 +54,9 @@ def _settled(sts: StatefulSet, snapshot: Snapshot, now: float) -> Settled:
     causes = (home.waiting(sts, snapshot), *step.obstacles[:1])
     reason = "; ".join(filter(None, (_progress(state), *causes)))
     if bad is None:
-        return Settled(SETTLING, reason)
+        return Verdict(SETTLING, reason)
     pod, its = bad
-    return Settled(SETTLING, f"{reason}; {pod}: {its.reason}", its.since_s, quotes=(pod,))
+    return Verdict(SETTLING, f"{reason}; {pod}: {its.reason}", its.since_s, quotes=(pod,))
 
 
 def _is_complete(state: State) -> bool:

@@ -34,7 +34,7 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Caution,
-    Settled,
+    Verdict,
     at_rest,
     named,
     seconds_since,
@@ -54,7 +54,7 @@ from edgek.util.humanize import binary_size
 _REPAIR = "make its directory usable on the hosts; edgek checks it again by itself"
 
 
-def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
+def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict:
     verdict = _binding_state(claim, snapshot)
     said = verdict.reason if verdict.state == UNSETTLED else ""
     if not (lost := losses.describe(claim, snapshot, said)):
@@ -77,7 +77,7 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         return evolve(rewound, causes=group_updates.restored_by(claim, snapshot))
     words = told(claim, snapshot, f": {_losses_for_owner(claim, snapshot)}")
     return evolve(
-        shared or Settled(UNSETTLED, lost, remedy=_after_loss(claim, snapshot), told=words),
+        shared or Verdict(UNSETTLED, lost, remedy=_after_loss(claim, snapshot), told=words),
         warnings=verdict.warnings,  # The project may lack its folder.
         causes=group_updates.restored_by(claim, snapshot),
     )
@@ -115,7 +115,7 @@ def _away(volume: PersistentVolume, snapshot: Snapshot) -> tuple[ObjectKey, ...]
     return tuple(ObjectKey(Node.KIND, "", n) for n in nodes if n in snapshot.presence.away)
 
 
-def _being_replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
+def _being_replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict | None:
     """Return the verdict of a lost claim that its host's replacement has yet to give its data."""
     from edgek.status.explain import remedies
 
@@ -127,7 +127,7 @@ def _being_replaced(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled
         return None
     reason = f"its volume was on node {node}, whose replacement has not finished"
     words = told(claim, snapshot, f" was on host {node}, whose replacement has not finished")
-    return Settled(UNSETTLED, reason, remedy=remedy, told=words, topic=f"replacing {node}")
+    return Verdict(UNSETTLED, reason, remedy=remedy, told=words, topic=f"replacing {node}")
 
 
 def _other_copy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
@@ -135,7 +135,7 @@ def _other_copy(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:
     return best and f"It has {best}"
 
 
-def _unusable(claim: PersistentVolumeClaim, problem: str, snapshot: Snapshot) -> Settled:
+def _unusable(claim: PersistentVolumeClaim, problem: str, snapshot: Snapshot) -> Verdict:
     nodes = [volume.node() for volume in claims.volumes_of(claim, snapshot)]
     steps, fact = [recover(claim.key)], " has lost its data"
     if nodes[1:]:
@@ -144,12 +144,12 @@ def _unusable(claim: PersistentVolumeClaim, problem: str, snapshot: Snapshot) ->
         fact = f" is on host {nodes[0]}, which is not in the cluster"
         steps.append(Step(f"join that host under the name {nodes[0]}"))
     words = told(claim, snapshot, fact, _other_copy(claim, snapshot))
-    return Settled(UNSETTLED, problem, remedy=steps, told=words)
+    return Verdict(UNSETTLED, problem, remedy=steps, told=words)
 
 
 def _out_of_reach(
     claim: PersistentVolumeClaim, volume: PersistentVolume, problem: str, snapshot: Snapshot
-) -> Settled:
+) -> Verdict:
     from edgek.host.mounts import folders  # An idle agent does not need its memory.
 
     name, path, away = volume.node(), volume.data_path(), snapshot.presence.away
@@ -162,9 +162,9 @@ def _out_of_reach(
             condition = f"if {path} has become a link"
             step = Step("run", UP, " in the project's folder", host=name, condition=condition)
         if step:
-            return Settled(UNSETTLED, problem, remedy=step, told=told(claim, snapshot, fact))
+            return Verdict(UNSETTLED, problem, remedy=step, told=told(claim, snapshot, fact))
     if not name:
-        return Settled(UNSETTLED, problem, remedy=_REPAIR)
+        return Verdict(UNSETTLED, problem, remedy=_REPAIR)
     steps = [Step("bring its host or disk back"), recover(claim.key)]
     if name not in away and _has_joined_since(volume, snapshot):
         steps = [recover(claim.key), Step("mount the former host's disk", host=name)]
@@ -188,7 +188,7 @@ def _out_of_reach(
     if not (is_removed(claim, snapshot) and _restoring(claim, snapshot)):
         problem += f"; {known_copies.advice(claim, snapshot)}"
     words = told(claim, snapshot, fact, _other_copy(claim, snapshot))
-    return Settled(UNSETTLED, problem, remedy=steps, told=words, causes=_away(volume, snapshot))
+    return Verdict(UNSETTLED, problem, remedy=steps, told=words, causes=_away(volume, snapshot))
 
 
 def _has_joined_since(volume: PersistentVolume, snapshot: Snapshot) -> bool:
@@ -198,7 +198,7 @@ def _has_joined_since(volume: PersistentVolume, snapshot: Snapshot) -> bool:
     return bool(joined and made and joined > made)
 
 
-def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
+def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict:
     if problem := problems.why_unusable(claim, snapshot):
         return _being_replaced(claim, snapshot) or _unusable(claim, problem, snapshot)
     volume = claims.volume_of(claim, snapshot)
@@ -208,24 +208,24 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
     if moving:
         words = told(claim, snapshot, f": {move.state(volume, snapshot, 'host')[0]}")
         if not stalled:
-            return Settled(SETTLING, moving, told=words)
+            return Verdict(SETTLING, moving, told=words)
         remedy = "remove that obstacle, and edgek goes on by itself"
-        return Settled(UNSETTLED, moving, remedy=remedy, told=words, causes=_away(volume, snapshot))
+        return Verdict(UNSETTLED, moving, remedy=remedy, told=words, causes=_away(volume, snapshot))
     if is_abandoned(claim, snapshot):
         delete = Step("run", command("delete", claim.key), condition="if you removed it on purpose")
         reason = f"{claim.folder()} is gone, and nothing mounts it"
-        return Settled(UNSETTLED, reason, remedy=(*_restoring(claim, snapshot), delete))
+        return Verdict(UNSETTLED, reason, remedy=(*_restoring(claim, snapshot), delete))
     if full := _full_disk(claim, volume, snapshot):
         return full
     if problem := _why_unreachable(volume, snapshot):
         return _out_of_reach(claim, volume, problem, snapshot)
     if reason := holds.of(volume).message():
-        return Settled(SETTLING, f"on hold: {reason}")
+        return Verdict(SETTLING, f"on hold: {reason}")
     if problem := problems.why_not_expanded(claim, volume, snapshot):
         undo = wording.edit("ask for its earlier size again", claim)
-        return Settled(UNSETTLED, f"cannot be expanded: {problem}", remedy=undo)
+        return Verdict(UNSETTLED, f"cannot be expanded: {problem}", remedy=undo)
     if claim.requested_bytes() > volume.capacity_bytes():
-        return Settled(SETTLING, home.waiting(claim, snapshot) or "being expanded")
+        return Verdict(SETTLING, home.waiting(claim, snapshot) or "being expanded")
     reports = reports_of(volume, snapshot.list(Node)).values()
     used = max((report.used_bytes or 0 for report in reports), default=0)
     if used > volume.capacity_bytes() and claim.metadata.annotations.get(ANY_SIZE) != "true":
@@ -236,10 +236,10 @@ def _binding_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
         reason = f"its volume holds {binary_size(used)}, more than {size}"
         steps = more, Step("remove files with `edgek volume rm`")
         words = tell(claim, snapshot, reason, "Writes still succeed, since no size is enforced")
-        return Settled(UNSETTLED, reason, remedy=steps, told=words)
+        return Verdict(UNSETTLED, reason, remedy=steps, told=words)
     where = f" on node {volume.node()}" if volume.node() else ""
     warnings = tuple(_stale_folders(claim, volume, snapshot))
-    return Settled(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=warnings)
+    return Verdict(SETTLED, f"bound to volume {volume.key.name}{where}", warnings=warnings)
 
 
 def _stale_folders(
@@ -284,60 +284,60 @@ def _how_to_return(now: PersistentVolume, old: PersistentVolume, snapshot: Snaps
     return Step(f"bring the data back into it with `{move}`"), forget
 
 
-def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled:
+def _unbound_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict:
     if problem := matching.why_unmatched(claim, snapshot):
         remedy = "create what it lacks, or delete the claim and apply a corrected one"
         if folder_claims.may_be_stale(claim, snapshot):  # The problem names the choices.
             remedy = "decide which data counts, and take that one of the steps above"
-        return Settled(UNSETTLED, problem, remedy=remedy)
+        return Verdict(UNSETTLED, problem, remedy=remedy)
     asked = snapshot.get(PersistentVolume, "", claim.spec.volume_name or "")
     if asked is not None and claim in volume_controller.applicants(asked, snapshot):
         state = home.waiting(asked, snapshot) or "about to be bound"
-        return Settled(SETTLING, f"volume {asked.metadata.name} is {state}")
+        return Verdict(SETTLING, f"volume {asked.metadata.name} is {state}")
     pods = consumers(claim, snapshot)
     if not pods and claim_controller.immediate_choice(claim, snapshot) is None:
-        return Settled(SETTLED, "waits for its first pod")
+        return Verdict(SETTLED, "waits for its first pod")
     if waiting := home.waiting(claim, snapshot):
-        return Settled(SETTLING, waiting)
+        return Verdict(SETTLING, waiting)
     for pod in pods:
         name, node = pod.metadata.name, snapshot.get(Node, "", pod.spec.node_name or "")
         chosen = VolumePlanner(snapshot).choose((claim,), node) if node is not None else ()
         if isinstance(chosen, str):
             reason = f"pod {name} is tied to node {pod.spec.node_name}, but {chosen}"
             anew = Step("place the pod anew:", command("delete", pod.key))
-            return Settled(UNSETTLED, reason, remedy=(Step("make room on that node"), anew))
+            return Verdict(UNSETTLED, reason, remedy=(Step("make room on that node"), anew))
         condition = get_condition(pod.status.conditions, SCHEDULED)
         if condition is not None and condition.status == "False":
             reason = f"pod {name} cannot be scheduled: {condition.message}"
             look = Step("see why each node rejects it:", command("why", pod.key))
-            return Settled(UNSETTLED, reason, remedy=look, causes=(pod.key,))
-    return Settled(SETTLING, "waiting for a volume")
+            return Verdict(UNSETTLED, reason, remedy=look, causes=(pod.key,))
+    return Verdict(SETTLING, "waiting for a volume")
 
 
-def _volume_state(volume: PersistentVolume, snapshot: Snapshot) -> Settled:
+def _volume_state(volume: PersistentVolume, snapshot: Snapshot) -> Verdict:
     """The problems of a bound volume are its claim's, so that each is reported once."""
     key = volume.claim_key()
     if claims.claim_of(volume, snapshot) is not None:
-        return Settled(SETTLED, f"bound to {key}")
+        return Verdict(SETTLED, f"bound to {key}")
     if volume.is_deleted_with_claim() and snapshot.tombstoned(volume.claim_uid()):
-        return Settled(SETTLING, "its claim was deleted, so it will be deleted too")
+        return Verdict(SETTLING, "its claim was deleted, so it will be deleted too")
     if claims.is_superseded(volume, snapshot):
         if DISCARD in volume.metadata.annotations and not is_lost(volume.node(), snapshot):
-            return Settled(
+            return Verdict(
                 SETTLING, f"it goes to the trash once the new volume of {key} has the data"
             )
         if volume.is_folder():
-            return Settled(SETTLED, f"{key} has a newer volume, so {volume.data_path()} is stale")
-        return Settled(SETTLED, f"{key} has a newer volume; this one is kept until you delete it")
+            return Verdict(SETTLED, f"{key} has a newer volume, so {volume.data_path()} is stale")
+        return Verdict(SETTLED, f"{key} has a newer volume; this one is kept until you delete it")
     if volume.claim_uid():
-        return Settled(
+        return Verdict(
             SETTLED, f"released by {key}, and its data is kept; {matching.how_to_reuse(volume)}"
         )
     if volume_controller.applicants(volume, snapshot):
-        return Settled(SETTLING, home.waiting(volume, snapshot) or "about to be bound")
+        return Verdict(SETTLING, home.waiting(volume, snapshot) or "about to be bound")
     if volume.is_shared() and (problem := _why_unreachable(volume, snapshot)):
-        return Settled(UNSETTLED, problem, remedy=_REPAIR)
-    return Settled(SETTLED, f"reserved for {key}" if key else "available")
+        return Verdict(UNSETTLED, problem, remedy=_REPAIR)
+    return Verdict(SETTLED, f"reserved for {key}" if key else "available")
 
 
 def _denying_node(volume: PersistentVolume, snapshot: Snapshot) -> Node | None:
@@ -351,7 +351,7 @@ def _denying_node(volume: PersistentVolume, snapshot: Snapshot) -> Node | None:
 
 def _full_disk(
     claim: PersistentVolumeClaim, volume: PersistentVolume, snapshot: Snapshot
-) -> Settled | None:
+) -> Verdict | None:
     """Return the verdict on a claim whose volume is in reach, but on a full disk."""
     nodes = [n for n in snapshot.list(Node) if n.key.name not in snapshot.presence.away]
     reports = reports_of(volume, nodes)
@@ -370,7 +370,7 @@ def _full_disk(
     if claim.folder() and volume.is_folder():
         steps = (shortages.path_step(claim.folder(), name),)
     now = "Services cannot write to that disk"
-    return Settled(
+    return Verdict(
         UNSETTLED,
         _why_unreachable(volume, snapshot),
         remedy=steps,
@@ -391,11 +391,11 @@ def _why_unreachable(volume: PersistentVolume, snapshot: Snapshot) -> str:
     return f"node {node} cannot use volume {volume.metadata.name}: {report.problem}"
 
 
-def _settled(state: Settled, obj: Object, now: float) -> Settled:
+def _settled(state: Verdict, obj: Object, now: float) -> Verdict:
     return evolve(state, since_s=seconds_since(obj.metadata.creation_timestamp, now))
 
 
-def _claim_settled(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> Settled:
+def _claim_settled(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float) -> Verdict:
     state, volume = _claim_state(claim, snapshot), claims.volume_of(claim, snapshot)
     if volume is not None and (away := snapshot.presence.away.get(volume.node() or "")):
         return evolve(state, since_s=max(0.0, now - away.since))
@@ -468,7 +468,7 @@ def _reclaim(volume: PersistentVolume) -> str:
     return "deleting the claim keeps the volume and its data"
 
 
-def _class_settled(it: StorageClass, snapshot: Snapshot, now: float) -> Settled:
+def _class_settled(it: StorageClass, snapshot: Snapshot, now: float) -> Verdict:
     """A class may be meant for a few hosts, so one that can use it is enough."""
     verdict = at_rest(it, snapshot, now)
     reports = [storage_on(node, it.metadata.name) for node in snapshot.list(Node)]

@@ -11,7 +11,7 @@ from edgek.api.machinery import times
 from edgek.api.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.settled import UNSETTLED, Caution, Settled, at_rest
+from edgek.controllers.settled import UNSETTLED, Caution, Verdict, at_rest
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.printers.ages import DAY, YEAR
 from edgek.status.printers.describe import Reader
@@ -22,7 +22,7 @@ NOTICE_S = 14 * DAY
 _groups = joined("spec", "groups")
 
 
-def _settled(user: User, snapshot: Snapshot, now: float) -> Settled:
+def _settled(user: User, snapshot: Snapshot, now: float) -> Verdict:
     verdict, name = at_rest(user, snapshot, now), user.metadata.name
     if user.spec.expires is None:
         return verdict
@@ -41,7 +41,7 @@ def _settled(user: User, snapshot: Snapshot, now: float) -> Settled:
     reason = f"its certificate expired at {when}"
     if 0 <= verdict.since_s + left_s <= NOTICE_S:  # A user for a few days was meant to end.
         return evolve(verdict, warnings=(Caution(reason, remedy, steps=steps),))
-    return Settled(UNSETTLED, reason, -left_s, remedy=steps)
+    return Verdict(UNSETTLED, reason, -left_s, remedy=steps)
 
 
 def _describe(page: Page, doc: Document, _reader: Reader, now: float) -> None:

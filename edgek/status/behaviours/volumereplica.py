@@ -26,8 +26,8 @@ from edgek.controllers.settled import (
     SETTLED,
     SETTLING,
     UNSETTLED,
-    Settled,
-    Told,
+    Explanation,
+    Verdict,
     seconds_since,
 )
 from edgek.controllers.storage import promotion, replica_points, stops
@@ -42,7 +42,7 @@ from edgek.util.classes import evolve
 from edgek.util.humanize import binary_size
 
 
-def _told(replica: VolumeReplica, snapshot: Snapshot, now: float, rest: str) -> Told | None:
+def _told(replica: VolumeReplica, snapshot: Snapshot, now: float, rest: str) -> Explanation | None:
     line = _copy_line(replica, snapshot, now, "host")
     return replica_checks.told(replica, snapshot, rest, line[0].upper() + line[1:])
 
@@ -84,7 +84,7 @@ def _why_no_source(
     return ""
 
 
-def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
+def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Verdict:
     spec, copy, line = replica.spec, replica.status.copy, _copy_line(replica, snapshot, now)
     made_s = seconds_since(replica.metadata.creation_timestamp, now)
     claim, volume = replicas.claim_of(replica, snapshot), replicas.volume_of(replica, snapshot)
@@ -94,11 +94,11 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         left_s = 60 - made_s  # A StatefulSet that was applied with it creates its claims first.
         reason = f"the claim {spec.claim_name} does not exist"
         if left_s > 0:
-            return Settled(SETTLING, reason, made_s, changes_in_s=left_s)
+            return Verdict(SETTLING, reason, made_s, changes_in_s=left_s)
         ways = Step("create the claim"), Step("run:", delete)
-        return Settled(UNSETTLED, reason, made_s, remedy=ways)
+        return Verdict(UNSETTLED, reason, made_s, remedy=ways)
     if volume is not None and (problem := replicas.why_unsupported(volume, snapshot)):
-        return Settled(UNSETTLED, problem, made_s, remedy=Step("remove it:", delete))
+        return Verdict(UNSETTLED, problem, made_s, remedy=Step("remove it:", delete))
     since_s = seconds_since(copy.time, now) if copy else made_s
     is_used = volume is None or volume.has_data()
     if is_used and (lost := _why_no_source(claim, volume, snapshot)):
@@ -107,13 +107,13 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         advice = f"`{known_copies.recover_command(claim.key)}` lists the claim's copies"
         ways = Step("bring the volume back"), claim_words.recover(claim.key, "go on from a copy:")
         reason, words = f"{lost}; {line}; {advice}", told(" has nothing to copy from")
-        return Settled(UNSETTLED, reason, since_s, remedy=ways, told=words, causes=(claim.key,))
+        return Verdict(UNSETTLED, reason, since_s, remedy=ways, told=words, causes=(claim.key,))
     if volume is None or not is_used:
-        return Settled(SETTLED, f"waits until a pod uses the claim {spec.claim_name}", made_s)
+        return Verdict(SETTLED, f"waits until a pod uses the claim {spec.claim_name}", made_s)
     epochs = {volume.epoch(), volume.epoch() - volume.is_folder()}  # Filling a folder adds one.
     restored = replica.metadata.annotations.get(RESTORED, "") in map(str, epochs)
     if restored and not replica.status.node and len(snapshot.list(Node)) == 1:
-        return Settled(SETTLED, "it was restored, and has no copy until a host joins", made_s)
+        return Verdict(SETTLED, "it was restored, and has no copy until a host joins", made_s)
     if failed := _failed(replica, volume, snapshot, now):
         return evolve(failed, since_s=since_s)
     if verdict := replica_checks.verdict(replica, snapshot, now):
@@ -124,27 +124,27 @@ def _settled(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled:
         which = " of the claim's new volume" if copy else ""
         fact = ": making the first copy of its present data"
         words = replica_checks.told(replica, snapshot, fact)
-        return Settled(SETTLING, f"making the first copy{which}", since_s, told=words)
+        return Verdict(SETTLING, f"making the first copy{which}", since_s, told=words)
     left_s = spec.stale_after_s() - since_s
     if left_s <= 0:
         grace_s = snapshot.presence.stable_in_s(PATIENCE_S, now)  # A host may just have returned.
         if grace_s > 0 and part_time.hosts(snapshot) & {volume.node(), copy.node}:
             reason, words = f"waits for a pass; {line}", told(" waits for a pass")
-            return Settled(SETTLING, reason, -left_s, changes_in_s=grace_s, told=words)
+            return Verdict(SETTLING, reason, -left_s, changes_in_s=grace_s, told=words)
         limit = human(spec.stale_after_s())
         reason = f"{line}, more than its staleAfter of {limit}"
         ways = Step("check the link between the two hosts"), Step("allow it more time:", edit)
         words = told(f" has not been renewed for over {limit}")
-        return Settled(UNSETTLED, reason, -left_s, remedy=ways, told=words)
+        return Verdict(UNSETTLED, reason, -left_s, remedy=ways, told=words)
     if replicas.disk_problem(replica, copy.node, snapshot):
         reason, words = f"making a copy on another node; {line}", told(" moves to another host")
-        return Settled(SETTLING, reason, since_s, changes_in_s=left_s, told=words)
-    return Settled(SETTLED, line, made_s, changes_in_s=left_s)
+        return Verdict(SETTLING, reason, since_s, changes_in_s=left_s, told=words)
+    return Verdict(SETTLED, line, made_s, changes_in_s=left_s)
 
 
 def _failed(
     replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float
-) -> Settled | None:
+) -> Verdict | None:
     if not (failure := _failure(replica, volume, snapshot, now)):
         return None
     nodes = {volume.node(), replica.status.node or ""} & snapshot.presence.away.keys()
@@ -160,7 +160,7 @@ def _failed(
         remedy = _awaited_host(snapshot) or remedy
     reason = f"{failure}; {_copy_line(replica, snapshot, now)}"
     words = _told(replica, snapshot, now, f": {_failure(replica, volume, snapshot, now, 'host')}")
-    return Settled(UNSETTLED, reason, remedy=remedy, told=words, causes=causes)
+    return Verdict(UNSETTLED, reason, remedy=remedy, told=words, causes=causes)
 
 
 def _awaited_host(snapshot: Snapshot) -> str:
@@ -185,7 +185,7 @@ def _failure(
 
 def _waiting(
     replica: VolumeReplica, volume: PersistentVolume, snapshot: Snapshot, now: float, since_s: float
-) -> Settled | None:
+) -> Verdict | None:
     """Return the verdict of a replica whose passes wait for an update, a restore or another claim
     of its project, or None. `since_s` is the age of its copy."""
     line = _copy_line(replica, snapshot, now)
@@ -195,12 +195,12 @@ def _waiting(
         reason = f"{line}, and no pass is made until {hold.until}"
         left_s += replica_holds.PATIENCE_S
         if left_s > 0 and replica.status.copy:
-            return Settled(SETTLED, reason, since_s, changes_in_s=left_s)
+            return Verdict(SETTLED, reason, since_s, changes_in_s=left_s)
         fact, risk = f" is not renewed until {hold.until}", "a failover would lose all later writes"
         words = _told(replica, snapshot, now, fact if left_s > 0 else f"{fact}, and {risk}")
         if left_s > 0:
-            return Settled(SETTLING, reason, since_s, changes_in_s=left_s, told=words)
-        return Settled(UNSETTLED, f"{reason}; {risk}", -left_s, remedy=hold.remedy, told=words)
+            return Verdict(SETTLING, reason, since_s, changes_in_s=left_s, told=words)
+        return Verdict(UNSETTLED, f"{reason}; {risk}", -left_s, remedy=hold.remedy, told=words)
     for other, source in replicas.siblings(replica, volume, snapshot):
         # A first copy is made apart from the others, unless the agent has restarted during it.
         is_awaited = other.status.copy is not None or left_s <= 0
@@ -213,7 +213,7 @@ def _waiting(
             reason = f"{line}, and is only renewed together with the claim {claim}: {failure}"
             without = Step("go on without a copy of it:", command("delete", other.key))
             ways = Step("mend that"), without
-            return Settled(UNSETTLED, reason, since_s, remedy=ways, causes=(other.key,))
+            return Verdict(UNSETTLED, reason, since_s, remedy=ways, causes=(other.key,))
     return None
 
 

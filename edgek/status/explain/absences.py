@@ -29,8 +29,8 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     Caution,
-    Settled,
-    Told,
+    Explanation,
+    Verdict,
     named,
     seconds_since,
 )
@@ -43,7 +43,7 @@ _BRING_BACK = Step("bring it back: check its power, its network and its agent")
 LONG_OFF_S = 7 * 86400.0  # A part-time host that is off for longer may have been forgotten.
 
 
-def of_unreachable_node(node: Node, snapshot: Snapshot, now: float) -> Settled:
+def of_unreachable_node(node: Node, snapshot: Snapshot, now: float) -> Verdict:
     """If probes show that the host is on, their finding comes first."""
     name = node.metadata.name
     found = contact.of_running_host(name, snapshot, now)
@@ -59,7 +59,7 @@ def of_unreachable_node(node: Node, snapshot: Snapshot, now: float) -> Settled:
     return evolve(away, reason=reason, told=told, remedy=steps, topic=found.topic)
 
 
-def of_part_time_node(node: str, snapshot: Snapshot, now: float) -> Settled:
+def of_part_time_node(node: str, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict of a part-time node that is unreachable.
 
     Nothing records when it went, so the time counts from this agent's start at the earliest.
@@ -67,16 +67,18 @@ def of_part_time_node(node: str, snapshot: Snapshot, now: float) -> Settled:
     away = snapshot.presence.away[node]
     since_s = max(0.0, now - away.since)
     reason = f"it is a part-time host, and is away since {away.when()}"
-    verdict = Settled(SETTLED, reason, since_s, awaited_hosts=(node,))
+    verdict = Verdict(SETTLED, reason, since_s, awaited_hosts=(node,))
     if since_s < LONG_OFF_S:
         return evolve(verdict, changes_in_s=LONG_OFF_S - since_s)
     steps = Step("switch it on, and check its network and its agent"), *_ways_if_gone(node)
-    told = Told(f"The part-time host {node} has been off for more than a week", is_host_wide=True)
+    told = Explanation(
+        f"The part-time host {node} has been off for more than a week", is_host_wide=True
+    )
     text = "it is a part-time host, and has been off for more than a week"
     return evolve(verdict, warnings=(Caution(text, remedy_of(steps), steps=steps, told=told),))
 
 
-def of_node(node: str, snapshot: Snapshot, now: float) -> Settled:
+def of_node(node: str, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict of a full-time node that is unreachable."""
     presence, away = snapshot.presence, snapshot.presence.away[node]
     volumes = snapshot.indexed(PersistentVolume, "node", node)
@@ -102,8 +104,8 @@ def of_node(node: str, snapshot: Snapshot, now: float) -> Settled:
     # A failover sees to the claims whose best copy is a replica.
     stranded = [c for c in here if node in presence.off or c.key not in replicated]
     steps = _ways_without(node, stranded, bool(replicated or waiting or is_pinned), snapshot)
-    told = Told(happened, " ".join(facts), projects=(*projects, *waiting), is_host_wide=True)
-    return Settled(UNSETTLED, reason, max(0.0, now - away.since), remedy=steps, told=told)
+    told = Explanation(happened, " ".join(facts), projects=(*projects, *waiting), is_host_wide=True)
+    return Verdict(UNSETTLED, reason, max(0.0, now - away.since), remedy=steps, told=told)
 
 
 def _ways_without(
@@ -144,8 +146,8 @@ def _copies(claim: PersistentVolumeClaim) -> Command:
 
 
 def excused(
-    obj: Object, verdict: Settled, snapshot: Snapshot, hosts_of: Callable[[Object], tuple[str, ...]]
-) -> Settled:
+    obj: Object, verdict: Verdict, snapshot: Snapshot, hosts_of: Callable[[Object], tuple[str, ...]]
+) -> Verdict:
     """Return a Settled verdict if the object waits only for part-time hosts, or else `verdict`.
 
     `hosts_of` returns the `awaited_hosts` of another object's verdict.
@@ -165,12 +167,12 @@ def excused(
         return verdict
     names = sorted(hosts)
     reason = f"waiting for the part-time {named('host', names)}"
-    return Settled(
+    return Verdict(
         SETTLED, reason, verdict.since_s, warnings=verdict.warnings, awaited_hosts=tuple(names)
     )
 
 
-def if_overdue(obj: Object, verdict: Settled, snapshot: Snapshot, now: float) -> Settled:
+def if_overdue(obj: Object, verdict: Verdict, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict, which is Unsettled if it has waited too long for a decision."""
     if verdict.state != SETTLING or verdict.quotes or not _needs_decision(obj, snapshot):
         return verdict
@@ -190,13 +192,13 @@ def undecided_s(obj: Object, snapshot: Snapshot, now: float) -> float:
     return max(0.0, now - (away.since if away else presence.changed))
 
 
-def overdue(obj: Object, reason: str, since_s: float, snapshot: Snapshot) -> Settled:
+def overdue(obj: Object, reason: str, since_s: float, snapshot: Snapshot) -> Verdict:
     """Return the verdict of an object whose decision is overdue."""
     node = home.home_of(obj, snapshot)
     is_reported = node in snapshot.presence.away.keys() - port_reports.switched_off(snapshot)
     causes = (ObjectKey(Node.KIND, "", node),) if is_reported else ()
     remedy = way_on(obj, snapshot)
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy, causes=causes, topic=f"home {node}")
+    return Verdict(UNSETTLED, reason, since_s, remedy=remedy, causes=causes, topic=f"home {node}")
 
 
 def way_on(obj: Object, snapshot: Snapshot, noun: str = "node") -> Steps:

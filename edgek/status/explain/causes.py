@@ -31,8 +31,8 @@ from edgek.controllers.settled import (
     SETTLING,
     UNSETTLED,
     WARNING,
-    Settled,
     Summary,
+    Verdict,
     summarise,
 )
 from edgek.controllers.settled import Cause as Cause
@@ -42,13 +42,13 @@ OWNERS_MAX = 4  # Owners can form a ring.
 _ORDER = (UNSETTLED, WARNING, SETTLING)
 
 
-def summary_of(answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot) -> Summary:
+def summary_of(answers: Iterable[tuple[ObjectKey, Verdict]], snapshot: Snapshot) -> Summary:
     """Summarise the answers, with their causes. Those of one rank keep the answers' order."""
     return at_once(summarising(answers, snapshot))
 
 
 def summarising(
-    answers: Iterable[tuple[ObjectKey, Settled]], snapshot: Snapshot
+    answers: Iterable[tuple[ObjectKey, Verdict]], snapshot: Snapshot
 ) -> Sliced[Summary]:
     verdicts = {key: v for key, v in answers if v.state != SETTLED or v.warnings}
     graph = _Graph(verdicts, snapshot)
@@ -93,7 +93,7 @@ def _host(key: ObjectKey, snapshot: Snapshot) -> str:
 
 
 class _Graph:
-    def __init__(self, verdicts: Mapping[ObjectKey, Settled], snapshot: Snapshot) -> None:
+    def __init__(self, verdicts: Mapping[ObjectKey, Verdict], snapshot: Snapshot) -> None:
         self._verdicts, self._snapshot = verdicts, snapshot
         self._written: dict[ObjectKey, ObjectKey] = {}  # the topmost owner, or the object itself
         self._edges: dict[ObjectKey, list[ObjectKey]] = {
@@ -120,7 +120,7 @@ class _Graph:
                 if target is not None and target.findings == verdict.findings:
                     self._link(obj.target_key(), key)
 
-    def _passes_on(self, owner: Settled, owned: Settled) -> bool:
+    def _passes_on(self, owner: Verdict, owned: Verdict) -> bool:
         """Return whether the owner only passes on the owned object's problem, or an equal one."""
         if {f.type for f in owner.findings} - {f.type for f in owned.findings}:
             return False

@@ -10,10 +10,17 @@ from edgek.api.core import Node
 from edgek.api.steps import Command, Step, Steps, edgek
 from edgek.cluster.cache import hosts, port_reports
 from edgek.cluster.cache.hosts import HostState
-from edgek.cluster.cache.port_reports import Report
+from edgek.cluster.cache.port_reports import PortReport
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.port_probe import CLOSED_PORTS, Finding
-from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, Told, named, seconds_since
+from edgek.controllers.settled import (
+    SETTLING,
+    UNSETTLED,
+    Explanation,
+    Verdict,
+    named,
+    seconds_since,
+)
 from edgek.network.path_probe import NAT
 from edgek.status.explain import paths
 from edgek.util.classes import evolve
@@ -29,7 +36,7 @@ _EFFECTS = {
 }
 
 
-def with_doubts(verdict: Settled, node: Node, snapshot: Snapshot, now: float) -> Settled:
+def with_doubts(verdict: Verdict, node: Node, snapshot: Snapshot, now: float) -> Verdict:
     """Return the verdict of a host that is not away, with what gossip and the probes have found.
 
     `verdict` is what its own last report says."""
@@ -51,45 +58,45 @@ def with_doubts(verdict: Settled, node: Node, snapshot: Snapshot, now: float) ->
     elif closed:
         found = _of_reports(name, closed, snapshot, now)
     elif is_flapping:  # It was unreachable although it is on, and no probe has passed since.
-        found = Settled(SETTLING, _NO_CONTACT)
+        found = Verdict(SETTLING, _NO_CONTACT)
     elif state is HostState.SUSPECT:
         found = _of_suspect(verdict, name, snapshot, now)
     elif state is HostState.UNKNOWN and not node.is_part_time():  # That one may well be off.
-        found = Settled(SETTLING, "it has not answered since this host's agent started")
+        found = Verdict(SETTLING, "it has not answered since this host's agent started")
     else:
         return verdict
     return evolve(found, warnings=verdict.warnings)
 
 
-def _of_suspect(verdict: Settled, name: str, snapshot: Snapshot, now: float) -> Settled:
+def _of_suspect(verdict: Verdict, name: str, snapshot: Snapshot, now: float) -> Verdict:
     suspect = snapshot.presence.suspect[name]
     since_s = max(0.0, now - suspect.since)
     if since_s < MOMENT_S:
         return evolve(verdict, changes_in_s=MOMENT_S - since_s)
     if not suspect.is_busy:
-        return Settled(SETTLING, "it does not answer, and may have lost its link or power", since_s)
-    told = Told(f"The agent of host {name} does not answer", _NO_NAMES, is_host_wide=True)
+        return Verdict(SETTLING, "it does not answer, and may have lost its link or power", since_s)
+    told = Explanation(f"The agent of host {name} does not answer", _NO_NAMES, is_host_wide=True)
     reason = "its agent does not answer, so its pods have no DNS"
-    return Settled(SETTLING, reason, since_s, told=told)
+    return Verdict(SETTLING, reason, since_s, told=told)
 
 
-def of_running_host(name: str, snapshot: Snapshot, now: float) -> Settled | None:
+def of_running_host(name: str, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return the verdict of an unreachable host, if probes show that it is on."""
     reports = port_reports.about(name, snapshot)
     if confirmed := [report for report in reports if report.is_confirmed]:
         return _of_reports(name, confirmed, snapshot, now)
     if reports:
-        return Settled(SETTLING, _NO_CONTACT)
+        return Verdict(SETTLING, _NO_CONTACT)
     return None
 
 
-def _of_reports(name: str, reports: list[Report], snapshot: Snapshot, now: float) -> Settled:
+def _of_reports(name: str, reports: list[PortReport], snapshot: Snapshot, now: float) -> Verdict:
     first = reports[0]
     if first.fault is Finding.HUNG:
         reason, told, steps = _hung(name)
     elif first.fault is Finding.ADRIFT:
         reason = "it is on, but exchanges no objects with the other hosts"
-        told = Told(f"Host {name} is on, but exchanges no objects with the other hosts")
+        told = Explanation(f"Host {name} is on, but exchanges no objects with the other hosts")
         steps = (Step("see why with", edgek("status"), host=name),)
     else:
         reporters = [report.by for report in reports if report.fault is first.fault]
@@ -97,17 +104,19 @@ def _of_reports(name: str, reports: list[Report], snapshot: Snapshot, now: float
     condition = port_reports.condition_of(first.by, snapshot)
     since_s = seconds_since(condition.last_transition_time if condition else None, now)
     topic = f"contact {name}"  # It stays one cause while the host is alive, suspect and away.
-    return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
+    return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
 
 
-def _hung(name: str) -> tuple[str, Told, Steps]:
+def _hung(name: str) -> tuple[str, Explanation, Steps]:
     reason = "it is on, but its agent does not answer, so its pods have no DNS"
-    told = Told(f"Host {name} is on, but its agent does not answer", _NO_NAMES, is_host_wide=True)
+    told = Explanation(
+        f"Host {name} is on, but its agent does not answer", _NO_NAMES, is_host_wide=True
+    )
     restart = Step("run", _RESTART, ", which stops no container", host=name)
     return reason, told, (restart, Step("wait for it", condition="if its disk is only busy"))
 
 
-def _closed(name: str, report: Report, reporters: str) -> tuple[str, Told, Steps]:
+def _closed(name: str, report: PortReport, reporters: str) -> tuple[str, Explanation, Steps]:
     peer, gossip = f"TCP {report.peer_port}", f"TCP and UDP {report.gossip_port}"
     ports = {Finding.PEER_PORT: peer, Finding.GOSSIP_PORT: gossip}.get(report.fault)
     ports = ports or f"{peer}, and {gossip}"
@@ -115,7 +124,7 @@ def _closed(name: str, report: Report, reporters: str) -> tuple[str, Told, Steps
     happened = f"Host {name} is on, but {reporters} cannot reach it on {ports}"
     firewalls = f"in the firewall of {name}, and in any between it and {reporters}"
     steps = Step(f"open {ports} {firewalls}"), Step(paths.VPN, condition="if there is NAT")
-    return reason, Told(happened, _EFFECTS[report.fault]), steps
+    return reason, Explanation(happened, _EFFECTS[report.fault]), steps
 
 
 def _is_told_as_nat(name: str, reporter: str, snapshot: Snapshot) -> bool:

@@ -6,8 +6,8 @@ from edgek.api.kinds.node import Node
 from edgek.api.steps import Step, Steps, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.config import Encryption
-from edgek.controllers.settled import AWAITS_UPGRADE, UNSETTLED, Settled, Told
-from edgek.network.encryption import Report, report_of
+from edgek.controllers.settled import AWAITS_UPGRADE, UNSETTLED, Explanation, Verdict
+from edgek.network.encryption import EncryptionReport, report_of
 
 _RESTART = "and restart the agent there"
 
@@ -25,7 +25,7 @@ def is_public_pair(one: str, other: str, snapshot: Snapshot) -> bool:
     return other in _report(one, snapshot).public or one in _report(other, snapshot).public
 
 
-def verdict(name: str, snapshot: Snapshot) -> Settled | None:
+def verdict(name: str, snapshot: Snapshot) -> Verdict | None:
     """Return the verdict for this Node's first such peer. Those without a tunnel come first."""
     own = _report(name, snapshot)
     for peer in (*sorted(own.cut_off), *sorted(own.in_clear)):
@@ -36,18 +36,18 @@ def verdict(name: str, snapshot: Snapshot) -> Settled | None:
         topic = f"encryption {' '.join(sorted((name, peer)))}"
         if peer in own.in_clear and not own.failure and not _report(peer, snapshot).mode:
             topic = AWAITS_UPGRADE
-        return Settled(UNSETTLED, reason, remedy=steps, told=told, topic=topic)
+        return Verdict(UNSETTLED, reason, remedy=steps, told=told, topic=topic)
     return None
 
 
-def why_no_tunnel(name: str, peer: str, snapshot: Snapshot) -> tuple[Told, Steps] | None:
+def why_no_tunnel(name: str, peer: str, snapshot: Snapshot) -> tuple[Explanation, Steps] | None:
     for one, other in ((name, peer), (peer, name)):
         if other in _report(one, snapshot).cut_off:
             return tell(one, other, snapshot)
     return None
 
 
-def tell(name: str, peer: str, snapshot: Snapshot) -> tuple[Told, Steps]:
+def tell(name: str, peer: str, snapshot: Snapshot) -> tuple[Explanation, Steps]:
     own, theirs = _report(name, snapshot), _report(peer, snapshot)
     ports = " and ".join(sorted({own.port, theirs.port} - {""}))
     allow = Step(f"let UDP {ports} pass between {name} and {peer}, in each firewall and router")
@@ -67,8 +67,8 @@ def tell(name: str, peer: str, snapshot: Snapshot) -> tuple[Told, Steps]:
     if peer in own.cut_off:
         happened = f"Pods on {name} have no tunnel to pods on {peer} across a public network."
     now = f"They need WireGuard (UDP {ports}), and {cause}."
-    return Told(happened, now), (step, turn_off(name, peer))
+    return Explanation(happened, now), (step, turn_off(name, peer))
 
 
-def _report(name: str, snapshot: Snapshot) -> Report:
+def _report(name: str, snapshot: Snapshot) -> EncryptionReport:
     return report_of(snapshot.get(Node, "", name))

@@ -12,7 +12,7 @@ from edgek.api.steps import Step, edgek
 from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import folders, known_copies, replicas
-from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told
+from edgek.controllers.settled import UNSETTLED, Caution, Explanation, Verdict
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
@@ -20,14 +20,14 @@ from edgek.status.explain import claim_words, remedies
 from edgek.util.classes import evolve
 
 
-def of_gated(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled | None:
+def of_gated(pod: Pod, verdict: Verdict, snapshot: Snapshot) -> Verdict | None:
     """Return the verdict of a pod that waits after a boot for an absent node with its replicas.
     That lasts until the node returns, or a person says that it is off."""
     if not (absent := _awaited(pod, snapshot)):
         return None
     remedy = remedies.of_absence(absent[0], snapshot)
     causes = (ObjectKey("Node", "", absent[0]),)
-    return Settled(UNSETTLED, verdict.reason, verdict.since_s, remedy=remedy, causes=causes)
+    return Verdict(UNSETTLED, verdict.reason, verdict.since_s, remedy=remedy, causes=causes)
 
 
 def waiting_for(node: str, snapshot: Snapshot) -> list[str]:
@@ -46,7 +46,7 @@ def _awaited(pod: Pod, snapshot: Snapshot) -> list[str]:
     return sorted(holders.intersection(snapshot.presence.away) - snapshot.presence.off)
 
 
-def of_dependent(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled:
+def of_dependent(pod: Pod, verdict: Verdict, snapshot: Snapshot) -> Verdict:
     """Blame an absent node with a project's data for a Compose service that crashes or is not ready
     elsewhere. That is how an application behaves without its database."""
     statuses = pod.status.container_statuses
@@ -67,7 +67,7 @@ def of_dependent(pod: Pod, verdict: Settled, snapshot: Snapshot) -> Settled:
     )
 
 
-def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
+def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict | None:
     """Return the verdict that the claims of a failover share, unless this one has other losses.
 
     What the lost host wrote to the old volumes after the failover belongs to it too."""
@@ -100,8 +100,8 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
     if wording.is_of_compose(claim):
         other = Step("look for a backup with newer data in", edgek("project", "history", project))
         kept = ", ".join(dict.fromkeys(filter(None, (_place(it, snapshot, "host") for it in lost))))
-        told = Told(f"The {lack}", kept and f"{which.capitalize()} in {kept}")
-    return Settled(
+        told = Explanation(f"The {lack}", kept and f"{which.capitalize()} in {kept}")
+    return Verdict(
         UNSETTLED,
         f"the {lack}; {which} in {places}" if places else f"the {lack}",
         remedy=(Step("accept the loss with", edgek("project", "dismiss", project)), other),
@@ -148,7 +148,7 @@ def left_folders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Caution | 
         )
         steps = (leave, Step("give that up as", edgek("help", "recovery"), " shows"))
     happened = f"What {project} has left on host {old.node()} is stale: {paths}"
-    told = Told(happened, "Nothing uses it")
+    told = Explanation(happened, "Nothing uses it")
     return Caution(text, remedy, cause=first.key, steps=steps, told=told)
 
 

@@ -12,7 +12,7 @@ from edgek.api.stored.group_record import PROBATION, REVERTING, WAITING
 from edgek.api.stored.update_record import ROLLED_BACK, Update, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLING, UNSETTLED, Settled, Told
+from edgek.controllers.settled import SETTLING, UNSETTLED, Explanation, Verdict
 from edgek.controllers.storage import losses
 from edgek.projects import wording
 from edgek.projects.updates.attempts import group_state, groups
@@ -20,13 +20,13 @@ from edgek.status.explain import rewinds
 
 
 def verdict(
-    workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
-) -> Settled:
+    workload: Workload, update: Update, own: Verdict, snapshot: Snapshot, now: float
+) -> Verdict:
     """`own` is the verdict that the member would have alone."""
     left_s = group_state.stuck_in_s(workload, snapshot, now)
     if left_s == 0:
         stuck = group_state.STUCK
-        return Settled(UNSETTLED, stuck.awaited, max(0.0, now - update.since), remedy=stuck.steps)
+        return Verdict(UNSETTLED, stuck.awaited, max(0.0, now - update.since), remedy=stuck.steps)
     if left_s:
         own = evolve(own, changes_in_s=min(left_s, own.changes_in_s or left_s))
     state = (
@@ -44,13 +44,13 @@ def verdict(
         reason += f": {state.wait.awaited}"
     if state.wait.steps:
         told = _waiting(workload, state) if wording.service_of(workload, snapshot) else None
-        return Settled(UNSETTLED, reason, since_s, remedy=state.wait.steps, told=told, topic=topic)
+        return Verdict(UNSETTLED, reason, since_s, remedy=state.wait.steps, told=told, topic=topic)
     if state.phase == PROBATION or (state.phase == WAITING and own.state == UNSETTLED):
         return own
-    return Settled(SETTLING, reason, since_s, warnings=own.warnings, changes_in_s=left_s)
+    return Verdict(SETTLING, reason, since_s, warnings=own.warnings, changes_in_s=left_s)
 
 
-def _after(workload: Workload, update: Update, own: Settled, snapshot: Snapshot) -> Settled:
+def _after(workload: Workload, update: Update, own: Verdict, snapshot: Snapshot) -> Verdict:
     """Return the verdict on a member whose group's update has ended."""
     project = workload.key.namespace
     first = tuple(it.key for it in rolled_back(project, update, snapshot)[:1])
@@ -67,10 +67,10 @@ def _after(workload: Workload, update: Update, own: Settled, snapshot: Snapshot)
     return evolve(own, remedy=(*own.steps[:-1], evolve(own.steps[-1], after=kept)))
 
 
-def _waiting(workload: Workload, state: group_state.GroupState) -> Told:
+def _waiting(workload: Workload, state: group_state.GroupState) -> Explanation:
     """Tell of an upgrade or a rollback that cannot go on without a person."""
     work = "rollback" if state.phase == REVERTING else "upgrade"
-    told = state.wait.told or Told(state.wait.awaited)
+    told = state.wait.told or Explanation(state.wait.awaited)
     return evolve(told, happened=f"The {work} of {workload.key.namespace} waits: {told.happened}.")
 
 

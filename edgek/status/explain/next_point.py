@@ -20,7 +20,7 @@ from edgek.controllers.storage import places
 from edgek.projects.project import compose_name, updatable
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, data_kinds, project_attempts
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.projects.updates.points import tried_versions
 from edgek.projects.updates.records import empty_points, versions
 from edgek.status.explain.dry_run import AppliedSnapshot
@@ -95,7 +95,9 @@ def _services(objects: Sequence[Object]) -> dict[str, list[Workload]]:
     return dict(sorted(services.items()))
 
 
-def _withdrawn(services: Sequence[Workload], snapshot: Snapshot) -> Iterator[tuple[Attempt, Part]]:
+def _withdrawn(
+    services: Sequence[Workload], snapshot: Snapshot
+) -> Iterator[tuple[Attempt, AttemptMember]]:
     """Yield the members on probation to which these services of one project give their old
     versions again."""
     keys = {service.key for service in services}
@@ -131,7 +133,7 @@ def _known_images(project: str, snapshot: Snapshot) -> set[str]:
     return names | {image.image for image in images}
 
 
-def _lack(lack: coverage.Lack, snapshot: Snapshot) -> Lack:
+def _lack(lack: coverage.OmittedPlace, snapshot: Snapshot) -> Lack:
     """Describe a place that the point lacks, with the way to cover it if there is one."""
     place = lack.place
     specs = data_kinds.pod_specs_using(place, snapshot)

@@ -12,13 +12,13 @@ from edgek.api.stored import digests, offers
 from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Caution, Settled, Told
+from edgek.controllers.settled import Caution, Explanation, Verdict
 from edgek.projects import wording
 from edgek.projects.project import Project
 from edgek.projects.updates.triggers import followed_tags
 
 
-def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
+def settled(workload: Workload, snapshot: Snapshot, verdict: Verdict) -> Verdict:
     warnings = []
     for key, followers in followed_tags.by_policy(snapshot, workload.key.namespace).items():
         waiting = untaken(followers)
@@ -30,7 +30,7 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
             remedy = f"run `edgek update {names}{namespace_flag(key)}`"
             keys = {member for member, _, _ in waiting}
             step = Step("upgrade with", wording.update(*(w for w, _ in followers if w.key in keys)))
-            told = Told(f"For {key.namespace}, {text}.")
+            told = Explanation(f"For {key.namespace}, {text}.")
             warnings.append(Caution(text, remedy, key, steps=step, told=told))
         failed = [
             (w.key, *it) for w, _ in followers for it in offers.known(w).items() if it[1].problem
@@ -41,7 +41,7 @@ def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled
             remedy = f"what runs is not affected; to check again now, run `{again}`"
             text = f"its tags cannot be checked: {problems}"
             happened = f"For {key.namespace}, tags cannot be checked: {problems}."
-            told = Told(happened, "What runs is not affected.")
+            told = Explanation(happened, "What runs is not affected.")
             step = Step("check again now with", again)
             warnings.append(Caution(text, remedy, key, steps=step, told=told))
     return evolve(verdict, warnings=(*verdict.warnings, *warnings))

@@ -14,7 +14,7 @@ from edgek.api.stored.group_record import PROBATION, RESTORE
 from edgek.api.stored.update_record import Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Settled, Told
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Caution, Explanation, Verdict
 from edgek.projects import wording
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import groups, project_attempts, rewind_limits
@@ -30,10 +30,10 @@ def verdict(
     workload: Workload,
     update: Update,
     attempt: Attempt,
-    running: Settled,
+    running: Verdict,
     snapshot: Snapshot,
     now: float,
-) -> Settled:
+) -> Verdict:
     """Return the verdict on a member of a project with a history. `running` is the one that it
     would have without the update."""
     pods = list(filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot).new))
@@ -50,7 +50,7 @@ def verdict(
     if not closed and (running.state == SETTLING or running.causes or not is_left_alone):
         return running
     if running.state != UNSETTLED or not is_left_alone:
-        starting = Settled(SETTLING, f"the update is on probation: {closed}", since_s)
+        starting = Verdict(SETTLING, f"the update is on probation: {closed}", since_s)
         if not is_left_alone:
             return starting
         started = max(attempt.since, *map(_ready_at, pods))
@@ -71,21 +71,23 @@ def verdict(
         Step("run", accept, condition="to keep it as it is"),
     )
     topic = f"update {attempt.number}"
-    return Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
+    return Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
 
 
-def _not_working(service: str, project: str, closed: str, fault: Told | None, why_off: str) -> Told:
+def _not_working(
+    service: str, project: str, closed: str, fault: Explanation | None, why_off: str
+) -> Explanation:
     """Tell of a new version that is left to its owner. `closed` is the fault of its ports."""
     happened = f"Service {service} of {project} does not work since its upgrade"
     now = f"Nothing was taken back, because {why_off or 'it may still be starting'}."
     if closed or fault is None:
-        return Told(f"{happened}: {closed or 'it is not ready'}.", now, service=service)
-    return Told(f"{happened}. {fault.happened}", now, fault.log, service)
+        return Explanation(f"{happened}: {closed or 'it is not ready'}.", now, service=service)
+    return Explanation(f"{happened}. {fault.happened}", now, fault.log, service)
 
 
 def with_outage_warning(
-    workload: Workload, update: Update, own: Settled, snapshot: Snapshot, now: float
-) -> Settled:
+    workload: Workload, update: Update, own: Verdict, snapshot: Snapshot, now: float
+) -> Verdict:
     """Return the verdict `own`, with a warning if a new version has not come up for a while.
 
     A slow start is no fault, so the state stays. Whoever has set a deadline expects one."""
@@ -123,7 +125,7 @@ def with_outage_warning(
         extend = wording.update(workload).plus("--extend")
         version = f"The new version of service {service} of {workload.key.namespace}"
         fate = f"It is undone unless it does within {limit}."
-        told = Told(f"{version} has not come up yet.", fate, service=service)
+        told = Explanation(f"{version} has not come up yet.", fate, service=service)
     steps = (
         Step("see what it does with", _logs(workload, snapshot)),
         _way_back(workload, update, snapshot),
@@ -141,7 +143,7 @@ def is_left_to_owner(attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
     return is_off or rewind_limits.only_exits_count(attempt, snapshot)
 
 
-def _ready(pods: list[Pod], running: Settled, now: float, *, settles: bool) -> Settled:
+def _ready(pods: list[Pod], running: Verdict, now: float, *, settles: bool) -> Verdict:
     """Return the verdict on a member that works. It `settles` unless a rule asks for more."""
     ready = evolve(running, reason=f"{running.reason}; the new template is on probation")
     if not settles:

@@ -11,7 +11,7 @@ from edgek.api.steps import Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.findings import findings_of
-from edgek.controllers.settled import SETTLING, UNSETTLED, Cause, Told
+from edgek.controllers.settled import SETTLING, UNSETTLED, Cause, Explanation
 from edgek.controllers.start_errors import MESSAGE_CHARS_MAX
 from edgek.projects import wording
 from edgek.util.classes import evolve
@@ -28,7 +28,7 @@ _RECURRING = {  # by the type of the finding
 
 def told(
     obj: Pod | Workload, snapshot: Snapshot, what: str, now: str = "", log: str = "", of: str = ""
-) -> Told | None:
+) -> Explanation | None:
     """Return None unless the object is a service. `what` follows the service's name, `log` is a
     program's output, and `of` names the container if the pod has several."""
     service = wording.service_of(obj, snapshot, of)
@@ -38,19 +38,21 @@ def told(
         return None
     lines = [line for line in log.splitlines() if line.strip()][-LOG_LINES_MAX:]
     shown = tuple(abridged(line, MESSAGE_CHARS_MAX) for line in lines)
-    return Told(f"Service {service} of {obj.key.namespace}{what}", now, shown, service)
+    return Explanation(f"Service {service} of {obj.key.namespace}{what}", now, shown, service)
 
 
-def tell(obj: Object, snapshot: Snapshot, reason: str, now: str = "", in_compose: str = "") -> Told:
+def tell(
+    obj: Object, snapshot: Snapshot, reason: str, now: str = "", in_compose: str = ""
+) -> Explanation:
     """Tell any owner of any object. `in_compose` replaces the reason in a Compose project."""
     service = wording.service_of(obj, snapshot)
     if not (service or wording.is_of_compose(obj)):
-        return Told(f"{obj.key}: {reason}", now)
+        return Explanation(f"{obj.key}: {reason}", now)
     title = f"Service {service} of" if service else "Project"
-    return Told(f"{title} {obj.key.namespace}: {in_compose or reason}", now, service=service)
+    return Explanation(f"{title} {obj.key.namespace}: {in_compose or reason}", now, service=service)
 
 
-def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Told | None:
+def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Explanation | None:
     """Tell of a container that has ended badly, once and for all or again and again."""
     ended = container.state.terminated or container.last_state.terminated
     if ended is None:
@@ -69,7 +71,9 @@ def of_exit(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Told | 
     return told(pod, snapshot, what, now, ended.message or "", container.name)
 
 
-def of_start(pod: Pod, container: ContainerStatus, snapshot: Snapshot, image: str) -> Told | None:
+def of_start(
+    pod: Pod, container: ContainerStatus, snapshot: Snapshot, image: str
+) -> Explanation | None:
     """Tell of a container that cannot start. `image` is the one that it lacks, or ""."""
     message = (container.state.waiting and container.state.waiting.message) or ""
     what = f" cannot get the image {image}" if image else " cannot start"
@@ -102,7 +106,7 @@ def completed(cause: Cause, snapshot: Snapshot, now: float) -> Cause:
     return evolve(cause, told=evolve(own, now=" ".join((own.now, *waiting)).strip()), steps=steps)
 
 
-def _changing(source: Pod | Workload, snapshot: Snapshot) -> Told | None:
+def _changing(source: Pod | Workload, snapshot: Snapshot) -> Explanation | None:
     is_stopped = isinstance(source, Workload) and not source.desired()
     if source.metadata.deletion_timestamp or is_stopped:
         return told(source, snapshot, " is stopping")

@@ -14,7 +14,7 @@ from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.steps import Command, Expanded, Step, Steps, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.networking.endpoints import owned_slices
-from edgek.controllers.settled import UNSETTLED, Caution, Settled, Told, seconds_since
+from edgek.controllers.settled import UNSETTLED, Caution, Explanation, Verdict, seconds_since
 from edgek.network.path_probe import (
     FAULTS,
     LOSES_LARGE,
@@ -24,7 +24,7 @@ from edgek.network.path_probe import (
     OK,
     RETRYING,
     Path,
-    Record,
+    PathProbeRecord,
 )
 from edgek.network.route_plan import TUNNEL_PORT
 from edgek.status.explain import encryption
@@ -43,8 +43,8 @@ _PLAIN = {
 
 
 def with_faults(
-    verdict: Settled, name: str, failed: Condition, snapshot: Snapshot, now: float
-) -> Settled:
+    verdict: Verdict, name: str, failed: Condition, snapshot: Snapshot, now: float
+) -> Verdict:
     """Add a Node's faults to its verdict. Of two hosts that report each other, one tells it."""
     for peer, own in sorted(faults_of(name, snapshot).items()):
         if peer in snapshot.presence.away:
@@ -57,7 +57,7 @@ def with_faults(
         if own.pod and verdict.state != UNSETTLED:
             topic = f"path {' '.join(sorted((name, peer)))}"
             since_s = seconds_since(failed.last_transition_time, now)
-            found = Settled(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
+            found = Verdict(UNSETTLED, reason, since_s, remedy=steps, told=told, topic=topic)
             verdict = evolve(found, warnings=verdict.warnings)
         else:
             caution = Caution(reason, remedy_of(steps), steps=steps, told=told)
@@ -66,7 +66,7 @@ def with_faults(
 
 
 def document(
-    me: str, peer: str, it: Record | None, snapshot: Snapshot, now: float
+    me: str, peer: str, it: PathProbeRecord | None, snapshot: Snapshot, now: float
 ) -> dict[str, Any]:
     """Return the key `podPath` of a member."""
     state = it.told.state if it else NOT_RUN
@@ -118,7 +118,7 @@ def _condition(name: str, type_: str, snapshot: Snapshot) -> Condition | None:
     return get_condition(node.status.conditions, type_) if node else None
 
 
-def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, Steps]:
+def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Explanation, Steps]:
     what, theirs = "cannot reach", faults_of(peer, snapshot).get(name)
     between = f"in the firewall between {path.here} and {path.there}"
     if path.state == LOSES_LARGE:
@@ -148,7 +148,7 @@ def _tell(name: str, peer: str, path: Path, snapshot: Snapshot) -> tuple[Told, S
         noun = "Service" if len(services) == 1 else "Services"
         now += f" This affects the {noun} {first_few(sorted(services)[:5], len(services))}."
     happened = f"Pods on {name} {what} pods on {peer}, although the hosts hear each other."
-    return Told(happened, now), steps
+    return Explanation(happened, now), steps
 
 
 def _lower_mtu(host: str, towards: str, path: Path) -> Step:

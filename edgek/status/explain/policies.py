@@ -21,7 +21,7 @@ from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import disruption
 from edgek.controllers.policies import maker, policies_of
-from edgek.controllers.settled import Caution, Judge, Settled, at_rest
+from edgek.controllers.settled import Caution, Judge, Verdict, at_rest
 from edgek.projects import wording
 from edgek.status.explain.owners import tell
 from edgek.status.explain.remedies import GRACE_S
@@ -31,7 +31,7 @@ from edgek.util.humanize import counted
 def judged_by(find: Callable[[Any, Snapshot], Iterator[Caution]]) -> Judge:
     """The object is Settled. It gets its first warning when its pods have had time to appear."""
 
-    def settled(obj: Object, snapshot: Snapshot, now: float) -> Settled:
+    def settled(obj: Object, snapshot: Snapshot, now: float) -> Verdict:
         verdict = at_rest(obj, snapshot, now)
         if verdict.since_s < GRACE_S:
             return evolve(verdict, changes_in_s=GRACE_S - verdict.since_s)

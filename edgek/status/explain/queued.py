@@ -13,7 +13,7 @@ from edgek.cluster.cache.snapshot import Snapshot, workload_of
 from edgek.controllers.partition import home
 from edgek.controllers.scheduler.priority import SCHEDULED, is_of_job, refusal_of
 from edgek.controllers.scheduler.queue import Queue, Turn, takes_room
-from edgek.controllers.settled import PATIENCE_S, QUEUE, SETTLING, UNSETTLED, Settled, named
+from edgek.controllers.settled import PATIENCE_S, QUEUE, SETTLING, UNSETTLED, Verdict, named
 from edgek.util.classes import frozen
 from edgek.util.humanize import counted
 
@@ -66,7 +66,7 @@ def _has_deadline(pod: Pod, snapshot: Snapshot) -> bool:
     return bool(of_job or pod.spec.active_deadline_seconds)
 
 
-def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return the verdict on an unbound pod, or None if the end of Jobs would not let it start."""
     queue, waited_s = snapshot.derived(Queue), max(0.0, now - podstate.created_at(pod))
     turn = queue.turns.get(pod.key)
@@ -84,23 +84,23 @@ def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
         if isinstance(job, Job) and job.status.ready:
             running = counted(job.status.ready, "pod")
             reason = f"the Job runs {running}, and its next one {reason}"
-        return Settled(SETTLING, reason, waited_s, changes_in_s=left_s, topic=QUEUE)
+        return Verdict(SETTLING, reason, waited_s, changes_in_s=left_s, topic=QUEUE)
     reason = f"the queue of {jobs} stands still: no Job has started or ended on {where} for an hour"
     remedy = f"wait if they need that long; otherwise {_MAKE_ROOM}"
-    return Settled(UNSETTLED, reason, -left_s, remedy=remedy, topic=QUEUE)
+    return Verdict(UNSETTLED, reason, -left_s, remedy=remedy, topic=QUEUE)
 
 
-def _of_service(where: str, waited_s: float) -> Settled:
+def _of_service(where: str, waited_s: float) -> Verdict:
     reason = f"waits for running Jobs to end on {where}"
     if waited_s < PATIENCE_S:
-        return Settled(SETTLING, reason, waited_s)
-    return Settled(UNSETTLED, reason, waited_s, remedy=_MAKE_ROOM)
+        return Verdict(SETTLING, reason, waited_s)
+    return Verdict(UNSETTLED, reason, waited_s, remedy=_MAKE_ROOM)
 
 
-def _without_home(pod: Pod, snapshot: Snapshot) -> Settled | None:
+def _without_home(pod: Pod, snapshot: Snapshot) -> Verdict | None:
     """The scheduler's last message is out of date while no node may bind the pod."""
     reason = home.waiting(pod, snapshot)
-    return Settled(SETTLING, reason, topic=QUEUE) if reason else None
+    return Verdict(SETTLING, reason, topic=QUEUE) if reason else None
 
 
 def reservations(uid: str, snapshot: Snapshot) -> Iterator[str]:

@@ -38,7 +38,7 @@ from edgek.controllers.scheduling.demand import demand, room
 from edgek.controllers.scheduling.filters import condition_taints, refusals
 from edgek.controllers.scheduling.images import architecture, suits
 from edgek.controllers.scheduling.topology import Topology
-from edgek.controllers.settled import UNSETTLED, Settled
+from edgek.controllers.settled import UNSETTLED, Verdict
 from edgek.controllers.workloads.moves import by_hand
 from edgek.host.runtime import image_names, pull_advice
 from edgek.projects import wording
@@ -70,14 +70,14 @@ def port_holder(pod: Pod, obstacles: list[str], snapshot: Snapshot) -> str:
     return f" Port {in_use}." if in_use else ""
 
 
-def taken_port(pod: Pod, snapshot: Snapshot) -> Settled | None:
+def taken_port(pod: Pod, snapshot: Snapshot) -> Verdict | None:
     """Return the verdict on a Compose service's pod whose port another pod has, or else None."""
     in_use = _port_in_use(pod, snapshot) if wording.service_of(pod, snapshot) else ""
     if not in_use:
         return None
     told = owners.told(pod, snapshot, f": port {in_use}", owners.IS_DOWN)
     steps = change("publish another port", pod, snapshot), Step("stop what has this one")
-    return Settled(UNSETTLED, f"port {in_use}", remedy=steps, told=told)
+    return Verdict(UNSETTLED, f"port {in_use}", remedy=steps, told=told)
 
 
 def _by_port(snapshot: Snapshot) -> dict[int, list[Pod]]:
@@ -143,7 +143,7 @@ def of_refusal(quota: str, key: ObjectKey) -> Step:
     return Step("change it so that the namespace's rules accept it:", command("edit", key))
 
 
-def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled:
+def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Verdict:
     """Return the verdict on a pod that the scheduler has found no node for."""
     obstacles = scheduled.facts.get("obstacles", "").split()  # the codes of its refusals
     causes = tuple(_claims_in_the_way(pod, snapshot)) or tuple(_nodes_in_the_way(pod, snapshot))
@@ -175,7 +175,7 @@ def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Settled
         steps.insert(0, Step("run", uncordon, condition=suitable))
     log = (scheduled.message or "") if obstacle == "Other" else ""
     told = owners.told(pod, snapshot, f" cannot be placed: {lack}", owners.IS_DOWN, log)
-    return Settled(UNSETTLED, reason, remedy=steps, told=told, causes=causes)
+    return Verdict(UNSETTLED, reason, remedy=steps, told=told, causes=causes)
 
 
 def _excess(pod: Pod, snapshot: Snapshot) -> str:
@@ -219,16 +219,16 @@ def unmountable(pod: Pod, snapshot: Snapshot) -> tuple[ObjectKey, ...]:
     return tuple(c.key for c in found if c.spec.volume_name in bad or why_unusable(c, snapshot))
 
 
-def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled:
+def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Verdict:
     """Return the verdict, without its reason, for a container that cannot start."""
     state = container.state.waiting or ContainerStateWaiting()
     if state.reason == "CrashLoopBackOff":
         told = owners.of_exit(pod, container, snapshot)
-        return Settled(UNSETTLED, remedy=of_exit(pod, container, snapshot), told=told)
+        return Verdict(UNSETTLED, remedy=of_exit(pod, container, snapshot), told=told)
     if state.reason in start_errors.NO_IMAGE:
         specs = pod.spec.every_container
         image = next((c.image for c in specs if c.name == container.name), None) or container.image
-        return Settled(
+        return Verdict(
             UNSETTLED,
             remedy=_of_image(pod, image, state, snapshot),
             told=owners.of_start(pod, container, snapshot, image),
@@ -236,7 +236,7 @@ def waiting(pod: Pod, container: ContainerStatus, snapshot: Snapshot) -> Settled
             topic=f"image {image}",
         )
     cause, kind, name = map(state.fact, ("cause", "kind", "name"))
-    return Settled(
+    return Verdict(
         UNSETTLED,
         remedy=_of_start(pod, state, snapshot),
         told=owners.of_start(pod, container, snapshot, ""),

@@ -11,14 +11,16 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.steps import Expanded, Step, Steps, edgek, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replica_checks, replicas
-from edgek.controllers.settled import UNSETTLED, Settled, Told, seconds_since
+from edgek.controllers.settled import UNSETTLED, Explanation, Verdict, seconds_since
 from edgek.projects import wording
 from edgek.status.explain import claim_words
 from edgek.status.printers.ages import human
 from edgek.util.humanize import counted
 
 
-def told(replica: VolumeReplica, snapshot: Snapshot, rest: str, now: str = "") -> Told | None:
+def told(
+    replica: VolumeReplica, snapshot: Snapshot, rest: str, now: str = ""
+) -> Explanation | None:
     claim = replicas.claim_of(replica, snapshot)
     return claim_words.told(claim, snapshot, rest, now, "The replica of the") if claim else None
 
@@ -55,7 +57,7 @@ def findings(
         yield text, (Step("once the named files are mended,", again, " names the next"),)
 
 
-def verdict(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled | None:
+def verdict(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return the verdict of a replica with findings, or None."""
     found, check = list(findings(replica, snapshot)), replica_checks.current(replica)
     if not (found and check):
@@ -66,12 +68,12 @@ def verdict(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Settled |
         more = f"`{command('why', replica.key)}` has {counted(len(others), 'more finding')}"
         reason += f"; {more}"
     words = told(replica, snapshot, f": {next(findings(replica, snapshot, 'host'))[0]}", more)
-    return Settled(UNSETTLED, reason, seconds_since(check.time, now), remedy=steps, told=words)
+    return Verdict(UNSETTLED, reason, seconds_since(check.time, now), remedy=steps, told=words)
 
 
 def verdict_without_source(
     replica: VolumeReplica, why: str, snapshot: Snapshot, since_s: float
-) -> Settled | None:
+) -> Verdict | None:
     """Return the verdict of a damaged replica that no pass can repair, and `why`, or None."""
     check, volume = replica_checks.current(replica), replicas.volume_of(replica, snapshot)
     if check is None or not check.damage:
@@ -85,7 +87,7 @@ def verdict_without_source(
     reason = f"{why}, and the copy on node {check.node} is damaged: {check.damage}"
     fact = f" on host {check.node} is damaged: {check.damage}"
     words = told(replica, snapshot, fact, "The live data is out of reach, so no pass repairs it")
-    return Settled(UNSETTLED, reason, since_s, remedy=step, told=words)
+    return Verdict(UNSETTLED, reason, since_s, remedy=step, told=words)
 
 
 def lines(replica: VolumeReplica, snapshot: Snapshot, now: float) -> Iterator[str]:

@@ -10,24 +10,24 @@ from edgek.api.stored.restarts import STAMP, restarts_of
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLED, SETTLING, Settled
+from edgek.controllers.settled import SETTLED, SETTLING, Verdict
 from edgek.projects.updates.restarts import compare
 
 
-def settled(workload: Workload, snapshot: Snapshot, verdict: Settled) -> Settled:
+def settled(workload: Workload, snapshot: Snapshot, verdict: Verdict) -> Verdict:
     """A restart changes no generation, so the status cannot tell that one is about to begin."""
     if workload.metadata.deletion_timestamp:
         return verdict
     record, uid = restarts_of(workload), workload.metadata.uid or ""
     if changed := compare(workload, record, snapshot)[1]:
-        return Settled(SETTLING, f"its pods will restart for a change of {' and '.join(changed)}")
+        return Verdict(SETTLING, f"its pods will restart for a change of {' and '.join(changed)}")
     templates = (
         *(rs.template().metadata for rs in snapshot.owned(ReplicaSet, uid)),
         *(r.data.spec.template.metadata for r in snapshot.owned(ControllerRevision, uid)),
     )
     stamps = (meta.annotations.get(STAMP) for meta in templates)
     if verdict.state == SETTLED and record.stamp and record.stamp not in stamps:
-        return Settled(SETTLING, "its pods will restart for changed configuration")
+        return Verdict(SETTLING, "its pods will restart for changed configuration")
     return verdict
 
 

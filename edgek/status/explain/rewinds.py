@@ -10,7 +10,7 @@ from edgek.api.stored.group_record import RESTORE, REVERTING
 from edgek.api.stored.update_record import Update
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import UNSETTLED, Cause, Caution, Settled, Told
+from edgek.controllers.settled import UNSETTLED, Cause, Caution, Explanation, Verdict
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
@@ -22,7 +22,7 @@ from edgek.util.classes import evolve
 WARNING_S = 24 * 3600  # how long a confirmed restore is a warning
 
 
-def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None:
+def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict | None:
     """Return the verdict that all rewound claims share, unless this claim has other losses."""
     project = claim.key.namespace
     rewinds = unaccepted(project, snapshot)
@@ -36,10 +36,10 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
     now = taken_back(rewinds)
     if _ways_forward(project, last, snapshot):
         now += f" The restore point {last.point} has the data that was replaced."
-    told = Told(f"The project {project} went back to its data of {moment(last.since)}.", now)
+    told = Explanation(f"The project {project} went back to its data of {moment(last.since)}.", now)
     if _is_restoring(project, snapshot):
-        told = Told(f"The project {project} is going back to an earlier restore point.")
-    return Settled(
+        told = Explanation(f"The project {project} is going back to an earlier restore point.")
+    return Verdict(
         UNSETTLED,
         f"the project {project} was rewound, so it lacks any writes {shown}",
         remedy=steps(project, snapshot),
@@ -50,8 +50,8 @@ def of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Settled | None
 
 
 def with_confirmed(
-    claim: PersistentVolumeClaim, own: Settled, snapshot: Snapshot, now: float
-) -> Settled:
+    claim: PersistentVolumeClaim, own: Verdict, snapshot: Snapshot, now: float
+) -> Verdict:
     """Return the verdict `own`, with the project's one warning of its last confirmed restore."""
     project = claim.key.namespace
     claims = snapshot.list(PersistentVolumeClaim, project)
@@ -66,7 +66,7 @@ def with_confirmed(
     if choices := _ways_forward(project, last, snapshot):
         advice += f"; to undo the restore, run `edgek project restore {project} {last.point}`"
     text = f"the project {project} was restored, so it lacks any writes {_span(last)}"
-    told = Told(
+    told = Explanation(
         f"The project {project} was restored to its data of {moment(last.since)}.",
         f"{taken_back([last])} This warning ends after a day.",
     )

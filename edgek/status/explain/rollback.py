@@ -18,7 +18,7 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.node_liveness import away_since
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Settled
+from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict
 from edgek.controllers.workloads import snapshots
 from edgek.projects import wording
 from edgek.projects.updates import probation
@@ -28,21 +28,21 @@ from edgek.status.explain import group_updates, open_updates, rewinds, rollback_
 
 
 def verdict(
-    workload: Workload, update: Update, running: Settled, snapshot: Snapshot, now: float
-) -> Settled:
+    workload: Workload, update: Update, running: Verdict, snapshot: Snapshot, now: float
+) -> Verdict:
     """`running` is the verdict on the template that the controller runs."""
     if workload.metadata.deletion_timestamp is not None:
         return running
     since_s = max(0.0, now - update.since)
     if problem := snapshots.problem(workload, snapshot):
         reason, remedy = problem
-        return Settled(UNSETTLED, reason, since_s, remedy=remedy, warnings=running.warnings)
+        return Verdict(UNSETTLED, reason, since_s, remedy=remedy, warnings=running.warnings)
     waiting = None if running.state == SETTLED else _not_restored(workload, snapshot)
     if waiting is not None:
         return evolve(waiting, since_s=since_s, warnings=running.warnings)
     if update.state == ROLLED_BACK:
         if not probation.is_current(update, workload):
-            waits = Settled(SETTLING, "the controller has not processed the change yet")
+            waits = Verdict(SETTLING, "the controller has not processed the change yet")
             return waits if running.state == SETTLED else running
         if rewinds.is_by_hand(update):  # It runs what a person asked for, so this is no fault.
             caution = rewinds.caution(workload, snapshot)
@@ -61,9 +61,9 @@ def verdict(
 
 
 def _rolled_back(
-    workload: Workload, update: Update, running: Settled, snapshot: Snapshot, since_s: float
-) -> Settled:
-    own = Settled(
+    workload: Workload, update: Update, running: Verdict, snapshot: Snapshot, since_s: float
+) -> Verdict:
+    own = Verdict(
         UNSETTLED,
         f"its update was rolled back: {update.fault}",
         since_s,
@@ -84,17 +84,17 @@ def _rolled_back(
     return evolve(own, remedy=steps, told=told)
 
 
-def _not_restored(workload: Workload, snapshot: Snapshot) -> Settled | None:
+def _not_restored(workload: Workload, snapshot: Snapshot) -> Verdict | None:
     """Return the verdict if a pod waits for data that edgek cannot restore."""
     for pod in filter(podstate.is_active, probation.pods_of(as_run(workload), snapshot)[0]):
         for waiting in filter(None, (c.state.waiting for c in podstate.container_statuses(pod))):
             if waiting.fact("cause") == "NotRestored":
                 why = f"{wording.title(pod, snapshot)} cannot start: {waiting.fact('why')}"
-                return Settled(UNSETTLED, why, remedy=waiting.fact("remedy"), quotes=(pod.key,))
+                return Verdict(UNSETTLED, why, remedy=waiting.fact("remedy"), quotes=(pod.key,))
     return None
 
 
-def _correction(workload: Workload, update: Update, running: Settled, snapshot: Snapshot) -> str:
+def _correction(workload: Workload, update: Update, running: Verdict, snapshot: Snapshot) -> str:
     """Return what helps after a rollback, other than a retry or another template, or ""."""
     before = update.good.metadata.annotations.get(STAMP, "") if update.good else ""
     if restarts_of(workload).stamp != before:

@@ -14,7 +14,7 @@ from edgek.api.stored.group_record import Group
 from edgek.api.stored.update_record import Update, as_run, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Told
+from edgek.controllers.settled import Explanation
 from edgek.controllers.storage import losses
 from edgek.controllers.storage.losses import Loss
 from edgek.projects import wording
@@ -34,7 +34,7 @@ def of_failed(
     members: list[Workload],
     gaps: list[Loss],
     snapshot: Snapshot,
-) -> tuple[Told, Steps]:
+) -> tuple[Explanation, Steps]:
     """Tell of a service whose update has been rolled back, with that of the other `members`."""
     project = workload.key.namespace
     state = _what_runs(members, snapshot)
@@ -57,7 +57,7 @@ def of_failed(
     return evolve(failure(workload, update.fault, snapshot), now=state), (step, _retry(workload))
 
 
-def of_held_back(workload: Workload, snapshot: Snapshot) -> tuple[Told, Steps]:
+def of_held_back(workload: Workload, snapshot: Snapshot) -> tuple[Explanation, Steps]:
     """Tell of a service that a person has restored, or edited since its rollback."""
     project = workload.key.namespace
     service = wording.service_of(workload, snapshot)
@@ -65,13 +65,15 @@ def of_held_back(workload: Workload, snapshot: Snapshot) -> tuple[Told, Steps]:
         happened = f"The Compose file of {project} names {_joined(tags)}, which was undone."
         now = f"Service {service} stays on {_joined(tags.values())}."
         steps = put_back(tags.values(), workload), _retry(workload)
-        return Told(happened, now, service=service), steps
+        return Explanation(happened, now, service=service), steps
     happened = f"Service {service} of {project} has the version and settings of a restore point."
     now = "They stay until you edit the service or upgrade to a newer image."
-    return Told(happened, now, service=service), (_retry(workload),)
+    return Explanation(happened, now, service=service), (_retry(workload),)
 
 
-def failure(workload: Workload, fault: str, snapshot: Snapshot, *, quotes: bool = True) -> Told:
+def failure(
+    workload: Workload, fault: str, snapshot: Snapshot, *, quotes: bool = True
+) -> Explanation:
     """Say why an update is rolled back, with the end of the log. `fault` is as in its record.
 
     Without `quotes`, the sentence has only its names and numbers, and none of its text."""
@@ -80,9 +82,11 @@ def failure(workload: Workload, fault: str, snapshot: Snapshot, *, quotes: bool 
     service = facts.get("service") or wording.service_of(workload, snapshot)
     cause = facts["cause"]
     if cause == "Undone":
-        return Told(f"The upgrade of {project} was undone.", service=service)
+        return Explanation(f"The upgrade of {project} was undone.", service=service)
     if "text" in facts and not quotes:
-        return Told(f"The upgrade of {project} failed at service {service}.", service=service)
+        return Explanation(
+            f"The upgrade of {project} failed at service {service}.", service=service
+        )
     if facts.get("reason") == "OOMKilled":
         why = f"service {service} ran out of memory"
     elif cause in _EXITS:
@@ -95,7 +99,7 @@ def failure(workload: Workload, fault: str, snapshot: Snapshot, *, quotes: bool 
         why = "it runs, but is not ready" if cause == "Unready" else facts["text"]
     if "seconds" in facts:
         why = f"service {service} did not come up within {facts['seconds']} seconds: {why}"
-    return Told(f"The upgrade of {project} failed: {why}.", log=log, service=service)
+    return Explanation(f"The upgrade of {project} failed: {why}.", log=log, service=service)
 
 
 def replaced_tags(workloads: Iterable[Workload]) -> dict[str, str]:

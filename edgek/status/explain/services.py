@@ -14,15 +14,15 @@ from edgek.api.steps import Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.findings import top_workload
-from edgek.controllers.settled import SETTLED, UNSETTLED, Settled, seconds_since
+from edgek.controllers.settled import SETTLED, UNSETTLED, Verdict, seconds_since
 from edgek.projects import wording
 from edgek.status.explain import owners, remedies
 
 
-def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return None if the pod is judged like any other."""
     if podstate.is_completed(pod):
-        return Settled(SETTLED, "completed", max(0.0, now - podstate.ended_at(pod)))
+        return Verdict(SETTLED, "completed", max(0.0, now - podstate.ended_at(pod)))
     return (
         failure(pod, snapshot, now)
         or _unhealthy(pod, snapshot, now)
@@ -30,7 +30,7 @@ def verdict(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     )
 
 
-def failure(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+def failure(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     """Return the verdict if a container has failed and is not restarted."""
     for c in pod.status.container_statuses:
         if (end := c.state.terminated) and end.exit_code and podstate.has_ended(pod, c):
@@ -40,7 +40,7 @@ def failure(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
                 name = wording.service_of(pod, snapshot, c.name) or c.name
                 start = edgek("compose", "-p", pod.key.namespace, "start", name)
                 again = Step("to run it again:", start)
-                return Settled(UNSETTLED, f"{title} was killed", age_s, remedy=again, told=told)
+                return Verdict(UNSETTLED, f"{title} was killed", age_s, remedy=again, told=told)
             how = " (OOMKilled)" if end.reason == "OOMKilled" else ""
             reason = f"{title} ended with exit code {end.exit_code}{how}"
             reason += ", and its `restart` setting does not start it again"
@@ -50,11 +50,11 @@ def failure(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
                 restart = wording.compose_command("restart", pod, snapshot, c.name)
                 restart = restart or command("rollout restart", top.key)
                 steps.append(Step("run it again:", restart))
-            return Settled(UNSETTLED, reason, age_s, remedy=steps, told=told)
+            return Verdict(UNSETTLED, reason, age_s, remedy=steps, told=told)
     return None
 
 
-def _unhealthy(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+def _unhealthy(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     found = get_condition(pod.status.conditions, HEALTHY)
     sick = [c.name for c in pod.status.container_statuses if c.state.running and not c.ready]
     if found is None or not sick:
@@ -65,7 +65,7 @@ def _unhealthy(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
     )
     since_s, reason = seconds_since(found.last_transition_time, now), found.message or ""
     told = owners.told(pod, snapshot, " is unhealthy", "It keeps running.", reason, sick[0])
-    return Settled(UNSETTLED, reason, since_s, remedy=remedy, told=told)
+    return Verdict(UNSETTLED, reason, since_s, remedy=remedy, told=told)
 
 
 def _by_container(snapshot: Snapshot) -> dict[tuple[str, str], list[Pod]]:
@@ -77,7 +77,7 @@ def _by_container(snapshot: Snapshot) -> dict[tuple[str, str], list[Pod]]:
     return found
 
 
-def _held_up(pod: Pod, snapshot: Snapshot, now: float) -> Settled | None:
+def _held_up(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     """Pass on the verdict of a container that this pod would await in vain."""
     states = {c.name: c.state.waiting for c in pod.status.container_statuses}
     waiting = {name for name, it in states.items() if it and it.reason == podstate.AWAITS}

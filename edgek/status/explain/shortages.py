@@ -24,7 +24,7 @@ from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.steps import Command, Expanded, Step, Steps, edgek
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Caution, Told
+from edgek.controllers.settled import Caution, Explanation
 from edgek.projects import wording
 
 FREE_SPACE = "free space on that host, for example with `edgek volume rm` or `edgek volume purge`"
@@ -61,7 +61,7 @@ def warning(condition: Condition, lacking: str, node: str, snapshot: Snapshot) -
     return Caution(f"short of {lacking}: {condition.message}", remedy, steps=steps, told=said)
 
 
-def told(title: str, condition: Condition, snapshot: Snapshot) -> Told:
+def told(title: str, condition: Condition, snapshot: Snapshot) -> Explanation:
     """Tell a shortage, with its largest users under the names that their owners know."""
     figures, users = parsed_texts.largest_users(condition.message or "")
     names, projects = [], set()
@@ -75,7 +75,7 @@ def told(title: str, condition: Condition, snapshot: Snapshot) -> Told:
             projects.add(namespace)
         names.append(f"{user} ({amount})")
     largest = f". The largest users: {', '.join(names)}" if names else ""
-    return Told(
+    return Explanation(
         f"{title}: {figures}{largest}",
         "Services cannot write to that disk." if condition.type == DISKS_HAVE_ROOM else "",
         projects=tuple(sorted(projects)),
@@ -89,13 +89,13 @@ def of_disk(condition: Condition, node: str, snapshot: Snapshot) -> Steps:
     return (*_of_largest_user(condition.facts, node, snapshot), *points)
 
 
-def of_failing_disk(node: str) -> tuple[Steps, Told]:
+def of_failing_disk(node: str) -> tuple[Steps, Explanation]:
     """Snapshots, exports and moves write to the volume's own host, so only a plain copy works."""
     copy = edgek("volume", "cp", "PROJECT/VOLUME:/", "FOLDER")
     save = Step("copy each of them to another disk with", copy)
     find = Step("find that host's volumes with", edgek("volume", "status", "-A"), then=save)
     now = "The disk is failing, and its data is at risk. It may not be readable after a reboot."
-    words = Told(f"The disk of host {node} takes no more writes", now, is_host_wide=True)
+    words = Explanation(f"The disk of host {node} takes no more writes", now, is_host_wide=True)
     return (find, _disk_errors(node)), words
 
 

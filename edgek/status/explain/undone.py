@@ -7,7 +7,7 @@ from edgek.api.stored.group_record import REVERTING
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Settled
+from edgek.controllers.settled import SETTLED, UNSETTLED, Caution, Verdict
 from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.records import good_template, undone
@@ -15,12 +15,12 @@ from edgek.status.explain import rewinds, rollback_words
 from edgek.util.classes import evolve
 
 
-def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
+def verdict(workload: Workload, own: Verdict, snapshot: Snapshot) -> Verdict:
     """Return the verdict `own`, or that the workload's file names an undone version."""
     if snapshot.presence.away and good_template.awaits_history(workload, snapshot):
         reason = "only the hosts with its project's data know its version, and they are unreachable"
         step = Step("bring one back;", edgek("members"), " lists them")
-        return Settled(UNSETTLED, reason, remedy=step)
+        return Verdict(UNSETTLED, reason, remedy=step)
     update = update_of(workload)
     edited = [n for n in undone.named_by(workload, snapshot) if n.image.image != n.running.image]
     if not (update and edited):
@@ -49,6 +49,6 @@ def verdict(workload: Workload, own: Settled, snapshot: Snapshot) -> Settled:
         others = (it for it in own.warnings if it != rewinds.caution(workload, snapshot))
         remedy = f"{put_back}, or try {names} again: {retry}"
         return evolve(own, warnings=(*others, Caution(reason, remedy, steps=steps, told=told)))
-    return Settled(
+    return Verdict(
         UNSETTLED, reason, remedy=steps, told=told, warnings=own.warnings, is_rolled_back=True
     )

@@ -19,9 +19,9 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.replicas import replicas_of
 from edgek.controllers.policies import policy_for
-from edgek.controllers.settled import UNSETTLED, Settled, Told
+from edgek.controllers.settled import UNSETTLED, Explanation, Verdict
 from edgek.controllers.storage import places
-from edgek.controllers.storage.places import FOLDER, IMAGE, SHARE, Place
+from edgek.controllers.storage.places import FOLDER, IMAGE, SHARE, WorkloadPlace
 from edgek.controllers.workloads.snapshots import restoring
 from edgek.host.mounts import folders
 from edgek.projects import wording
@@ -31,10 +31,10 @@ from edgek.projects.updates.attempts import coverage
 _AS_CLAIM = Step("make it a claim, as", edgek("help", "data"), " shows")
 _CREATE = edgek("create", "-f", "-")
 _APPLY = "apply the project again, and follow what it prints about a grant"
-Lack = tuple[Place, str, Steps]  # the place, what it lacks, and how it gets that
+Lack = tuple[WorkloadPlace, str, Steps]  # the place, what it lacks, and how it gets that
 
 
-def settled(obj: Object, snapshot: Snapshot, verdict: Settled) -> Settled:
+def settled(obj: Object, snapshot: Snapshot, verdict: Verdict) -> Verdict:
     """Return the verdict of an object that is otherwise Settled."""
     if isinstance(obj, Pod) and not podstate.is_active(obj):
         return verdict
@@ -48,21 +48,23 @@ def settled(obj: Object, snapshot: Snapshot, verdict: Settled) -> Settled:
     reason, told = f"{place.title()} {what}", None
     if service := wording.service_of(obj, snapshot):
         title = wording.place_title(place, snapshot)
-        told = Told(f"Service {service} of {place.namespace}: {title} {what}", service=service)
+        told = Explanation(
+            f"Service {service} of {place.namespace}: {title} {what}", service=service
+        )
     cover = tuple((it is _AS_CLAIM and _in_compose(place, snapshot)) or it for it in cover)
     waive = edgek("data", "--waive", place.name, *namespace_words(obj.key))
     steps = (*cover, Step("accept that with", waive))
-    return Settled(
+    return Verdict(
         UNSETTLED, reason, warnings=verdict.warnings, remedy=steps, told=told, topic=place.title()
     )
 
 
-def in_compose(place: Place, snapshot: Snapshot) -> str:
+def in_compose(place: WorkloadPlace, snapshot: Snapshot) -> str:
     """Return how a place of a Compose project becomes a claim, or "" for any other."""
     return step.text() if (step := _in_compose(place, snapshot)) else ""
 
 
-def _in_compose(place: Place, snapshot: Snapshot) -> Step | None:
+def _in_compose(place: WorkloadPlace, snapshot: Snapshot) -> Step | None:
     for user in filter(None, map(snapshot.find, place.users)):
         if top := folders.of_project(Path(place.path), user):
             return evolve(folders.keeping_owners(top, place.node), after=f", {folders.APPLY_AGAIN}")
@@ -77,7 +79,7 @@ def _in_compose(place: Place, snapshot: Snapshot) -> Step | None:
     return None
 
 
-def _target(place: Place, user: Object) -> str:
+def _target(place: WorkloadPlace, user: Object) -> str:
     """Return where the workload's containers have a host folder, or ""."""
     if not isinstance(user, Workload):
         return ""
@@ -88,7 +90,7 @@ def _target(place: Place, user: Object) -> str:
     return next((mount.mount_path for mount in own), "")
 
 
-def _backups(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
+def _backups(obj: Object, own: list[WorkloadPlace], snapshot: Snapshot) -> Iterator[Lack]:
     """A schedule with a selector is meant only for the workloads of the claims that it selects."""
     labels = [place.claim.metadata.labels for place in own if place.claim is not None]
     for schedule in snapshot.list(BackupSchedule):
@@ -105,7 +107,7 @@ def _backups(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack
                     yield place, what, _how_to_save(place, schedule, snapshot)
 
 
-def _how_to_save(place: Place, schedule: BackupSchedule, snapshot: Snapshot) -> Steps:
+def _how_to_save(place: WorkloadPlace, schedule: BackupSchedule, snapshot: Snapshot) -> Steps:
     spec, claim = schedule.spec, place.claim
     if place.kind == IMAGE:
         return (_AS_CLAIM,)
@@ -126,7 +128,7 @@ def _how_to_save(place: Place, schedule: BackupSchedule, snapshot: Snapshot) -> 
     return (saves,) if place.kind == SHARE else (_AS_CLAIM, saves)
 
 
-def _replicas(own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
+def _replicas(own: list[WorkloadPlace], snapshot: Snapshot) -> Iterator[Lack]:
     """A share needs none, because it outlives the host."""
     found = [replicas_of(place.claim.key, snapshot) if place.claim else [] for place in own]
     if (model := next((each[0] for each in found if each), None)) is None:
@@ -141,7 +143,7 @@ def _replicas(own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
         yield place, "has no replica", (step,)
 
 
-def _undo(obj: Object, own: list[Place], snapshot: Snapshot) -> Iterator[Lack]:
+def _undo(obj: Object, own: list[WorkloadPlace], snapshot: Snapshot) -> Iterator[Lack]:
     """A claim that cannot be restored holds the update back, and `rollback.py` says so then."""
     asks = isinstance(obj, Workload) and policy_for(obj, "rollback", snapshot)
     if asks and isinstance(obj, Workload) and restoring(obj, snapshot):

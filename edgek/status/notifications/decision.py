@@ -28,8 +28,8 @@ from edgek.status.notifications.record import (
     UNSETTLED,
     UPDATED,
     WARNING,
-    Record,
-    Told,
+    NotifiedCause,
+    NotifierRecord,
     merge,
 )
 from edgek.util.backoff import backoff_s
@@ -73,7 +73,9 @@ class Decider:
     node: str
     uid: str
     started: float  # when this agent's history began
-    record: Record = field(factory=Record)  # It is ahead of the store while that refuses writes.
+    record: NotifierRecord = field(
+        factory=NotifierRecord
+    )  # It is ahead of the store while that refuses writes.
     _seen: Moment = Moment(0.0, 0.0)
     _remind_s: float = 0.0
     _present: dict[str, Cause] = field(factory=dict)
@@ -88,7 +90,12 @@ class Decider:
     _handover_at: float = -math.inf
 
     def see(
-        self, spec: NotifierSpec, stored: Record, causes: Sequence[Cause], at: Moment, owner: bool
+        self,
+        spec: NotifierSpec,
+        stored: NotifierRecord,
+        causes: Sequence[Cause],
+        at: Moment,
+        owner: bool,
     ) -> None:
         """Take in the Notifier's stored record and the cluster's causes."""
         before, self.record = self.record, merge((self.record, stored))
@@ -173,7 +180,7 @@ class Decider:
             causes = {
                 id_: evolve(told, pending=False)
                 if told.open
-                else Told(relapses=told.relapses, resolved_at=told.resolved_at)
+                else NotifiedCause(relapses=told.relapses, resolved_at=told.resolved_at)
                 for id_, told in self.record.causes.items()
             }
             self._update(causes=causes, delivered=True, error="")
@@ -207,7 +214,7 @@ class Decider:
         if changed != self.record:
             self.record = changed.written_by(self.node)
 
-    def _calm_time(self, id_: str, told: Told) -> float:
+    def _calm_time(self, id_: str, told: NotifiedCause) -> float:
         unknown = told.recurring and id_ not in self._observed
         earliest = self.started + RELEARN_S if unknown else self.started
         return max(self._seen.now + CALM_S[told.relapses], earliest)
@@ -225,7 +232,7 @@ class Decider:
         wait_s = every_s - since_s % every_s if int(since_s / every_s) == reminded else 0.0
         return max(self._seen.now + wait_s, self.started + min(RELEARN_S, every_s))
 
-    def _next_causes(self) -> dict[str, Told]:
+    def _next_causes(self) -> dict[str, NotifiedCause]:
         """Return the record's causes, with the news marked as pending."""
         causes, wall = dict(self.record.causes), self._seen.wall
         for id_, calm_at in self._calm_at.items():
@@ -239,7 +246,7 @@ class Decider:
                     relapses = min(was.relapses + 1, len(CALM_S) - 1)
                 size = REASON_BYTES_MAX if cause.state == UPDATED else REASON_CHARS_MAX
                 happened = told["happened"] if (told := of_project(cause)) else ""
-                causes[id_] = Told(
+                causes[id_] = NotifiedCause(
                     warning=cause.state == WARNING,
                     update=cause.state == UPDATED,
                     key=tuple(cause.key),
@@ -252,7 +259,7 @@ class Decider:
                 )
         return causes
 
-    def _state(self, causes: dict[str, Told], resolved: dict[str, Told]) -> str:
+    def _state(self, causes: dict[str, NotifiedCause], resolved: dict[str, NotifiedCause]) -> str:
         """A cause that is away but not yet resolved counts, because its return is no news."""
         if any(told.open and not told.warning for told in causes.values()):
             return UNSETTLED
@@ -268,9 +275,9 @@ def _concerns(cause: Cause, namespaces: Sequence[str]) -> bool:
     return not namespaces or any(place in namespaces for place in places)
 
 
-def _bounded(causes: dict[str, Told], wall: float) -> dict[str, Told]:
+def _bounded(causes: dict[str, NotifiedCause], wall: float) -> dict[str, NotifiedCause]:
     """Forget the resolved causes that can no longer relapse, and describe only the newest."""
-    kept: dict[str, Told] = {}
+    kept: dict[str, NotifiedCause] = {}
     described = resolved = 0
     for id_, told in sorted(causes.items(), key=lambda item: item[1].pending)[::-1]:
         if told.resolved_at is not None:

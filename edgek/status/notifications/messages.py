@@ -19,7 +19,14 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.controllers.settled import NAMED_MAX, named
 from edgek.status.explain.causes import Cause
-from edgek.status.notifications.record import RESOLVED, TEST, UNSETTLED, UPDATED, WARNING, Told
+from edgek.status.notifications.record import (
+    RESOLVED,
+    TEST,
+    UNSETTLED,
+    UPDATED,
+    WARNING,
+    NotifiedCause,
+)
 from edgek.util.classes import field, frozen
 
 LISTED_MAX = 20  # Further causes are only counted.
@@ -40,8 +47,8 @@ class Message:
     at: float
     causes: Sequence[Cause] = ()  # all that there are now, with the warnings
     new: frozenset[str] = frozenset()  # the ids of those that are news
-    resolved: Mapping[str, Told] = field(factory=dict)
-    updated: Sequence[Told] = ()  # the projects that have new images
+    resolved: Mapping[str, NotifiedCause] = field(factory=dict)
+    updated: Sequence[NotifiedCause] = ()  # the projects that have new images
 
     @property
     def is_reminder(self) -> bool:
@@ -178,7 +185,7 @@ def _resolved(message: Message) -> list[str]:
     return texts
 
 
-def _update(told: Told, noun: str = "namespace") -> str:
+def _update(told: NotifiedCause, noun: str = "namespace") -> str:
     return f"{noun} {ObjectKey(*told.key).namespace}: {told.reason}" if told.key else "a project"
 
 

@@ -26,7 +26,7 @@ _UNQUOTED = "unquoted"
 
 
 @frozen(kw_only=True)
-class Told:
+class NotifiedCause:
     """A cause that a message has named. It is open until a message says that it is resolved."""
 
     warning: bool = False
@@ -48,12 +48,14 @@ class Told:
 
 
 @frozen(kw_only=True)
-class Record:
+class NotifierRecord:
     """The default is that of a new Notifier, which has nothing to say about a settled cluster."""
 
     number: int = 0  # It counts the messages. A retry or a reminder keeps it.
     state: str = RESOLVED  # of that message
-    causes: Mapping[str, Told] = field(factory=dict)  # by id: the open and the recently resolved
+    causes: Mapping[str, NotifiedCause] = field(
+        factory=dict
+    )  # by id: the open and the recently resolved
     delivered: bool = True  # If False, the receiver may or may not have the message.
     error: str = ""  # why the last attempt failed
     heartbeat_error: str = ""  # why the heartbeat keeps failing
@@ -64,27 +66,27 @@ class Record:
     version: Mapping[str, int] = field(factory=dict)  # the writes of each node that it includes
 
     @property
-    def open(self) -> dict[str, Told]:
+    def open(self) -> dict[str, NotifiedCause]:
         return {id_: told for id_, told in self.causes.items() if told.open}
 
-    def written_by(self, node: str) -> Record:
+    def written_by(self, node: str) -> NotifierRecord:
         version = {**self.version, node: self.version.get(node, 0) + 1}
         return evolve(self, node=node, version=version)
 
-    def includes(self, other: Record) -> bool:
+    def includes(self, other: NotifierRecord) -> bool:
         return all(self.version.get(node, 0) >= count for node, count in other.version.items())
 
 
-def read(notifier: Notifier) -> Record:
+def read(notifier: Notifier) -> NotifierRecord:
     return merge(map(decode, records_in(notifier.metadata.annotations).values()))
 
 
-def write(notifier: Notifier, record: Record, node: str) -> tuple[Write, ...]:
+def write(notifier: Notifier, record: NotifierRecord, node: str) -> tuple[Write, ...]:
     key = PREFIX + short_hash(node, length=10)
     return edit(notifier, with_annotations(notifier, {key: encode(record)}))
 
 
-def encode(record: Record) -> str:
+def encode(record: NotifierRecord) -> str:
     doc = asdict(record, filter=lambda _, value: value not in (None, "", ()))
     for told in doc["causes"].values():  # There can be thousands, so the defaults are left out.
         for name in ("warning", "recurring", "update", "relapses", "pending"):
@@ -93,35 +95,35 @@ def encode(record: Record) -> str:
     return orjson.dumps(doc | {_UNQUOTED: True}).decode()
 
 
-def decode(text: str) -> Record:
+def decode(text: str) -> NotifierRecord:
     doc = orjson.loads(text)
     if "causes" not in doc:
         # 2026.12.1 stored no causes, so the open ones are sent once more. The number stays, because
         # a receiver drops a message with one that it has seen.
-        return Record(number=doc["number"], version=doc["version"])
+        return NotifierRecord(number=doc["number"], version=doc["version"])
     doc["causes"] = {
-        id_: Told(**_known(Told, told | {"key": tuple(told.get("key", ()))}))
+        id_: NotifiedCause(**_known(NotifiedCause, told | {"key": tuple(told.get("key", ()))}))
         for id_, told in doc["causes"].items()
     }
     if not doc.get(_UNQUOTED):
         doc["causes"] = {id_: _without_text(told) for id_, told in doc["causes"].items()}
-    return Record(**_known(Record, doc))
+    return NotifierRecord(**_known(NotifierRecord, doc))
 
 
-def _without_text(told: Told) -> Told:
+def _without_text(told: NotifiedCause) -> NotifiedCause:
     if told.update or not told.reason:
         return told
     return evolve(told, reason="the problem that was reported earlier", happened="")
 
 
-def _known(cls: type[Told | Record], doc: dict[str, Any]) -> dict[str, Any]:
+def _known(cls: type[NotifiedCause | NotifierRecord], doc: dict[str, Any]) -> dict[str, Any]:
     return {name: doc[name] for name in fields_dict(cls) if name in doc}
 
 
-def merge(records: Iterable[Record]) -> Record:
+def merge(records: Iterable[NotifierRecord]) -> NotifierRecord:
     """Return the newest record. If concurrent ones disagree about a cause, nobody knows which
     message arrived last. It is then open and pending, so that its state is sent once more."""
-    found = [Record(), *records]
+    found = [NotifierRecord(), *records]
     heads = [a for a in found if not any(b.includes(a) and not a.includes(b) for b in found)]
     heads.sort(key=lambda h: (h.state == UNSETTLED, not h.delivered, h.number, h.node))
     last = heads[-1]

@@ -21,7 +21,7 @@ from edgek.util.sliced import Sliced, at_once, mapping
 _CONTROL = dict.fromkeys((*range(32), 127), "?")  # a message must not move the reader's cursor
 
 
-class Query(Protocol):
+class TableQuery(Protocol):
     """The query parameters of a request."""
 
     def get(self, name: str, /) -> str: ...
@@ -39,7 +39,7 @@ class Style:
     label_columns: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, query: Query) -> Style:
+    def of(cls, query: TableQuery) -> Style:
         return cls(
             query.flag("wide"),
             query.flag("namespaces"),

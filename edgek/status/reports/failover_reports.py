@@ -207,13 +207,13 @@ def _order_item(node: str, order: Order, snapshot: Snapshot) -> ProjectFailover:
     }
 
 
-def _has_had_folder(place: places.Place, node: str, snapshot: Snapshot) -> bool:
+def _has_had_folder(place: places.WorkloadPlace, node: str, snapshot: Snapshot) -> bool:
     """Return whether the claim has left a stale folder at its path on the node."""
     left = folders.stale(place.claim, snapshot) if place.claim else ()
     return any((old.node(), old.data_path()) == (node, _folder(place)) for old in left)
 
 
-def _folder(place: places.Place) -> str:
+def _folder(place: places.WorkloadPlace) -> str:
     """Return the path that a project's folder or file has or had on its host, or ""."""
     if not place.is_of_project():
         return ""
@@ -242,7 +242,7 @@ def _item(project: Project, lost: str, taken: Collection[str]) -> ProjectFailove
     }
 
 
-def _why_left(place: places.Place) -> str:
+def _why_left(place: places.WorkloadPlace) -> str:
     if place.claim is None:
         return "edgek keeps no replica of it"
     if place.replicated_at is None:

@@ -225,12 +225,12 @@ def history_of(
     }
 
 
-def _entry(point: RestorePoint | OtherPoint) -> timeline.Entry:
+def _entry(point: RestorePoint | OtherPoint) -> timeline.TimelineEntry:
     if isinstance(point, OtherPoint):
         sizes = {claim: part.size_bytes for claim, part in point.parts.items()}
-        return timeline.Entry(point.store, int(point.taken_at), sizes)
+        return timeline.TimelineEntry(point.store, int(point.taken_at), sizes)
     sizes = {claim.name: claim.size_bytes for claim in point.spec.claims}
-    return timeline.Entry(LOCAL, new_points.taken_at(point), sizes)
+    return timeline.TimelineEntry(LOCAL, new_points.taken_at(point), sizes)
 
 
 def images_of(project: str, workloads: Iterable[WorkloadVersion]) -> list[answers.WorkloadImage]:
@@ -321,7 +321,7 @@ def snapshot_plan(project: Project) -> answers.SnapshotPlan:
 
 
 def described_plan(
-    project: Project, point: RestorePoint, plan: restore_plan.Plan
+    project: Project, point: RestorePoint, plan: restore_plan.PointRestorePlan
 ) -> answers.RewindPlan:
     """Say what a restore would rewind, and which request has already restored that point.
 
@@ -377,7 +377,7 @@ def _restore_in_force(point: RestorePoint, snapshot: Snapshot) -> PointRequest |
 
 
 def _changes(
-    point: RestorePoint, plan: restore_plan.Plan, snapshot: Snapshot
+    point: RestorePoint, plan: restore_plan.PointRestorePlan, snapshot: Snapshot
 ) -> Iterator[answers.Change]:
     """Yield the present and the earlier images of each workload that a restore changes."""
     present = versions.present(point.key.namespace, snapshot)

@@ -27,10 +27,10 @@ from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import start_errors
 from edgek.controllers.policies import is_lost
-from edgek.controllers.settled import PATIENCE_S, UNSETTLED, Settled
+from edgek.controllers.settled import PATIENCE_S, UNSETTLED, Verdict
 from edgek.controllers.start_errors import last_exit
 from edgek.controllers.storage import losses
-from edgek.projects.start_report import Report, Stage, Start
+from edgek.projects.start_report import Stage, Start, StartReport
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import group_state, migrations, next_update, rewind_limits
 from edgek.projects.updates.points import new_points, timeline
@@ -48,7 +48,7 @@ _BLOCKING_STAGES = {
 }
 
 
-def reports(project: str, snapshot: Snapshot, now: float) -> list[Report]:
+def reports(project: str, snapshot: Snapshot, now: float) -> list[StartReport]:
     """Return a report on each workload of a Compose project."""
     return [_report(workload, snapshot, now) for workload in _services(project, snapshot)]
 
@@ -92,9 +92,9 @@ def start_of(workload: Workload, snapshot: Snapshot, now: float) -> Start:
     return Start(Stage.STARTING) if _has_pending_edit(workload) else own
 
 
-def _report(workload: Workload, snapshot: Snapshot, now: float) -> Report:
+def _report(workload: Workload, snapshot: Snapshot, now: float) -> StartReport:
     pods = _current_pods(workload, snapshot, now)
-    report = Report(
+    report = StartReport(
         kind=workload.KIND,
         name=workload.key.name,
         containers=_containers(workload),
@@ -149,7 +149,7 @@ def _containers(workload: Workload) -> list[str]:
     return [container.name for container in workload.template().spec.containers]
 
 
-def _failed(verdict: Settled) -> Start:
+def _failed(verdict: Verdict) -> Start:
     """Return the failed start that an Unsettled verdict describes."""
     return Start(Stage.FAILED, verdict.reason, verdict.remedy)
 

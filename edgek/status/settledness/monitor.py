@@ -30,8 +30,8 @@ from edgek.controllers.settled import (
     SETTLED,
     SETTLING,
     UNSETTLED,
-    Settled,
     Summary,
+    Verdict,
 )
 from edgek.errors import EdgekError
 from edgek.status.behaviours import registry as behaviours
@@ -71,7 +71,7 @@ class Monitor:
         self._placement_marks: set[Hashable] = set()  # of those that cannot unsettle a route
         self._routes_behind = False  # The open routes have not been judged since such a change.
         self._reads: dict[ObjectKey, tuple[Hashable, ...]] = {}  # the marks of each verdict
-        self._open: dict[ObjectKey, Settled] = {}  # not Settled, or with a warning
+        self._open: dict[ObjectKey, Verdict] = {}  # not Settled, or with a warning
         self._unplaced: set[ObjectKey] = set()  # those of them that are about such a pod
         self._bad: dict[ObjectKey, Object] = {}  # the Unsettled objects
         self._due: dict[ObjectKey, float] = {}  # when time alone can change a verdict
@@ -187,7 +187,7 @@ class Monitor:
             if key in self._bad:
                 self._tell(self._bad.pop(key), "Normal", OVER, "it was deleted")
             return
-        verdict = Settled(SETTLED)
+        verdict = Verdict(SETTLED)
         if behaviours.can_be_unsettled(obj, moment):
             reads: Any = Reads(moment, verdicts)
             try:
@@ -203,7 +203,7 @@ class Monitor:
                 self._reads[key] = tuple(reads.marks)
         self._note(obj, verdict)
 
-    def _is_about_unplaced_pod(self, obj: Object, verdict: Settled) -> bool:
+    def _is_about_unplaced_pod(self, obj: Object, verdict: Verdict) -> bool:
         """Return whether the verdict only says that a pod fits nowhere, whichever Jobs end."""
         if verdict.state != UNSETTLED or verdict.findings or verdict.warnings:
             return False
@@ -211,7 +211,7 @@ class Monitor:
             return not obj.spec.node_name and verdict.topic != QUEUE
         return not self._unplaced.isdisjoint(verdict.quotes)
 
-    def _note(self, obj: Object, verdict: Settled) -> None:
+    def _note(self, obj: Object, verdict: Verdict) -> None:
         key = obj.key
         waits_s = [] if verdict.changes_in_s is None else [verdict.changes_in_s, WAIT_MAX_S]
         if verdict.state == SETTLING and verdict.since_s <= PATIENCE_S:

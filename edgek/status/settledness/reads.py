@@ -15,14 +15,14 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduler.priority import is_of_job
-from edgek.controllers.settled import Settled
+from edgek.controllers.settled import Verdict
 from edgek.status.behaviours.registry import Remembering
 
 ANYTHING = "*"  # Every change has this mark.
 NOT_BATCH = "-"  # Every change has this one too, except those of Jobs and their pods.
 
 # By an object's identity and the time: the object, its verdict and the marks of that.
-Verdicts = dict[tuple[int, float], tuple[Object, Settled, Iterable[Hashable]]]
+Verdicts = dict[tuple[int, float], tuple[Object, Verdict, Iterable[Hashable]]]
 
 
 class Reads(Remembering):
@@ -33,7 +33,7 @@ class Reads(Remembering):
         self._verdicts = {} if verdicts is None else verdicts
         self.marks: set[Hashable] = set()
 
-    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Settled]) -> Settled:
+    def verdict(self, obj: Object, now: float, judge: Callable[[Snapshot], Verdict]) -> Verdict:
         """Judge the object once for all that share `verdicts`. Each gets the marks of that."""
         known = self._verdicts.get((id(obj), now))
         if known is None:

@@ -9,7 +9,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Cause, Told
+from edgek.controllers.settled import Cause, Explanation
 from edgek.projects.wording import has_compose, is_of_compose
 
 May = Callable[[str, ObjectKey], bool]  # whether the reader has a permission
@@ -39,7 +39,7 @@ def _namespaces(cause: Cause, snapshot: Snapshot, may: May) -> set[str]:
     if cause.source.namespace:
         return {key.namespace for key in (cause.key, cause.source) if is_part(key)}
     affected = {key.namespace for key in cause.affects if is_part(key)}
-    told, away = cause.told or Told(""), snapshot.presence.away
+    told, away = cause.told or Explanation(""), snapshot.presence.away
     affected.update(told.projects)
     match source_of(cause, snapshot):
         case Node() if told.is_host_wide or (cause.recurring and cause.source.name in away):

@@ -14,24 +14,24 @@ from edgek.api.kinds.pod import Pod
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import Cause, Told
+from edgek.controllers.settled import Cause, Explanation
 from edgek.projects import wording
 from edgek.projects.project import Project
 from edgek.util.humanize import counted
 
 
-def for_project(cause: Cause, snapshot: Snapshot) -> Told:
+def for_project(cause: Cause, snapshot: Snapshot) -> Explanation:
     source = snapshot.find(cause.source)
     service = wording.service_of(source, snapshot) if source else ""
     title = _title(cause, service, snapshot)
     happened = f"{title}: {cause.reason}" if title else cause.reason
-    return Told(happened[:1].upper() + happened[1:], service=service)
+    return Explanation(happened[:1].upper() + happened[1:], service=service)
 
 
-def for_manifests(cause: Cause, snapshot: Snapshot) -> Told:
+def for_manifests(cause: Cause, snapshot: Snapshot) -> Explanation:
     """The reason is in the words of manifests already."""
-    told = cause.told or Told(f"{cause.source}: {cause.reason}")
-    return Told(told.happened, told.now or _state(cause, snapshot), told.log)
+    told = cause.told or Explanation(f"{cause.source}: {cause.reason}")
+    return Explanation(told.happened, told.now or _state(cause, snapshot), told.log)
 
 
 def _state(cause: Cause, snapshot: Snapshot) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from edgek.api.answers.messages import Message, ShownStep
 from edgek.api.steps import Command, Step
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLING, Cause, Told
+from edgek.controllers.settled import SETTLING, Cause, Explanation
 from edgek.status.explain import owners
 from edgek.status.words import concerns, defaults, upgrades
 from edgek.status.words.concerns import May
@@ -47,7 +47,7 @@ def message_of(
     return _finished(cause, told, projects)
 
 
-def _with_affected(told: Told, cause: Cause, projects: list[str]) -> Told:
+def _with_affected(told: Explanation, cause: Cause, projects: list[str]) -> Explanation:
     namespaces = {key.namespace for key in cause.affects} - {""}
     names = sorted(namespaces.intersection(projects).difference(told.projects))
     if namespaces.difference(projects):
@@ -59,7 +59,7 @@ def _with_affected(told: Told, cause: Cause, projects: list[str]) -> Told:
     return evolve(told, now=f"{_with_period(told.now)} {affects}".lstrip())
 
 
-def _finished(cause: Cause, told: Told, projects: list[str]) -> Message:
+def _finished(cause: Cause, told: Explanation, projects: list[str]) -> Message:
     steps = () if cause.state == SETTLING else cause.steps
     first = steps[0] if steps and not steps[0].is_choice else Step("")
     choices = [_with_period(step.text()) for step in steps if step is not first]

@@ -8,7 +8,7 @@ from edgek.api.stored.group_record import PROBATION, RESTORE, REVERTING
 from edgek.api.stored.update_record import Update, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.settled import SETTLING, WARNING, Cause, Told
+from edgek.controllers.settled import SETTLING, WARNING, Cause, Explanation
 from edgek.projects import wording
 from edgek.projects.updates import port_check
 from edgek.projects.updates.attempts import group_state
@@ -55,21 +55,23 @@ def _under_way(
     snapshot: Snapshot,
     *,
     quotes_faults: bool,
-) -> Told:
+) -> Explanation:
     project = workload.key.namespace
     service = wording.service_of(workload, snapshot)
     doing = state.wait.awaited and f"At the moment, {state.wait.awaited}."
     if update.group and update.group.purpose == RESTORE:
-        return Told(f"Service {service} of {project} is being restored.", doing, service=service)
+        return Explanation(
+            f"Service {service} of {project} is being restored.", doing, service=service
+        )
     if state.phase == REVERTING and state.cause == workload.key:
         told = rollback_words.failure(workload, state.fault, snapshot, quotes=quotes_faults)
         return evolve(told, now="The earlier version is being brought back.")
     if state.phase == REVERTING:
         happened = f"Service {service} waits until the upgrade of {project} is undone."
-        return Told(happened, service=service)
+        return Explanation(happened, service=service)
     if update.group and update.group.is_led and update.new is None:
         happened = f"Service {service} keeps its version while {project} is upgraded."
-        return Told(happened, service=service)
+        return Explanation(happened, service=service)
     if state.phase == PROBATION:
         doing = f"Service {service} is on probation."
-    return Told(f"The upgrade of {project} is under way.", doing, service=service)
+    return Explanation(f"The upgrade of {project} is under way.", doing, service=service)

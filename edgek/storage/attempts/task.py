@@ -26,7 +26,7 @@ from edgek.cluster.store.api import Write
 from edgek.controllers.policies import on_partition
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.projects.updates import steps
-from edgek.projects.updates.steps import Do, Step
+from edgek.projects.updates.steps import Do, VolumeStep
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.volumes.mover import with_hint
@@ -44,7 +44,7 @@ class Updates:
     def __init__(self, context: Context, volumes: NodeVolumes) -> None:
         self._context = context
         self._volumes = volumes
-        self._send, self._due = trio.open_memory_channel[tuple[Pod, Step]](math.inf)
+        self._send, self._due = trio.open_memory_channel[tuple[Pod, VolumeStep]](math.inf)
         self._busy = set[str]()  # names of volumes
         self._failures = Counter[tuple[str, Do]]()  # in a row, by the name of the first volume
         self._resting = set[tuple[str, Do]]()
@@ -86,7 +86,7 @@ class Updates:
                 self._context.pods.wake()
                 await changes.wait()
 
-    async def _try(self, pod: Pod, step: Step) -> None:
+    async def _try(self, pod: Pod, step: VolumeStep) -> None:
         """Carry out the step and wake the pods. After a failure, report it and back off."""
         key = (step.items[0].volume.key.name, step.do)
         try:
@@ -103,7 +103,7 @@ class Updates:
             self._resting.remove(key)
             self._context.pods.wake()
 
-    async def _do(self, pod: Pod, step: Step) -> None:
+    async def _do(self, pod: Pod, step: VolumeStep) -> None:
         """Annotate the volumes, or take, restore or remove their snapshots, as the step says."""
         snapshots = self._volumes.snapshots
         volumes = [item.volume for item in step.items]
@@ -136,7 +136,7 @@ class Updates:
                 with suppress(NotFound):
                     await snapshots.remove(item.volume.claim_uid(), item.taken.name)
 
-    def _refreshed(self, pod: Pod, step: Step) -> Step | None:
+    def _refreshed(self, pod: Pod, step: VolumeStep) -> VolumeStep | None:
         """Return the step with the volumes as they are stored now, if it is still due."""
         stored = self._context.snapshot.find(pod.key)
         if not isinstance(stored, Pod) or stored.metadata.uid != pod.metadata.uid:
@@ -144,7 +144,7 @@ class Updates:
         latest = steps.next_step(stored, self._context.snapshot)
         return latest if latest is not None and _key(latest) == _key(step) else None
 
-    async def _record(self, pod: Pod, step: Step, problem: str) -> None:
+    async def _record(self, pod: Pod, step: VolumeStep, problem: str) -> None:
         """Annotate the volumes with the step's state and the problem, if the step is still due."""
 
         def writes() -> Sequence[Write]:
@@ -153,7 +153,7 @@ class Updates:
 
         await self._volumes.snapshots.commit(writes)
 
-    async def _report(self, pod: Pod, step: Step, error: EdgekError | OSError) -> None:
+    async def _report(self, pod: Pod, step: VolumeStep, error: EdgekError | OSError) -> None:
         """Log a failed step. A failed snapshot or restore is also recorded and gets an Event."""
         text = f"cannot {step.do.value} of {_claims(step)}: {with_hint(error)}"
         log.warning("volumes.update_step_failed pod=%s error=%s", pod.key, text)
@@ -163,12 +163,12 @@ class Updates:
                 await self._record(pod, step, f"the update waits: {text}")
 
 
-def _key(step: Step) -> object:
+def _key(step: VolumeStep) -> object:
     """Return the action, volumes and snapshot names of a step, to compare it with another step."""
     return step.do, [(item.volume.key, item.taken and item.taken.name) for item in step.items]
 
 
-def _claims(step: Step) -> str:
+def _claims(step: VolumeStep) -> str:
     """Name the step's claims for a message."""
     names = dict.fromkeys(item.claim for item in step.items)
     noun = "claims" if len(names) > 1 else "claim"

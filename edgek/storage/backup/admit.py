@@ -20,7 +20,7 @@ from edgek.controllers.admission import (
     restore_points,
     service_addresses,
 )
-from edgek.controllers.admission.request import Request, View, field_errors
+from edgek.controllers.admission.request import AdmissionRequest, View, field_errors
 from edgek.errors import EdgekError
 from edgek.storage.backup.plan import Plan, leave_out
 
@@ -43,7 +43,7 @@ async def check(plan: Plan, view: View, config: Config) -> None:
         await trio.lowlevel.checkpoint()
         key = write.key
         doc = write.doc
-        request = Request(doc, None, view, config, was_stored=True)
+        request = AdmissionRequest(doc, None, view, config, was_stored=True)
         for step in (step for step in chain.STEPS if step not in _SKIPPED):
             try:
                 request = step(request)

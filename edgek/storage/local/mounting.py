@@ -14,7 +14,7 @@ from edgek.api.podspec import mount_options
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import Unavailable
-from edgek.host.mounts.prepare import Source
+from edgek.host.mounts.prepare import MountSource
 from edgek.host.mounts.protected import Protected
 from edgek.storage.layout import mounts
 from edgek.storage.local.directories import Directories, directory_of
@@ -22,10 +22,10 @@ from edgek.storage.local.directories import Directories, directory_of
 
 async def sources(
     pod: Pod, volumes: Directories, snapshot: Snapshot, *, first: bool
-) -> dict[str, Source | str]:
+) -> dict[str, MountSource | str]:
     """Return the source or the problem of each pod volume that has a claim. `first` means that the
     pod has no containers yet, so that fsGroup is applied."""
-    by_name: dict[str, Source | str] = {}
+    by_name: dict[str, MountSource | str] = {}
     for entry in pod.spec.volumes:
         if name := pod.claim_name(entry):
             source = entry.persistent_volume_claim
@@ -60,7 +60,7 @@ async def check_static(
 
 async def _source(
     pod: Pod, name: str, read_only: bool, volumes: Directories, snapshot: Snapshot, first: bool
-) -> Source:
+) -> MountSource:
     """Prepare the volume of the claim `name` for the pod, and return what to mount."""
     claim = snapshot.get(PersistentVolumeClaim, pod.metadata.namespace or "", name)
     volume = claims.volume_of(claim, snapshot) if claim is not None else None
@@ -86,7 +86,7 @@ async def _source(
     is_granted = volumes.folders().keeps_owners(path)  # Its view works on a file server too.
     remote = volume.is_shared() or (mount is not None and mount.is_remote and not is_granted)
     own = bool(directory_of(volume))
-    return Source(
+    return MountSource(
         path,
         read_only,
         host_path=not is_local_provisioned,

@@ -19,7 +19,7 @@ from edgek.api.volume import Volume
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.errors import Unavailable
-from edgek.host.mounts.prepare import Source
+from edgek.host.mounts.prepare import MountSource
 from edgek.storage.layout import checks, mounts
 from edgek.storage.local import disks
 from edgek.storage.local.host_disks import HostDisks
@@ -27,10 +27,10 @@ from edgek.storage.local.host_disks import HostDisks
 
 async def sources(
     pod: Pod, grants: Sequence[Grant], get_disks: Callable[[], disks.Disks], host_disks: HostDisks
-) -> dict[str, Source | str]:
+) -> dict[str, MountSource | str]:
     """Return the source or the problem of each volume on a share. Any other hostPath is listed only
     while its disk is missing, or its file server does not respond."""
-    by_name: dict[str, Source | str] = {}
+    by_name: dict[str, MountSource | str] = {}
     for entry in pod.spec.volumes:
         path = entry.host_path.path if entry.host_path is not None else ""
         try:
@@ -70,7 +70,7 @@ def is_on_share(pod: Pod, entry: Volume, grants: Sequence[Grant], snapshot: Snap
     return bool(share.name_at(path))
 
 
-async def _source(entry: Volume, grants: Sequence[Grant], helper: disks.Disks) -> Source:
+async def _source(entry: Volume, grants: Sequence[Grant], helper: disks.Disks) -> MountSource:
     """Check a pod volume's path on a share, create it if allowed, and return what to mount."""
     path = share.path_of(entry, grants)
     if not path:
@@ -89,4 +89,4 @@ async def _source(entry: Volume, grants: Sequence[Grant], helper: disks.Disks) -
     if inspection.mode is None:
         await helper.change("create_host_path", path, file=type_ == "FileOrCreate")
     read_only = entry.nfs is not None and bool(entry.nfs.read_only)
-    return Source(Path(inspection.resolved[path]), read_only, host_path=True, remote=True)
+    return MountSource(Path(inspection.resolved[path]), read_only, host_path=True, remote=True)

@@ -16,7 +16,7 @@ from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses
 from edgek.errors import NotFound, Unavailable
-from edgek.projects.recovery.fetched_points import REPLICA, OtherPoint, Part
+from edgek.projects.recovery.fetched_points import REPLICA, FetchedClaim, OtherPoint
 from edgek.projects.updates.attempts import coverage
 from edgek.storage.layout import records
 from edgek.storage.layout.on_disk import TRASH
@@ -31,9 +31,9 @@ class Files(NamedTuple):
 
 def points(project: str, snapshot: Snapshot) -> Iterator[OtherPoint]:
     """Yield a point for the claims that were emptied together. It lacks the project's others."""
-    together = defaultdict[tuple[str, int], dict[str, Part]](dict)
+    together = defaultdict[tuple[str, int], dict[str, FetchedClaim]](dict)
     for claim, loss in _emptyings(project, snapshot):
-        together[loss.node, int(loss.until)][claim] = Part(time=int(loss.until))
+        together[loss.node, int(loss.until)][claim] = FetchedClaim(time=int(loss.until))
     for (node, time), parts in together.items():
         covered = coverage.of(project, snapshot)
         yield OtherPoint(

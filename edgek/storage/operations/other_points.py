@@ -24,7 +24,13 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.storage import replica_points
 from edgek.controllers.storage.replica_points import ReplicaPoint
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
-from edgek.projects.recovery.fetched_points import BACKUP, REPLICA, Contents, OtherPoint, Part
+from edgek.projects.recovery.fetched_points import (
+    BACKUP,
+    REPLICA,
+    Contents,
+    FetchedClaim,
+    OtherPoint,
+)
 from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.records import versions
 from edgek.storage.offsite import layout, reader, sender, sizes, stall
@@ -60,7 +66,7 @@ def of_replicas(point: ReplicaPoint) -> OtherPoint:
         id=point.node,
         taken_at=int(point.time),
         parts={
-            part.claim: Part(time=int(part.time), size_bytes=part.copy.size_bytes)
+            part.claim: FetchedClaim(time=int(part.time), size_bytes=part.copy.size_bytes)
             for part in point.parts
         },
         lacks=point.lacks,
@@ -140,9 +146,11 @@ async def _in_repository(
     ]
 
 
-def _part(saved: layout.Saved) -> Part:
+def _part(saved: layout.Saved) -> FetchedClaim:
     size = sizes.Size(0, 0) if layout.EMPTY in saved.tags else sizes.recorded(saved)
-    return Part(time=saved.time, snapshot=saved.id, size_bytes=size.used_bytes if size else None)
+    return FetchedClaim(
+        time=saved.time, snapshot=saved.id, size_bytes=size.used_bytes if size else None
+    )
 
 
 async def _bound_volumes(

@@ -134,7 +134,7 @@ def _standings(
 ) -> dict[KnownCopy, Standing]:
     """Return the standing of each snapshot, replica and backup, as the project's history has it."""
     taken = [c for c in copies if c.kind in (SNAPSHOT, REPLICA, BACKUP) and c.time]
-    entries = [timeline.Entry(copy.kind, int(copy.time or 0), {}) for copy in taken]
+    entries = [timeline.TimelineEntry(copy.kind, int(copy.time or 0), {}) for copy in taken]
     return dict(zip(taken, timeline.standings(key.namespace, entries, snapshot, now), strict=True))
 
 

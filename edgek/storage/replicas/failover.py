@@ -27,7 +27,7 @@ from edgek.cluster.store.api import Write
 from edgek.controllers.claims import replica_checks, replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import promotion, switch
-from edgek.controllers.storage.replica_points import Part
+from edgek.controllers.storage.replica_points import ClaimCopy
 from edgek.errors import Conflict, EdgekError
 from edgek.projects.project import Project
 from edgek.projects.recovery import failover, move_plan, moved_workloads, new_home
@@ -50,7 +50,7 @@ EPOCHS_AHEAD = 8
 class Found(NamedTuple):
     """The copies on this node to which a project would fail over."""
 
-    parts: Sequence[Part]
+    parts: Sequence[ClaimCopy]
     ran: Sequence[WorkloadVersion]  # on their data; empty for the copies of older releases
     taken_at: float
     is_final: bool
@@ -97,7 +97,7 @@ class Failovers:
                 await report(self._context, [(replica, {"check": found})], durable=True)
             raise
 
-    async def _require_room(self, parts: Sequence[Part], lost: str) -> None:
+    async def _require_room(self, parts: Sequence[ClaimCopy], lost: str) -> None:
         """Raise Unavailable if a copy must go to another disk, and does not fit there. The others
         are only renamed, and one listing shows that for all of them."""
         copies = self._volumes.copies
@@ -223,7 +223,7 @@ class Failovers:
         )
         return [*writes, *(self._order_write(done) if done else ())]
 
-    def _successor(self, part: Part, lost: str, ahead: int = 0) -> PersistentVolume:
+    def _successor(self, part: ClaimCopy, lost: str, ahead: int = 0) -> PersistentVolume:
         """Return the volume that the copy becomes. Raises Conflict."""
         snapshot = self._context.snapshot
         volume = replicas.volume_of(part.replica, snapshot)

@@ -23,7 +23,7 @@ from edgek.api.kinds.restorepoint import RestorePoint, WorkloadVersion
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.controllers.claims import replicas
 from edgek.controllers.storage import replica_points, retention
-from edgek.controllers.storage.replica_points import Part, ReplicaPoint
+from edgek.controllers.storage.replica_points import ClaimCopy, ReplicaPoint
 from edgek.errors import EdgekError, Unavailable
 from edgek.storage.context import REPLICAS_FILE, Context
 from edgek.storage.copies.interface import Copy
@@ -95,7 +95,7 @@ class Keeper:
         async with self._volumes.copies.kept(tuple(by_name)):
             await self.list()
             here = (name for name in by_name if name in self.copies)
-            parts = [Part(by_name[name], described(self.copies[name])) for name in here]
+            parts = [ClaimCopy(by_name[name], described(self.copies[name])) for name in here]
             point = replica_points.from_parts(parts, snapshot, source)
             yield KeptPoint(point, await self._workloads(point)) if point else None
 

@@ -64,7 +64,7 @@ def three() -> Iterator[Trio]:
     with tempfile.TemporaryDirectory(dir="/var/tmp") as folder:
         os.chmod(folder, 0o755)
         grants, lan = Path(folder, "grants.json"), Grant(type="lan", options={"interface": "eth0"})
-        grant_file.write(grants, [grant_file.Entry(lan)])
+        grant_file.write(grants, [grant_file.GrantEntry(lan)])
         with hosts(3, NAME, "--witness=3", f"--flag=--grants-file={grants}") as nodes:
             nodes[0].edgek("voters", "set", *(n.name for n in nodes), f"--lease={LEASE_S:.0f}s")
             yield nodes

@@ -6,7 +6,7 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Create
-from edgek.controllers.settled import SETTLED, Caution, Settled
+from edgek.controllers.settled import SETTLED, Caution, Verdict
 from edgek.server.native.insight import UNSETTLED_MAX
 from edgek.status.behaviours import registry
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
@@ -72,9 +72,9 @@ async def test_the_json_lists_every_object(tmp_path):
 
 
 async def test_a_warning_is_shown_and_fails_nothing(tmp_path, monkeypatch):
-    verdict = Settled(SETTLED, warnings=(Caution("it expires soon", "renew it"),))
+    verdict = Verdict(SETTLED, warnings=(Caution("it expires soon", "renew it"),))
     monkeypatch.setattr(
-        registry, "judge", lambda o, *_: verdict if o.KIND == "Pod" else Settled(SETTLED)
+        registry, "judge", lambda o, *_: verdict if o.KIND == "Pod" else Verdict(SETTLED)
     )
     async with serving() as world:
         await world.put_pod()

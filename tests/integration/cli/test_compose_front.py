@@ -8,7 +8,7 @@ import trio
 
 from edgek.api.stored import project_record
 from edgek.cli.compose import services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.images import pull
 from edgek.cli.compose.inspect import logs, tables
 from edgek.client.failure import Failure
@@ -37,7 +37,7 @@ async def edgek(tmp_path, monkeypatch):
 
 
 async def services_in(directory, **flags):
-    context = Context({"project_directory": str(directory), **flags})
+    context = ComposeContext({"project_directory": str(directory), **flags})
     with closing(context.client):
         return [it.name for it in await trio.to_thread.run_sync(services.listed, context)]
 
@@ -50,7 +50,7 @@ async def refusal_in(directory, **flags):
 
 async def test_a_project_is_new_after_a_pull_and_until_an_apply(edgek, folder):
     (folder / "compose.yaml").write_text("services: {web: {image: web}}")
-    context = Context({"project_name": "blog"})
+    context = ComposeContext({"project_name": "blog"})
 
     def is_new():
         context.reader.hosts["blog"] = survey.host(context.client, "", "blog", pulls=None)
@@ -100,7 +100,7 @@ async def test_a_namespace_of_manifests_is_no_compose_project(edgek, folder):
 
 async def test_the_name_is_that_of_the_parsed_project(edgek, folder, monkeypatch):
     def names():
-        return {Context({}).name, Context({}).load().name}
+        return {ComposeContext({}).name, ComposeContext({}).load().name}
 
     (folder / "below").mkdir()
     (folder / "other.yaml").write_text(f"name: shop\n{BLOG}")
@@ -124,11 +124,11 @@ def test_an_env_file_in_utf_16_needs_its_mark(tmp_path, monkeypatch, encoding):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "compose.yaml").write_text(BLOG)
     (tmp_path / ".env").write_text("\ufeffCOMPOSE_PROJECT_NAME=shop", encoding)
-    assert Context({}).name == "shop"
+    assert ComposeContext({}).name == "shop"
     (tmp_path / ".env").write_text("COMPOSE_PROJECT_NAME=shop", encoding)
     with pytest.raises(Failure, match=r"\.env: it has zero bytes"):
-        _ = Context({}).name
-    assert Context({"project_name": "shop"}).name == "shop"
+        _ = ComposeContext({}).name
+    assert ComposeContext({"project_name": "shop"}).name == "shop"
 
 
 @pytest.mark.parametrize("tail", [0, 1, 3])
@@ -137,7 +137,7 @@ async def test_a_log_goes_on_after_a_restart_without_repeats(edgek, tail):
     log = logs._Log(services.Container("web-1", "web", "c", pod), logs.Span(tail=tail))
 
     def numbers(read):
-        with closing(Context({}).client) as client:
+        with closing(ComposeContext({}).client) as client:
             return [int(line.text.removeprefix(b"line ")) for line in read(client)]
 
     assert await trio.to_thread.run_sync(numbers, log.history) == [1, 2, 3][3 - tail :]

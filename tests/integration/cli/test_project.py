@@ -13,7 +13,7 @@ from edgek.api.stored.point_requests import DONE, requests_of
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.adopt.steps import go_back
-from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, Record
+from edgek.procedures.docker.record import GOING_BACK, IN_DOCKER, AdoptionRecord
 from edgek.projects.updates.points import point_requests
 from edgek.server.context import caught_up
 from tests.support.polling import until_equal
@@ -86,7 +86,7 @@ async def test_docker_gets_no_project_during_a_restore_and_no_point_outlasts_tha
 
 async def test_status_names_the_command_that_finishes_a_move_which_no_editor_can_mark(monkeypatch):
     async def status_in(state):
-        saved = Record("Shop", "shop", "", state)
+        saved = AdoptionRecord("Shop", "shop", "", state)
         await trio.to_thread.run_sync(go_back.cluster.show_state, saved, Terminal())
         await caught_up(it.context())
         return (await it.ask("", "GET", "/apis/edgek.dev/v1/status")).body.decode()
@@ -102,7 +102,7 @@ async def test_status_names_the_command_that_finishes_a_move_which_no_editor_can
 
 
 async def test_a_move_is_settling_only_while_its_command_renews_the_mark(monkeypatch):
-    saved, cluster = Record("Shop", "shop", "", GOING_BACK), go_back.cluster
+    saved, cluster = AdoptionRecord("Shop", "shop", "", GOING_BACK), go_back.cluster
 
     def states():
         causes = cluster.get("/apis/edgek.dev/v1/status")["causes"]

@@ -56,7 +56,7 @@ class InProcessCommands:
 @pytest.fixture
 def site(edgek, monkeypatch):
     site, grants = InProcessCommands(edgek), edgek.home / "grants.json"
-    grant_file.write(grants, [grant_file.Entry(Grant(type="folder", name=str(site.folder)))])
+    grant_file.write(grants, [grant_file.GrantEntry(Grant(type="folder", name=str(site.folder)))])
     write(edgek.home, {"root.env": "KEY=sesame", "other.yaml": app("image: other")})
     monkeypatch.setenv("EDGEK_GRANTS_FILE", str(grants))
     monkeypatch.setenv("EDGEK_SOCKET", edgek.environment["EDGEK_SOCKET"])

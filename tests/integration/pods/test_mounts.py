@@ -217,7 +217,9 @@ async def test_a_pod_in_the_hosts_network(host):
 
 async def test_a_host_pid_pod_stays_in_its_mounts_and_leaves_no_process(host):
     grants = host.home / "grants.json"
-    grant_file.write(grants, [grant_file.Entry(Grant(type=t)) for t in (HOST_PID, HOST_MOUNTS)])
+    grant_file.write(
+        grants, [grant_file.GrantEntry(Grant(type=t)) for t in (HOST_PID, HOST_MOUNTS)]
+    )
     pid = (host.runtime / "libpod/tmp/pause.pid").read_text().strip()
     disk = host.home / "disk"  # Only Podman's mount namespace has it.
     mount = [

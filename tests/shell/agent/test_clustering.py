@@ -10,7 +10,7 @@ import trio.testing
 
 from edgek.agent import clustering as module
 from edgek.agent.clustering import (
-    Cluster,
+    Clustering,
     ClusterTasks,
     LiveMembership,
     RemovedMembers,
@@ -243,7 +243,7 @@ async def test_a_place_is_kept_once_it_was_a_members_for_long(tmp_path, nursery,
 
 
 class Running(Source):
-    """What `Cluster.pause` needs of gossip."""
+    """What `Clustering.pause` needs of gossip."""
 
     def __init__(self) -> None:
         super().__init__(peer("a"), peer("b"))
@@ -264,6 +264,6 @@ async def test_a_restart_is_announced_but_no_shutdown(monkeypatch, stopping, bel
     monkeypatch.setattr(module, "host_is_stopping", host_is_stopping)
     running = Running()
     config = Config(node_name="a", restart_believed_s=believed_s)
-    await Cluster.pause(SimpleNamespace(config=config, parts=ClusterTasks(gossip=running)))
+    await Clustering.pause(SimpleNamespace(config=config, parts=ClusterTasks(gossip=running)))
     assert running.paused == paused
-    await Cluster.pause(SimpleNamespace(config=config, parts=ClusterTasks()))
+    await Clustering.pause(SimpleNamespace(config=config, parts=ClusterTasks()))

@@ -12,7 +12,7 @@ from edgek.api.saved_path import check_tags
 from edgek.api.stored.home import HOME
 from edgek.cli.backup.listing import _gaps, _row
 from edgek.cluster.store.api import Apply, Replace
-from edgek.controllers.settled import SETTLED, Settled
+from edgek.controllers.settled import SETTLED, Verdict
 from edgek.controllers.storage import losses, places
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain
@@ -159,7 +159,7 @@ async def test_a_folder_behind_a_link_is_in_no_backup_until_it_is_listed_itself(
     point = it.repository.points()[-1]
     assert repository._described("one", None, point)["leftOut"] == [lacking]
     assert it.repository.files[point.saved.id][0]["paths"][0]["lacks"] == ["/srv/link/a b"]
-    verdict = unprotected.settled(it.cache.snapshot.find(key), it.cache.snapshot, Settled(SETTLED))
+    verdict = unprotected.settled(it.cache.snapshot.find(key), it.cache.snapshot, Verdict(SETTLED))
     assert f"{lacking} is in no backup, because it is behind a symbolic link" in verdict.reason
     assert '{"node": "n", "path": "/srv/link/a b"}' in verdict.remedy
 

@@ -13,7 +13,7 @@ from edgek.config import Config
 from edgek.host.facts.disk import Room
 from edgek.host.facts.health import HealthRegistry
 from edgek.host.runtime.model import Image
-from edgek.images.gc import Need
+from edgek.images.gc import ReasonToKeep
 from edgek.images.gc_task import LOOK_S, RETRY_S, ImageCollector
 from tests.fakes.podman import FakeRuntime
 
@@ -28,7 +28,7 @@ class ImageDisk:
         self.in_use: set[str] = set()
         self.told: list[tuple[str, str]] = []
         config = Config(node_name="attic", image_age_min_s=0.0)
-        self.needs: dict[str, Need] = {}
+        self.needs: dict[str, ReasonToKeep] = {}
         self.others = 50
         self.care = ImageCollector(
             config,
@@ -102,9 +102,9 @@ async def test_needed_images_stay_until_the_disk_is_short_and_essential_ones_eve
     world, nursery, autojump_clock
 ):
     world.needs = {
-        "id-reg/a:1": Need(("CronJob default/upload",), is_essential=True),
-        "id-reg/b:1": Need(("Deployment default/web",), is_essential=False),
-        "id-reg/c:1": Need(("Deployment default/db",), is_essential=False),
+        "id-reg/a:1": ReasonToKeep(("CronJob default/upload",), is_essential=True),
+        "id-reg/b:1": ReasonToKeep(("Deployment default/web",), is_essential=False),
+        "id-reg/c:1": ReasonToKeep(("Deployment default/db",), is_essential=False),
     }
     nursery.start_soon(world.care.run)
     await trio.sleep(3 * RETRY_S)
@@ -125,7 +125,7 @@ async def test_needed_images_stay_until_the_disk_is_short_and_essential_ones_eve
 
 async def test_an_image_that_one_workload_has_left_stays_for_another(world):
     image = next(each for each in await world.care.refresh() if each.id == "id-reg/a:1")
-    world.needs = {image.id: Need(("CronJob default/upload",), is_essential=True)}
+    world.needs = {image.id: ReasonToKeep(("CronJob default/upload",), is_essential=True)}
     await world.care.discard(image)
     assert "reg/a:1" in world.runtime.local
     world.needs = {}

@@ -10,7 +10,7 @@ from edgek.images.imported import Imported
 from edgek.images.manager import Images, ImageUnavailable
 from edgek.images.rate_limits import RateLimits
 from edgek.images.tags import registry
-from edgek.images.tags.mirrors import Place
+from edgek.images.tags.mirrors import TagLocation
 from edgek.util.http_client import Response
 from tests.fakes.podman import FakeRuntime
 
@@ -30,7 +30,9 @@ async def test_a_silent_pull_names_the_limit_and_waits(limited, nursery, tmp_pat
     monkeypatch.setattr(trio.to_thread, "run_sync", at_once)
     monkeypatch.setattr(time, "time", lambda: 0.5)
     monkeypatch.setattr(registry, "fetch", fetch)
-    monkeypatch.setattr(registry, "places", lambda *_: [Place("reg.test", "web", "1", False, None)])
+    monkeypatch.setattr(
+        registry, "places", lambda *_: [TagLocation("reg.test", "web", "1", False, None)]
+    )
     runtime = FakeRuntime({})
     runtime.remote[WEB], runtime.stalls[WEB] = Image("sha256:web"), trio.Event()
     images = Images(runtime, 2, Imported(tmp_path))

@@ -13,7 +13,7 @@ from edgek.controllers.scheduler.placement import place
 from edgek.errors import RuntimeFailed
 from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.model import Image
-from edgek.images.access import FILE, Access
+from edgek.images.access import FILE, ImageAccess
 from edgek.status.behaviours import registry as behaviours
 from tests.shell.images.sharing_hosts import APP, MEMBER, PULLED, rest, world
 from tests.support.pods.podman_rig import pod_document
@@ -162,7 +162,7 @@ async def test_a_private_image_is_only_for_pods_with_its_credentials(world, auto
         assert await host.gets(WEB.id) != WEB.id
         assert await host.gets(PULLED, known=[LOGIN]) == WEB.id
     recreated = Credentials("me", "open sesame", secret="uid-3")
-    assert await Access(world.path / "a", a.runtime).allows(WEB.id, PULLED, [recreated])
+    assert await ImageAccess(world.path / "a", a.runtime).allows(WEB.id, PULLED, [recreated])
     assert "sesame" not in (world.path / "a" / FILE).read_text()
 
 
@@ -170,7 +170,7 @@ async def test_a_crash_during_a_pull_leaves_the_image_private(world, autojump_cl
     (a,) = await world.add("a")
     async with a.images.access.pulling(PULLED, ""):
         a.runtime.local[PULLED] = WEB
-        assert not await Access(world.path / "a", a.runtime).allows(WEB.id, PULLED, [])
+        assert not await ImageAccess(world.path / "a", a.runtime).allows(WEB.id, PULLED, [])
 
 
 async def test_a_failed_pull_does_not_close_a_later_public_image(world, autojump_clock):

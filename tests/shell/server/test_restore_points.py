@@ -237,7 +237,7 @@ async def test_a_backup_brings_back_what_restores_have_taken_back():
     async with cluster() as it:
         await restore_backup(it, docs, "")
         snapshot = it.world.cache.snapshot
-        backups = [timeline.Entry("backup", moment, {}) for moment in (50, 150, 250)]
+        backups = [timeline.TimelineEntry("backup", moment, {}) for moment in (50, 150, 250)]
         standings = timeline.standings("shop", backups, snapshot, 300)
         assert list(standings) == ["Good", "TakenBack", "Good"]
         following = project_attempts.next_attempt("shop", Group(policy=PROJECT), snapshot, 300)

@@ -20,7 +20,7 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Replace
 from edgek.cluster.store.disk.lmdb import open_store
 from edgek.config import Config
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 from edgek.sources.filedrop import task, upgrade
 from edgek.sources.gitsource.repository import Repositories
 from edgek.sources.gitsource.task import Sources
@@ -196,7 +196,9 @@ async def started(top: Path, stored: list[dict] | None = None):
         await nursery.start(agent.cache.run, store)
         agent.drop = await nursery.start(task.run, config, store, agent.cache)
         await agent.drop.level()
-        git = Sources(config, store, agent.cache, Repositories(config, Cluster(store)), time.time)
+        git = Sources(
+            config, store, agent.cache, Repositories(config, SourceCluster(store)), time.time
+        )
         nursery.start_soon(git.run)
 
         def have_polled():

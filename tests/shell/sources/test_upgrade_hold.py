@@ -15,7 +15,7 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Delete, PutStatus, Replace
 from edgek.config import Config
 from edgek.host.facts.health import HealthRegistry
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 from edgek.sources.filedrop import task
 from edgek.sources.gitsource.repository import Repositories
 from edgek.sources.gitsource.task import Sources
@@ -155,7 +155,7 @@ class Upgraded:
                     self.drop = await nursery.start(task.run, *arguments)
                     await self.drop.level()
                 else:
-                    git = Repositories(self.config, Cluster(self.store))
+                    git = Repositories(self.config, SourceCluster(self.store))
                     sources = Sources(self.config, self.store, self.cache, git, trio.current_time)
                     nursery.start_soon(sources.run)
                     await self.until(lambda: self._has_polled(sources))

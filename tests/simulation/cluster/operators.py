@@ -24,7 +24,7 @@ from edgek.api.stored.home import HOME
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.store.api import Apply, Replace, Scale
 from edgek.controllers.admission import chain, home
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import EdgekError
@@ -233,5 +233,5 @@ def _admit(agent: Agent, doc: Doc, old: Doc | None, *, from_file: bool = False, 
         part_time=part_time.hosts(snapshot),
     )
     return chain.run(
-        Request(copy.deepcopy(doc), old, snapshot, home=choose, **how), chain.STEPS
+        AdmissionRequest(copy.deepcopy(doc), old, snapshot, home=choose, **how), chain.STEPS
     ).doc

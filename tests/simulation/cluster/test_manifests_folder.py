@@ -69,7 +69,7 @@ class FolderWorld(ClusterWorld):
             name: core.ManifestFile("+".join(folder[name]), tuple(m.key for m in manifests))
             for name, manifests in loaded.items()
         }
-        origin = core.Origin(agent.store.node_id, BIRTHS)
+        origin = core.FileOrigin(agent.store.node_id, BIRTHS)
         facts = {"elsewhere": elsewhere, "origin": lambda _: origin, "exists": agent.store.get}
         for action in core.plan(seen, index, INODE, **facts):
             name = action.file

@@ -26,7 +26,7 @@ def installed_machine(site, monkeypatch):
         site.wait(lambda: member.agent.snapshot.get(Node, "", new.name))
 
     monkeypatch.setattr(new_host, "Host", partial(shell.Login, member))
-    monkeypatch.setattr(new_host, "Cluster", lambda *_: None)
+    monkeypatch.setattr(new_host, "ClusterQueries", lambda *_: None)
     monkeypatch.setattr(node_add, "install_if_needed", lambda _, __, found, ___: found)
     monkeypatch.setattr(node_add, "join", join)
     monkeypatch.setattr(node_add, "wait_until_ready", wait_until_ready)

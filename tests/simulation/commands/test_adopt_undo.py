@@ -3,7 +3,7 @@
 import click
 
 from edgek.procedures.adopt.steps import go_back
-from edgek.procedures.docker.record import Record
+from edgek.procedures.docker.record import AdoptionRecord
 from tests.simulation.commands.site import FILES
 from tests.simulation.storage import terminal
 
@@ -13,7 +13,7 @@ def test_giving_a_project_back_keeps_its_folder_and_trashes_the_copy(site, monke
     shop.write()
     db, files, folder = shop.data("db"), shop.data(FILES), shop.directory(FILES)
     site.run(f"{shop.compose} down")
-    record = Record("shop", "shop", shop.path, claims={"db": ["app", "/db"]})
+    record = AdoptionRecord("shop", "shop", shop.path, claims={"db": ["app", "/db"]})
     release = click.Command("release", callback=lambda: go_back.release(record, print))
     monkeypatch.setattr(terminal, "edgek", release)
 

@@ -15,7 +15,7 @@ import orjson
 from edgek.api.apps import Deployment
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.merge import merge
-from edgek.cluster.replication.registers import Record, State, decode, encode
+from edgek.cluster.replication.registers import ObjectRecord, State, decode, encode
 from edgek.cluster.store import layout
 from edgek.cluster.store.history import Meta
 from tests.fakes.store import MemoryStore, MemoryTxn
@@ -204,7 +204,7 @@ def merged_disk(ours: MemoryTxn, theirs: MemoryTxn) -> MemoryTxn:
 
 
 def _put(txn: MemoryTxn, key: bytes, state: State, revision: int) -> None:
-    if isinstance(state, Record):
+    if isinstance(state, ObjectRecord):
         txn.put(layout.RECORDS, key, layout.encode_record_value(revision, revision, encode(state)))
         return
     txn.delete(layout.RECORDS, key)

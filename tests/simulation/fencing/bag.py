@@ -16,7 +16,7 @@ from edgek.cluster.fencing import wire
 from edgek.cluster.fencing.epochs import Epoch, first
 from edgek.cluster.fencing.holder import Held, Holder, Renewed
 from edgek.cluster.fencing.proposer import Proposer
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.record import VoterRecord
 from edgek.cluster.fencing.voter import Voter, restarted
 from tests.simulation.fencing.world import Broken
 
@@ -30,7 +30,7 @@ POD = "pod"
 class Node:
     def __init__(self, name: str, epoch: Epoch, clock: Clock, rng: Random) -> None:
         self.name, self.clock, self.rng = name, clock, rng
-        self.disk = wire.encode_record(Record(epoch=epoch))
+        self.disk = wire.encode_record(VoterRecord(epoch=epoch))
         self.start()
 
     def start(self) -> None:

@@ -27,7 +27,7 @@ from edgek.cluster.fencing import wire
 from edgek.cluster.fencing.epochs import NONE, Epoch, first
 from edgek.cluster.fencing.holder import Held, Holder, Lost, Renewed, Stopping
 from edgek.cluster.fencing.proposer import Proposer
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.record import VoterRecord
 from edgek.cluster.fencing.times import DRIFT
 from edgek.cluster.fencing.voter import Voter, restarted
 
@@ -50,7 +50,7 @@ class FencedHost:
         rng = world.rng
         self.rate = rng.choice((1 - DRIFT, 1 + DRIFT, 1.0, rng.uniform(1 - DRIFT, 1 + DRIFT)))
         self.booted_at = -rng.uniform(0, 1e5)
-        self.disk = wire.encode_record(Record())
+        self.disk = wire.encode_record(VoterRecord())
         self.wanted: set[str] = set()
         self.running: dict[str, int] = {}  # identity -> token of the lease it was started under
         self.fenced: dict[str, float] = {}  # the fencer's memory: identity -> deadline, its clock

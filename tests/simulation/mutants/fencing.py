@@ -19,7 +19,7 @@ from unittest import mock
 import attrs
 
 from edgek.cluster.fencing import claim, epochs, holder, proposer, times, voter, wire
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.record import VoterRecord
 from tests.simulation.fencing import bag, world
 
 SEEDS_MAX = 400  # most are caught by the first ten
@@ -157,7 +157,7 @@ def restarted_holder_gives_back_what_still_runs() -> Iterator[None]:
 def life_is_not_counted() -> Iterator[None]:
     """A restarted agent numbers its rounds from 1 again, under the life it had before."""
 
-    def same(record: Record) -> Record:
+    def same(record: VoterRecord) -> VoterRecord:
         return attrs.evolve(record, life=1)
 
     with _patch(world, "restarted", same), _patch(bag, "restarted", same):
@@ -278,7 +278,7 @@ def voters_never_let_go() -> Iterator[None]:
 
 
 @contextmanager
-def _saving(change: Callable[[Record], Record]) -> Iterator[None]:
+def _saving(change: Callable[[VoterRecord], VoterRecord]) -> Iterator[None]:
     """What reaches the disk is not what should."""
 
     def save(self: world.FencedHost | bag.Node) -> None:

@@ -43,7 +43,7 @@ class Host:
         self.mode = Encryption.OFF if is_released else rng.choice(MODES)
         self.has_module, self.is_open = rng.random() < 0.85, rng.random() < 0.7
         self.facts = self.flushed = {} if is_released else None
-        self.offer, self.handshakes, self.plan = None, set(), route_plan.Plan()
+        self.offer, self.handshakes, self.plan = None, set(), route_plan.RoutePlan()
         self.heard, self.inbox = {}, {}  # by the peer's name
 
     def how(self, other):

@@ -125,7 +125,10 @@ class Trial:
             raise Broken(f"ends: {self.moves} moves")
         agent = world.agents[0]
         world.net.run(
-            max(rebalancing.Plan([], agent.snapshot, agent.wall()).flapping_s.values(), default=-30)
+            max(
+                rebalancing.RebalancePlan([], agent.snapshot, agent.wall()).flapping_s.values(),
+                default=-30,
+            )
             + 30
         )
         world.calm()
@@ -162,7 +165,7 @@ def test_the_checker_notices_moves_that_never_end(monkeypatch):
         ]
 
     trial = Trial(0, monkeypatch)
-    monkeypatch.setattr(rebalancing.Plan, "_better", anywhere)
+    monkeypatch.setattr(rebalancing.RebalancePlan, "_better", anywhere)
     monkeypatch.setattr(rebalancing.moves, "has_just_moved", lambda *_: False)
     monkeypatch.setattr(Trial, "is_even", lambda trial: trial.moves > 9)
     trial.join()

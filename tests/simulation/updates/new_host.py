@@ -92,7 +92,9 @@ class NewHost:
         snapshot = self.world.spare.agent.snapshot
         self.world.await_(lambda: bool(snapshot.get(Node, "", self.name)), "it does not join")
 
-    def _as_root(self, _target: home.Target, step: str, request: project_home.Request) -> dict:
+    def _as_root(
+        self, _target: home.HomeHost, step: str, request: project_home.HomeRequest
+    ) -> dict:
         real = self.machine.drive.real
         if step == "examine":
             return {path: self._examine(real(path)) for path in request.data}

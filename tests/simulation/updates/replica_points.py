@@ -9,7 +9,7 @@ from unittest import mock
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import VolumeReplica
-from edgek.controllers.settled import SETTLED, UNSETTLED, Settled
+from edgek.controllers.settled import SETTLED, UNSETTLED, Verdict
 from edgek.controllers.storage import losses, replica_points
 from edgek.errors import Unavailable
 from edgek.projects.updates.points import replica_holds
@@ -168,7 +168,7 @@ def _point(world: FailoverWorld) -> set[tuple[str, object]]:
     return {(replica.status.copy.point, replica.status.copy.time) for replica in replicas}
 
 
-def _verdict(world: FailoverWorld, name: str) -> Settled:
+def _verdict(world: FailoverWorld, name: str) -> Verdict:
     agent = world.home.agent
     replica = agent.snapshot.get(VolumeReplica, PROJECT, name)
     return behaviours.settled(replica, agent.snapshot, agent.wall())

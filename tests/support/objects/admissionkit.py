@@ -1,14 +1,14 @@
 """Runs one admission step on a document."""
 
 from edgek.controllers.admission import service_addresses
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.errors import Invalid
 
 
 def address_errors(bench, doc, old):
     """The errors of the Service address step, each as "path: message"."""
     try:
-        service_addresses.check(Request(doc, old, bench.snapshot, bench.config))
+        service_addresses.check(AdmissionRequest(doc, old, bench.snapshot, bench.config))
     except Invalid as error:
         return [str(e) for e in error.errors]
     return []

@@ -84,7 +84,7 @@ class Applied(Result):
         doc = {"name": "blog", "services": {k: {"image": "x", **v} for k, v in keys.items()}}
         (root / "compose.yaml").write_text(yaml.safe_dump(doc))
         self.warnings, ungranted = [], {}
-        options = objects.Options(host_paths=bool(node), node=node, survey=lambda _: host)
+        options = objects.ComposeOptions(host_paths=bool(node), node=node, survey=lambda _: host)
         project = objects.load([str(root / "compose.yaml")], Tree(), options, "")
         written = objects.translated(project, Tree(), self.warnings, options, ungranted)
         self.ungranted = ungranted["blog"]

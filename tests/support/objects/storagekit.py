@@ -14,7 +14,7 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.store.api import Apply, Create, PutStatus, Replace
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.status.behaviours import registry
 from tests.support.benches.clusterkit import Cluster
 
@@ -119,7 +119,7 @@ def submit(bench, text, *, apply=True):
     if KINDS.by_name[doc["kind"]].namespaced:
         meta.setdefault("namespace", "default")
     key = ObjectKey(doc["kind"], meta.get("namespace", ""), meta["name"])
-    request = Request(doc, bench.store.get(key), bench.snapshot, bench.config, apply=apply)
+    request = AdmissionRequest(doc, bench.store.get(key), bench.snapshot, bench.config, apply=apply)
     request = chain.run(request, chain.STEPS)
     (written,) = bench.store.commit_now([(Apply if apply else Replace)(key, request.doc)])
     bench.pump()

@@ -83,7 +83,7 @@ def is_kept(kind, namespace, name, user, going=()):
         return [user] if is_listed else []
 
     doc = {"kind": kind, "metadata": {"name": name, "namespace": namespace}}
-    return pruning.why_kept(doc, pruning.Cluster(docs, going=going)) is not None
+    return pruning.why_kept(doc, pruning.PruningView(docs, going=going)) is not None
 
 
 CASES = {

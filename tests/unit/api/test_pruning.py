@@ -42,7 +42,7 @@ def kept(it, others=(), *, agent, **more):
         return all(other["metadata"]["namespace"] != name for other in others)
 
     found = pruning.why_kept(
-        it, pruning.Cluster(docs, is_empty=is_empty if agent else None, **more)
+        it, pruning.PruningView(docs, is_empty=is_empty if agent else None, **more)
     )
     assert found is None or (found.until if agent else found.why)
     return found and (found.until if agent else found.why)
@@ -133,7 +133,7 @@ def test_every_way_to_name_configuration_counts():
             {"name": "3", "projected": {"sources": [
                 {"configMap": {"name": "g"}}, {"secret": {"name": "h"}}]}}]}""")
     read = {(r.kind, r.name) for r in references.of_pod(structure_lenient(user).spec)}
-    cluster = pruning.Cluster(lambda kind, _: [user] * (kind == "Pod"))
+    cluster = pruning.PruningView(lambda kind, _: [user] * (kind == "Pod"))
     assert len(read) == 8
     assert cluster.users("default").keys() == read | {("Secret", "pull")}
 

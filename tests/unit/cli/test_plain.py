@@ -7,7 +7,7 @@ import click
 import pytest
 import yaml
 
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.plain import elsewhere
 from edgek.cli.root import edgek, run
 from edgek.projects.compose.reading import model
@@ -22,7 +22,7 @@ def test_each_line_is_a_command(line):
     command = edgek
     while isinstance(command, click.Group):
         command = command.get_command(click.Context(command), words.pop(0))
-    command.make_context(command.name, words, obj=Context({}))
+    command.make_context(command.name, words, obj=ComposeContext({}))
 
 
 @pytest.mark.parametrize(

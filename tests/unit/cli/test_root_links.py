@@ -18,7 +18,7 @@ from edgek.cli.containers import container_path
 from edgek.cli.manifests import schema
 from edgek.cli.volumes import archives, files
 from edgek.client.failure import Failure
-from edgek.client.volumes import Place
+from edgek.client.volumes import FilesAddress
 from edgek.host.facts import grant_file
 from edgek.procedures.backups import age, archive, writing
 from edgek.procedures.kit import kits
@@ -82,10 +82,12 @@ def write(request, site, monkeypatch):
     monkeypatch.setattr(kits, "encode", lambda _: b"x")
     return {
         "compose cp": lambda path: copy_out(site.dump, path),
-        "volume cp": lambda path: files.download(Place("claim", "a", "b", "dump"), str(path)),
+        "volume cp": lambda path: files.download(
+            FilesAddress("claim", "a", "b", "dump"), str(path)
+        ),
         "export": lambda path: run(archives.export, "data", path, "-n", "a"),
         "backup": lambda path: writing._create(
-            writing.Options(str(path), b""), lambda _: {}, Terminal()
+            writing.BackupFileOptions(str(path), b""), lambda _: {}, Terminal()
         ),
         "kit": lambda path: kits.write(path, None),
         "config": lambda path: config._save(str(path), "x"),

@@ -53,14 +53,14 @@ def test_an_older_renewal_takes_nothing_away():
 
 def test_what_cannot_be_is_refused():
     book = armed()
-    with pytest.raises(b.Refused, match="not armed"):
+    with pytest.raises(b.DeadlineRefused, match="not armed"):
         book.renew("b", 10.0, 0.0)
     for deadline in (b.AHEAD_S_MAX + 1, math.nan, math.inf):
-        with pytest.raises(b.Refused, match="ahead"):
+        with pytest.raises(b.DeadlineRefused, match="ahead"):
             book.arm(b.Pod("b", deadline, 0.0), 0.0)
-    with pytest.raises(b.Refused, match="at most"):
+    with pytest.raises(b.DeadlineRefused, match="at most"):
         book.arm(b.Pod("b", 1.0, 0.0, ("x",) * (b.GROUPS_MAX + 1)), 0.0)
-    with pytest.raises(b.Refused, match="at most"):
+    with pytest.raises(b.DeadlineRefused, match="at most"):
         book.arm(b.Pod("b", 1.0, 0.0, (), ((1, 1),) * (b.PIDS_MAX + 1)), 0.0)
     assert book.disarm("a")
     assert not book.disarm("a")

@@ -28,7 +28,7 @@ from edgek.network.route_plan import (
     Interface,
     Neighbour,
     Offer,
-    Plan,
+    RoutePlan,
     WireGuardPeer,
     neighbours,
     plan,
@@ -43,7 +43,7 @@ N3 = Neighbour("n3", "10.42.3.0/24", "198.51.100.3", True, TWO)
 
 def planned(
     *known: Neighbour, how: Encryption = WANTED, key: str = "mine", own="192.0.2.1"
-) -> Plan:
+) -> RoutePlan:
     return plan(
         known,
         own_block="10.42.1.0/24",
@@ -55,7 +55,7 @@ def planned(
     )
 
 
-def hows(found: Plan) -> dict[str, How]:
+def hows(found: RoutePlan) -> dict[str, How]:
     return {r.block: r.how for r in found.routes if r.block != CLUSTER}
 
 

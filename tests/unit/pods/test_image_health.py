@@ -9,7 +9,7 @@ import pytest
 from edgek.api.container import Container
 from edgek.host.runtime.podman import responses
 from edgek.pods.probes.health import probed
-from edgek.pods.probes.schedule import Probes, Result
+from edgek.pods.probes.schedule import ProbeResult, Probes
 
 WEB, S = Container(name="web"), 10**9
 CHECK = {"Test": ["CMD-SHELL", "test $(id -u)"], "Interval": 10 * S, "Retries": 4}
@@ -45,12 +45,12 @@ def test_a_check_that_never_passes_is_told_with_its_output(start_s, dockers_s):
             probes.finished(due.kind, result, "refused", now)
         return now
 
-    while (now := run(Result.FAILURE)) < 200 and not probes.unhealthy:
+    while (now := run(ProbeResult.FAILURE)) < 200 and not probes.unhealthy:
         pass
     assert (probes.unhealthy, probes.failed) == ("refused", "")
     assert now == pytest.approx(dockers_s, abs=1)
     while not probes.ready:
-        run(Result.SUCCESS)
+        run(ProbeResult.SUCCESS)
     assert not probes.unhealthy
 
 

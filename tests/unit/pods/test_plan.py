@@ -23,8 +23,8 @@ from edgek.host.runtime.model import (
     ObservedContainer,
     ObservedPod,
     Phase,
-    Plan,
     PlanInputs,
+    PodPlan,
     Prepare,
     ProbeFacts,
     RemoveContainer,
@@ -132,7 +132,7 @@ def test_without_pod_network_nothing_waits_for_one():
     assert made.actions == (StartContainer("main", "c0"),)
     # an address from a life with a network attaches nothing now
     before = evolve(facts, address="10.42.0.2")
-    assert plan(make_pod(), seen(container(), sandbox=bare), before) == Plan()
+    assert plan(make_pod(), seen(container(), sandbox=bare), before) == PodPlan()
 
 
 def test_what_is_busy_is_not_planned_again():
@@ -153,14 +153,14 @@ def test_trouble_holds_its_own_action_back_until_its_time():
 def test_trouble_without_a_time_waits_for_the_world():
     blocked = {"container main": WaitingReason("CreateContainerConfigError", "no such key")}
     made = plan(make_pod(), seen(), evolve(READY, blocked=blocked))
-    assert made == Plan(waiting={"main": blocked["container main"]})
+    assert made == PodPlan(waiting={"main": blocked["container main"]})
 
 
 # --- running -------------------------------------------------------------------------------
 
 
 def test_a_running_pod_is_left_alone():
-    assert plan(make_pod(), seen(container()), READY) == Plan()
+    assert plan(make_pod(), seen(container()), READY) == PodPlan()
 
 
 def test_a_running_pod_survives_missing_images_and_volumes():
@@ -176,11 +176,11 @@ def test_a_failed_probe_stops_the_container_then_kills_it():
     # it was told, and its probes are gone: the pod's own grace holds
     pod = make_pod(terminationGracePeriodSeconds=20)
     told = evolve(READY, stopping={"c0": Stopping(100.0, "Liveness probe failed")})
-    assert plan(pod, seen(container()), told) == Plan(wake_at=120.0)
+    assert plan(pod, seen(container()), told) == PodPlan(wake_at=120.0)
     late = plan(pod, seen(container()), evolve(told, now=120.0))
     assert late.actions == (Signal("main", "c0", "Liveness probe failed", kill=True),)
     killed = evolve(told, now=500.0, stopping={"c0": Stopping(100.0, "x", killed=True)})
-    assert plan(pod, seen(container()), killed) == Plan()
+    assert plan(pod, seen(container()), killed) == PodPlan()
 
 
 def test_old_attempts_are_forgotten_while_nothing_is_urgent():
@@ -255,9 +255,9 @@ def test_a_container_whose_image_was_changed_is_ended_and_made_anew(policy):
 
 def test_a_finished_pod_is_never_started_again():
     pod = evolve(make_pod(), status=PodStatus(phase="Succeeded"))
-    assert plan(pod, ObservedPod(), READY) == Plan()
+    assert plan(pod, ObservedPod(), READY) == PodPlan()
     gone = Sandbox(id="pod", phase=Phase.EXITED)
-    assert plan(pod, seen(container(Phase.EXITED), sandbox=gone), READY) == Plan()
+    assert plan(pod, seen(container(Phase.EXITED), sandbox=gone), READY) == PodPlan()
 
 
 # --- init containers -----------------------------------------------------------------------
@@ -342,7 +342,7 @@ def test_deletion_signals_waits_and_clears_away():
     facts = evolve(READY, deleting_since=100.0)
     assert plan(pod, seen(container()), facts).actions == (Signal("main", "c0", "Killing"),)
     told = evolve(facts, stopping={"c0": Stopping(100.0, "Killing")})
-    assert plan(pod, seen(container()), told) == Plan(wake_at=130.0)
+    assert plan(pod, seen(container()), told) == PodPlan(wake_at=130.0)
     late = plan(pod, seen(container()), evolve(told, now=130.0))
     assert late.actions == (Signal("main", "c0", "Killing", kill=True),)
     assert plan(pod, seen(container(Phase.EXITED)), facts).actions == (RemoveSandbox(),)
@@ -352,14 +352,14 @@ def test_deletion_signals_waits_and_clears_away():
 def test_a_served_pod_answers_on_until_the_dataplane_has_gone_round_it():
     pod = deleted(make_pod(), 30)
     facts = evolve(READY, deleting_since=100.0, serving=True)
-    assert plan(pod, seen(container()), facts) == Plan(wake_at=100.0 + DRAIN_S)
+    assert plan(pod, seen(container()), facts) == PodPlan(wake_at=100.0 + DRAIN_S)
     later = evolve(facts, now=100.0 + DRAIN_S)
     assert plan(pod, seen(container()), later).actions == (Signal("main", "c0", "Killing"),)
     # never longer than half of the grace, and never for a forced deletion
     assert plan(deleted(make_pod(), 1), seen(container()), facts).wake_at == 100.5
     # the dataplane says that it goes round the pod: what was accepted just before is answered
     out = evolve(facts, now=100.2, out_since=100.1)
-    assert plan(pod, seen(container()), out) == Plan(wake_at=100.1 + LINGER_S)
+    assert plan(pod, seen(container()), out) == PodPlan(wake_at=100.1 + LINGER_S)
     assert plan(pod, seen(container()), evolve(out, now=100.1 + LINGER_S)).actions == (
         Signal("main", "c0", "Killing"),
     )
@@ -374,7 +374,7 @@ def test_a_pod_serves_on_while_its_endpoints_do_not_show_its_deletion():
     pod = deleted(make_pod(), 60)
     facts = evolve(READY, deleting_since=100.0, serving=True, shared=True)
     listed = evolve(facts, now=103.0, listed_at=103.0)
-    assert plan(pod, seen(container()), listed) == Plan(wake_at=103.0 + DRAIN_FAR_S)
+    assert plan(pod, seen(container()), listed) == PodPlan(wake_at=103.0 + DRAIN_FAR_S)
     stuck = evolve(facts, now=100 + DRAIN_MAX_S, listed_at=100 + DRAIN_MAX_S)
     assert plan(pod, seen(container()), stuck).actions == (Signal("main", "c0", "Killing"),)
 
@@ -382,9 +382,9 @@ def test_a_pod_serves_on_while_its_endpoints_do_not_show_its_deletion():
 def test_other_hosts_are_given_longer_to_go_round_a_pod():
     pod = deleted(make_pod(), 30)
     facts = evolve(READY, deleting_since=100.0, serving=True, shared=True)
-    assert plan(pod, seen(container()), facts) == Plan(wake_at=100.0 + DRAIN_FAR_S)
+    assert plan(pod, seen(container()), facts) == PodPlan(wake_at=100.0 + DRAIN_FAR_S)
     out = evolve(facts, now=100.2, out_since=100.1)
-    assert plan(pod, seen(container()), out) == Plan(wake_at=100.1 + LINGER_FAR_S)
+    assert plan(pod, seen(container()), out) == PodPlan(wake_at=100.1 + LINGER_FAR_S)
     assert (
         plan(pod, seen(container()), evolve(out, out_since=102.9)).wake_at == 102.9 + LINGER_FAR_S
     )
@@ -406,7 +406,7 @@ def test_a_shortened_grace_counts_from_the_first_request():
 def test_what_is_under_way_is_waited_for_before_clearing_away():
     pod = deleted(make_pod())
     busy = evolve(READY, deleting_since=100.0, busy=frozenset({"container main"}))
-    assert plan(pod, seen(container(Phase.CREATED)), busy) == Plan()
+    assert plan(pod, seen(container(Phase.CREATED)), busy) == PodPlan()
 
 
 def test_a_tombstone_needs_no_spec():
@@ -496,7 +496,9 @@ def test_a_pod_goes_on_when_it_is_held_no_more_and_looks_again_when_it_will_be()
     ended = container(Phase.EXITED, exit_code=143)
     assert plan(make_pod(), seen(ended), READY).actions[0].target == "container main"
     soon = evolve(READY, hold_at=130.0)
-    assert plan(make_pod(), seen(container()), soon) == Plan(actions=(), wake_at=130.0, waiting={})
+    assert plan(make_pod(), seen(container()), soon) == PodPlan(
+        actions=(), wake_at=130.0, waiting={}
+    )
 
 
 @pytest.mark.parametrize(("policy", "exit_code"), [("Always", 137), ("OnFailure", 0)])
@@ -543,7 +545,7 @@ def sidecar(name: str = "proxy", phase: Phase = Phase.RUNNING, **more) -> Observ
     return container(phase, id=name, name=name, kind=ContainerKind.SIDECAR, **more)
 
 
-def created(made: Plan) -> list[tuple[str, ContainerKind]]:
+def created(made: PodPlan) -> list[tuple[str, ContainerKind]]:
     return [(a.name, a.kind) for a in made.actions if isinstance(a, CreateContainer)]
 
 
@@ -569,7 +571,7 @@ def test_a_sidecar_is_restarted_whatever_the_policy_and_holds_up_nobody_then(pol
     assert created(plan(pod, seen(ended, container()), READY)) == [("proxy", ContainerKind.SIDECAR)]
 
 
-def signals(made: Plan) -> list[str]:
+def signals(made: PodPlan) -> list[str]:
     return [a.name for a in made.actions if isinstance(a, Signal)]
 
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Undecided, decide
 from edgek.client.failure import Failure
 from edgek.controllers.claims import known_copies
@@ -118,7 +118,7 @@ def repository(points):
             | {"claims": [{"claim": "blog/db", "snapshot": each["name"]}]}
             | {"sizes": {each["name"]: f"{length}:{each['sizeBytes']}"}}
         )
-    source = Repository(None, Access("s"), None)
+    source = Repository(None, RepositoryAccess("s"), None)
     source.points, source.contents = lambda: listing, contents.get
     return source
 
@@ -132,7 +132,7 @@ def kit(points, person, monkeypatch):
 
 
 def schedule(points, person, _monkeypatch):
-    options = restore.Options(Access("s"))
+    options = restore.BackupRestoreOptions(RepositoryAccess("s"))
     found, refusals = restore._read_all(repository(points), options, person.decide, dry_run=False)
     assert not (refusals and (found.volumes or found.objects))
     with chooser.refusing(refusals):
@@ -140,7 +140,7 @@ def schedule(points, person, _monkeypatch):
 
 
 def one_namespace(points, person, _monkeypatch, claim=None):
-    options = restore.Options(Access("s"), namespace="blog")
+    options = restore.BackupRestoreOptions(RepositoryAccess("s"), namespace="blog")
     return restore._read(repository(points), options, claim, person.decide).volumes[0]["snapshot"]
 
 
@@ -259,7 +259,7 @@ def test_a_file_comes_from_the_backup_of_another_projects_restore_last(having, t
     def plan_from(_client, name, path, options, _console):
         if name not in [f"backup-{index}" for index in having]:
             raise one_file.NotInPoint("it lacks the file")
-        return one_file.Plan(options, name, path, one_file.CopyOut(path, b""))
+        return one_file.FileRestorePlan(options, name, path, one_file.CopyOut(path, b""))
 
     def chosen():
         return one_file.plan(None, "page", RestoreOptions("blog", at="now"), Person()).point

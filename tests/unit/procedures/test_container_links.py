@@ -26,7 +26,9 @@ def probe(path, state):
 
 
 def plan_home(step, path):
-    return as_root.carry_out(step, project_home.Request(str(path), {}, former_path="/absent/blog"))
+    return as_root.carry_out(
+        step, project_home.HomeRequest(str(path), {}, former_path="/absent/blog")
+    )
 
 
 PLANS = {
@@ -65,7 +67,9 @@ def test_only_a_persons_link_is_followed(link, tmp_path, monkeypatch, command, s
 def test_a_data_folder_behind_such_a_link_gets_no_grant(link):
     os.lchown(link, CONTAINER_ID, CONTAINER_ID)
     with pytest.raises(Failure, match="which a container may have made"):
-        as_root.carry_out("survey", project_home.Request(str(link.parent), {}, data=["link/db"]))
+        as_root.carry_out(
+            "survey", project_home.HomeRequest(str(link.parent), {}, data=["link/db"])
+        )
 
 
 def test_such_a_link_is_not_granted(link, monkeypatch):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from edgek.sources.gitsource.errors import Refused, Unreachable
+from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from edgek.sources.gitsource.failures import failure
 
 
@@ -22,5 +22,5 @@ def test_a_broken_transfer_is_unreachable_however_much_is_missing(missing):
 @pytest.mark.parametrize(("status", "words"), [(403, "refuses the login"), (410, "no such repo")])
 def test_a_status_is_a_refusal(printed, status, words):
     error = failure("fetch", printed.format(status))
-    assert isinstance(error, Refused)
+    assert isinstance(error, GitRefused)
     assert words in error.message

@@ -46,7 +46,7 @@ def put_back(point, volume, path, *prefix):
 
 
 def source_of(path):
-    return one_file.Source("blog", "p", {"name": "data", "place": "", "time": 0}, path)
+    return one_file.PathInPoint("blog", "p", {"name": "data", "place": "", "time": 0}, path)
 
 
 def tree(root, **files):

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from edgek.cli.compose import flags, progress, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.images import build_proxy, cache_labels
 from edgek.cli.compose.images import pull as pulling
 from edgek.client.failure import Failure, tolerating
@@ -80,7 +80,7 @@ class _Sources(NamedTuple):
 @flags.trust_files
 @click.pass_obj
 def build(
-    context: Context,
+    context: ComposeContext,
     names: tuple[str, ...],
     no_cache: bool,
     pull: bool,
@@ -109,7 +109,7 @@ def build(
 
 
 def provide_images(
-    context: Context,
+    context: ComposeContext,
     project: Project,
     names: Sequence[str],
     *,
@@ -147,7 +147,7 @@ def provide_images(
 
 
 def _has_image(
-    context: Context, project: Project, name: str, policy: str | None, *, quiet: bool
+    context: ComposeContext, project: Project, name: str, policy: str | None, *, quiet: bool
 ) -> bool:
     """Return whether a service with `build` has its image, after a pull if its policy allows."""
     is_present = pulling.is_present(context, project, name)
@@ -160,7 +160,7 @@ def _has_image(
 
 
 def build_services(
-    context: Context, project: Project, names: Sequence[str], settings: Settings
+    context: ComposeContext, project: Project, names: Sequence[str], settings: Settings
 ) -> None:
     """Build the services' images, and import them once all are built. Raises Failure."""
     from edgek.cli.host.image import push_from
@@ -184,11 +184,11 @@ def build_services(
     context.reader.forget_host()
 
 
-def _sources(context: Context, project: Project, name: str) -> _Sources:
+def _sources(context: ComposeContext, project: Project, name: str) -> _Sources:
     """Return a service's Dockerfile and context.
 
     Where pods can write the project's files, the person must agree to what lies outside."""
-    from edgek.projects.compose.needs import READ, Need
+    from edgek.projects.compose.needs import READ, HostNeed
 
     keys = project.builds[name]
     for key in keys:
@@ -199,7 +199,7 @@ def _sources(context: Context, project: Project, name: str) -> _Sources:
     source = str(keys.get("context") or ".")
     dockerfile = "-" if "dockerfile_inline" in keys else str(keys.get("dockerfile") or "Dockerfile")
     if _REMOTE.match(source):
-        consent.guard.require([Need(READ, f"{source} ({dockerfile})")])
+        consent.guard.require([HostNeed(READ, f"{source} ({dockerfile})")])
     else:
         source = consent.guard.check_read(project.path(os.path.expanduser(source)))
         if not os.path.isdir(source):

@@ -11,7 +11,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.client import kinds
 from edgek.client.failure import Failure, printable, tolerating
 from edgek.projects.compose import dependencies
@@ -41,7 +41,7 @@ _STATES = {
 @flags.trust_files
 @click.pass_obj
 def pull(
-    context: Context,
+    context: ComposeContext,
     names: tuple[str, ...],
     quiet: bool,
     ignore_pull_failures: bool,
@@ -91,7 +91,7 @@ def selected(project: Project, names: Sequence[str], *, with_dependencies: bool)
 
 
 def fetch(
-    context: Context, project: Project, name: str, *, always: bool, quiet: bool = False
+    context: ComposeContext, project: Project, name: str, *, always: bool, quiet: bool = False
 ) -> None:
     """Pull a service's image. Without `always`, one that is present will do. Raises Failure."""
     if not quiet:
@@ -106,7 +106,7 @@ def fetch(
         progress.report(context, name, _STATES.get(state, state))
 
 
-def require(context: Context, project: Project, name: str) -> None:
+def require(context: ComposeContext, project: Project, name: str) -> None:
     """Fetch a service's image if it is missing. Raises Failure.
 
     If the user may not pull, it is left to the pod."""
@@ -117,12 +117,12 @@ def require(context: Context, project: Project, name: str) -> None:
             raise
 
 
-def is_present(context: Context, project: Project, name: str) -> bool:
+def is_present(context: ComposeContext, project: Project, name: str) -> bool:
     """Return whether the service can get its image without a registry. Raises Failure."""
     return bool(_ask_agent(context, project, name, "Never")["state"] != "Missing")
 
 
-def pin_images(context: Context, workload: str, pod: Doc) -> None:
+def pin_images(context: ComposeContext, workload: str, pod: Doc) -> None:
     """Make a one-off pod's document run the images that `up` would give the workload."""
     from edgek.api.stored.digests import STAMP
 
@@ -143,7 +143,7 @@ def _asks_registry(image: str, policy: str | None) -> bool:
     return policy not in ("missing", "if_not_present") or tag in ("", "latest")
 
 
-def _ask_agent(context: Context, project: Project, name: str, policy: str) -> Doc:
+def _ask_agent(context: ComposeContext, project: Project, name: str, policy: str) -> Doc:
     """Have the service's host get its image by this imagePullPolicy, and return the answer."""
     service = project.doc["services"][name]
     settings = {**project.doc.get("x-edgek", {}), **service.get("x-edgek", {})}
@@ -163,7 +163,7 @@ def _ask_agent(context: Context, project: Project, name: str, policy: str) -> Do
     return answer
 
 
-def _create_namespace(context: Context) -> None:
+def _create_namespace(context: ComposeContext) -> None:
     """Create the Namespace of a project that has never been up, since it remembers the pulls.
 
     It does not get the project's label, which would tell `up` that the project has been applied."""

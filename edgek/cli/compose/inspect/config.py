@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from edgek.cli.compose import flags, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.output import formats
 from edgek.client.failure import Failure
 
@@ -44,7 +44,7 @@ _AS_WRITTEN = "use --no-interpolate to see the variables and env files"
 @flags.refused("--models", hint="run a model's server as a service")
 @click.pass_obj
 def config(
-    context: Context,
+    context: ComposeContext,
     names: tuple[str, ...],
     quiet: bool,
     listed: str | None,

@@ -15,7 +15,7 @@ import click
 from edgek import __version__
 from edgek.api.document import Doc
 from edgek.cli.compose import services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
 from edgek.cli.output.formats import warn
@@ -68,7 +68,7 @@ _table_or_json = click.option(
 @click.option("--orphans/--no-orphans", default=True, help="Also services that left the file.")
 @click.pass_obj
 def ps(
-    context: Context,
+    context: ComposeContext,
     names: tuple[str, ...],
     everything: bool,
     quiet: bool,
@@ -114,7 +114,7 @@ def ps(
 @_table_or_json
 @click.pass_obj
 def ls(
-    context: Context, everything: bool, quiet: bool, filters: tuple[str, ...], form: str
+    context: ComposeContext, everything: bool, quiet: bool, filters: tuple[str, ...], form: str
 ) -> None:
     """List the Compose projects of all hosts.
 
@@ -136,9 +136,9 @@ def ls(
         sys.stdout.write(tables.formatted(rows, form, _LS_COLUMNS))
 
 
-def _project_row(context: Context, namespace: str, everything: bool) -> Doc:
+def _project_row(context: ComposeContext, namespace: str, everything: bool) -> Doc:
     """Describe a project for `ls`. The status is empty if it has no container to count."""
-    project = Context({"project_name": namespace})
+    project = ComposeContext({"project_name": namespace})
     project.client = context.client
     containers = _containers(project, ())
     if containers:
@@ -159,7 +159,7 @@ def _project_row(context: Context, namespace: str, everything: bool) -> Doc:
 @click.option("--protocol", default="tcp", metavar="tcp|udp", help="[default: tcp]")
 @click.option("--index", type=click.IntRange(0), default=0, metavar="N", help="Of replica N.")
 @click.pass_obj
-def port(context: Context, name: str, private_port: int, protocol: str, index: int) -> None:
+def port(context: ComposeContext, name: str, private_port: int, protocol: str, index: int) -> None:
     """Print the address at which a port is published, on the host that runs the service."""
     container = services.running(context, name, index)
     ports = reversed(describing.publishers(container))  # Of several for one port, the first counts.
@@ -176,7 +176,7 @@ def port(context: Context, name: str, private_port: int, protocol: str, index: i
 @click.option("-q", "--quiet", is_flag=True, help="Print only the IDs.")
 @_table_or_json
 @click.pass_obj
-def images(context: Context, names: tuple[str, ...], quiet: bool, form: str) -> None:
+def images(context: ComposeContext, names: tuple[str, ...], quiet: bool, form: str) -> None:
     """List the images of the project's containers.
 
     For a service on another host, the ID is the one that its tag has at this moment.
@@ -233,7 +233,7 @@ def version(short: bool, form: str | None) -> None:
         click.echo(f"edgek compose version {__version__}")
 
 
-def every_container(context: Context) -> list[Container]:
+def every_container(context: ComposeContext) -> list[Container]:
     """Fetch the containers that `ps --all` lists."""
     containers = _containers(context, (), with_one_offs=True)
     containers = _mark_image_checks(context, containers)
@@ -241,7 +241,7 @@ def every_container(context: Context) -> list[Container]:
 
 
 def _containers(
-    context: Context, names: Sequence[str], *, with_one_offs: bool = False
+    context: ComposeContext, names: Sequence[str], *, with_one_offs: bool = False
 ) -> list[Container]:
     """Fetch the containers of the named services or of all, ordered by name."""
     containers = [it for service in services.chosen(context, names) for it in service.shown]
@@ -252,7 +252,7 @@ def _containers(
     return sorted(containers, key=lambda container: container.name)
 
 
-def _mark_unreachable(context: Context, containers: Sequence[Container]) -> list[Container]:
+def _mark_unreachable(context: ComposeContext, containers: Sequence[Container]) -> list[Container]:
     """Return the containers, with the state unknown for those last seen alive on a lost host."""
     away = services.warn_of_unreachable(context)
     return [
@@ -261,7 +261,7 @@ def _mark_unreachable(context: Context, containers: Sequence[Container]) -> list
     ]
 
 
-def _mark_image_checks(context: Context, containers: Sequence[Container]) -> list[Container]:
+def _mark_image_checks(context: ComposeContext, containers: Sequence[Container]) -> list[Container]:
     """Return the containers, with a mark on those that pass their image's own health check."""
 
     @cache

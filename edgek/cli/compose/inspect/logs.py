@@ -26,7 +26,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.compose import services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.services import Container, Service
 from edgek.cli.output.formats import warn
 from edgek.client import durations
@@ -99,7 +99,7 @@ def _line_count(_ctx: click.Context, _param: click.Parameter, text: str) -> int 
 @click.option("--no-color", is_flag=True, help="Use no colours.")
 @click.pass_obj
 def logs(
-    context: Context,
+    context: ComposeContext,
     names: tuple[str, ...],
     follows: bool,
     tail: int | None,
@@ -132,7 +132,7 @@ def logs(
 
 
 def follow(
-    context: Context,
+    context: ComposeContext,
     names: Sequence[str],
     style: Style,
     *,
@@ -143,7 +143,7 @@ def follow(
     _Follower(context, names, _Printer(context, style), Span(since or 0.0)).run(until)
 
 
-def print_one_off(context: Context, container: Container, given: Doc) -> None:
+def print_one_off(context: ComposeContext, container: Container, given: Doc) -> None:
     """Print the log of a `run`, which never restarts, with the parameters of `logs`."""
     printer = _Printer(context, Style(prefix=False, timestamps=given["timestamps"]))
     printer.make_room([container])
@@ -153,7 +153,7 @@ def print_one_off(context: Context, container: Container, given: Doc) -> None:
         printer.write([line])
 
 
-def last_lines(context: Context, container: Container, count: int = 10) -> list[str]:
+def last_lines(context: ComposeContext, container: Container, count: int = 10) -> list[str]:
     """Return the end of a container's log, or nothing if the log cannot be read."""
     with suppress(Failure):
         lines = _Log(container, Span(tail=count)).history(context.client)
@@ -172,7 +172,7 @@ def _containers(chosen: Sequence[Service], index: int) -> list[Container]:
 
 
 def _print_once(
-    context: Context, containers: Sequence[Container], printer: _Printer, span: Span
+    context: ComposeContext, containers: Sequence[Container], printer: _Printer, span: Span
 ) -> None:
     """Print each log that can be read, and then raise Failure for the others."""
     printer.make_room(containers)
@@ -202,7 +202,7 @@ def _end_of(span: Span) -> Callable[[list[Service]], bool]:
 class _Printer:
     """Writes lines to standard output, as in `web-1  | text`."""
 
-    def __init__(self, context: Context, style: Style) -> None:
+    def __init__(self, context: ComposeContext, style: Style) -> None:
         self._project = context.name
         self._style = style
         may_colour = options.colours() if context.ansi == "auto" else context.ansi == "always"
@@ -333,7 +333,12 @@ class _Follower:
     Only the calling thread prints, so that a closed pipe ends the command."""
 
     def __init__(
-        self, context: Context, names: Sequence[str], printer: _Printer, span: Span, index: int = 0
+        self,
+        context: ComposeContext,
+        names: Sequence[str],
+        printer: _Printer,
+        span: Span,
+        index: int = 0,
     ) -> None:
         self._context = context
         self._wanted = {dns_name(name) for name in names}

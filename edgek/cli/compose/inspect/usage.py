@@ -10,7 +10,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.compose import services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import describing, tables
 from edgek.cli.compose.services import Container
 from edgek.cli.inspect.top import ROOT, quantity
@@ -34,7 +34,7 @@ _STATS_COLUMNS = {
 @click.command()
 @services.arguments
 @click.pass_obj
-def top(context: Context, names: tuple[str, ...]) -> None:
+def top(context: ComposeContext, names: tuple[str, ...]) -> None:
     """List the processes of services, with the IDs that they have on their hosts.
 
     This needs no program in the image. It needs the permission for `exec`, because command lines
@@ -51,7 +51,7 @@ def top(context: Context, names: tuple[str, ...]) -> None:
         sys.stdout.write(table([_TOP_TITLES, *rows]))
 
 
-def _processes(context: Context, container: Container) -> list[Doc]:
+def _processes(context: ComposeContext, container: Container) -> list[Doc]:
     place = f"{context.namespace}/{container.pod_name}/{container.container}"
     try:
         return list(context.client.get(f"/apis/edgek.dev/v1/processes/{place}")["items"])
@@ -75,7 +75,7 @@ def _process_cells(process: Doc) -> list[str]:
 @click.option("--format", "form", metavar="FORM", default="table", help=tables.HELP)
 @click.pass_obj
 def stats(
-    context: Context,
+    context: ComposeContext,
     names: tuple[str, ...],
     everything: bool,
     no_stream: bool,

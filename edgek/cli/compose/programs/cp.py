@@ -21,7 +21,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.compose import progress, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.flags import harmless, refused
 from edgek.cli.compose.programs.exec import index_option
 from edgek.cli.containers import container_path
@@ -32,7 +32,7 @@ from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
 from edgek.client.failure import Failure
 from edgek.client.file_sessions import is_local
-from edgek.client.volumes import Place
+from edgek.client.volumes import FilesAddress
 from edgek.storage.file_access import Record
 
 STREAM = "-"  # in place of the local path: a tar archive on standard input or output
@@ -62,7 +62,7 @@ edgek compose cp themes/. web:/srv/themes      the contents of a folder
 @harmless("-a", "--archive")
 @refused("--all", hint="leave it out; `edgek cp` reaches the container of a `run`")
 @click.pass_obj
-def cp(context: Context, source: str, target: str, index: int, follow_link: bool) -> None:
+def cp(context: ComposeContext, source: str, target: str, index: int, follow_link: bool) -> None:
     """Copy files into or out of a service.
 
     One path is SERVICE:PATH. The other is local, or - for a tar archive on standard input or
@@ -126,9 +126,9 @@ def _copies_as_root(container: services.Container) -> bool:
     return not (security.get("runAsNonRoot") or security.get("capabilities", {}).get("drop"))
 
 
-def _path_in(context: Context, container: services.Container, copy: _Copy) -> ContainerPath:
+def _path_in(context: ComposeContext, container: services.Container, copy: _Copy) -> ContainerPath:
     user = "0" if _copies_as_root(container) else ""
-    pod = Place("pod", context.namespace, container.pod_name, copy.inside)
+    pod = FilesAddress("pod", context.namespace, container.pod_name, copy.inside)
     return ContainerPath(pod._replace(container=container.container, user=user))
 
 
@@ -186,7 +186,7 @@ def _download(path: ContainerPath, copy: _Copy) -> None:
         container_path.receive(records, target)
 
 
-def _copy_by_volume(context: Context, service: services.Service, copy: _Copy) -> None:
+def _copy_by_volume(context: ComposeContext, service: services.Service, copy: _Copy) -> None:
     """Copy for a service that does not run. Raises Failure unless the path is in a claim."""
     place = _in_claim(context, service, copy)
     if place is None or copy.local == STREAM:
@@ -204,7 +204,9 @@ def _copy_by_volume(context: Context, service: services.Service, copy: _Copy) ->
         volume_files.download(place, copy.local)
 
 
-def _in_claim(context: Context, service: services.Service, copy: _Copy) -> Place | None:
+def _in_claim(
+    context: ComposeContext, service: services.Service, copy: _Copy
+) -> FilesAddress | None:
     """Return where the container's path is in a claim, or None if it is in none."""
     pod = service.workload["spec"]["template"]["spec"]
     container = services.entry(pod["containers"], service.container)
@@ -221,4 +223,4 @@ def _in_claim(context: Context, service: services.Service, copy: _Copy) -> Place
     inner = PurePosixPath("/", mount.get("subPath", ""), path.relative_to(mount["mountPath"]))
     ending = next((end for end in ("/.", "/") if copy.inside.endswith(end)), "")
     claim = volume["persistentVolumeClaim"]["claimName"]
-    return Place("claim", context.namespace, claim, f"{inner}{ending}")
+    return FilesAddress("claim", context.namespace, claim, f"{inner}{ending}")

@@ -10,7 +10,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.compose import flags, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.containers.exec import Program, env_option, run_program, user_option, workdir_option
 
 # Docker's flags also take a value, which scripts use for these.
@@ -84,7 +84,7 @@ edgek compose exec -u www-data app php occ upgrade
 @flags.refused("--privileged", hint="use `-u root`, or give the service `cap_add`")
 @click.argument("argv", metavar="PROGRAM [ARGUMENT]...", nargs=-1, required=True)
 @click.pass_obj
-def exec_(context: Context, /, service: str, index: int, **given: Any) -> None:
+def exec_(context: ComposeContext, /, service: str, index: int, **given: Any) -> None:
     """Run a program in a running service, and exit with its exit code.
 
     There is a terminal only if both input and output are one, so a redirected dump is whole even

@@ -12,7 +12,7 @@ import click
 from edgek.api.document import Doc
 from edgek.api.kinds.pod_state import AWAITS_CLIENT, AWAITS_POINT
 from edgek.cli.compose import progress
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.waiting import CONFIRM_S, SLOW_S
 from edgek.cli.containers.exec import Program, open_in, pump, write_output
 from edgek.client import cluster, kinds, watching
@@ -25,7 +25,7 @@ from edgek.projects.stopping import has_ended
 REMOVAL_S = 30.0  # for the agent to remove a container that has ended
 
 
-def run(context: Context, objects: OneOff, program: Program, *, remove: bool) -> int:
+def run(context: ComposeContext, objects: OneOff, program: Program, *, remove: bool) -> int:
     """Run the one-off and return its exit code. If it cannot start, nothing of it is left."""
     name = objects.pod["metadata"]["name"]
     with ExitStack() as undo:
@@ -49,12 +49,12 @@ def run(context: Context, objects: OneOff, program: Program, *, remove: bool) ->
     return code
 
 
-def _path(context: Context, doc: Doc) -> str:
+def _path(context: ComposeContext, doc: Doc) -> str:
     """Return the API path of one of the project's objects."""
     return kinds.find(doc["kind"]).path(context.namespace, doc["metadata"]["name"])
 
 
-def _create(context: Context, objects: OneOff, undo: ExitStack) -> None:
+def _create(context: ComposeContext, objects: OneOff, undo: ExitStack) -> None:
     """Create the pod after what it needs, and make it their owner. `undo` deletes them all."""
     client = context.client
     name = objects.pod["metadata"]["name"]
@@ -76,7 +76,7 @@ def _try_request(method: str, path: str) -> None:
         client.request(method, path)
 
 
-def _await_creation(context: Context, name: str) -> None:
+def _await_creation(context: ComposeContext, name: str) -> None:
     """Wait until the container lacks only its client. Raises Failure if a person must act."""
     printed = set()
 
@@ -125,7 +125,7 @@ def _await_start(socket: WebSocket) -> None:
 
 
 @contextmanager
-def _passing_interrupts(context: Context, pod: Doc) -> Iterator[None]:
+def _passing_interrupts(context: ComposeContext, pod: Doc) -> Iterator[None]:
     """Pass Ctrl-C on to the program. The third one kills it, and a fourth ends this command."""
     names = ["SIGINT", "SIGINT", "SIGKILL"]
     path = f"{_path(context, pod)}/signal?container={pod['spec']['containers'][0]['name']}"

@@ -16,7 +16,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.compose import flags
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.programs.exec import ServiceCommand, program_of, program_options
 from edgek.cli.containers.exec import Program, variables
 from edgek.client import kinds
@@ -25,7 +25,7 @@ from edgek.projects.compose.names import dns_name
 
 if TYPE_CHECKING:
     from edgek.procedures.up.command import Command
-    from edgek.projects.compose.one_off import Mount, Request
+    from edgek.projects.compose.one_off import Mount, OneOffRequest
     from edgek.projects.compose.project import Project
 
 _IN_FILE = "give the service `{}` in an override file"
@@ -69,7 +69,7 @@ edgek compose run --rm -T web export > export.json
 @flags.refused("--use-aliases", hint="peers reach only the service itself, so use `exec`")
 @click.argument("argv", metavar="[COMMAND]...", nargs=-1)
 @click.pass_obj
-def run(context: Context, /, service: str, **given: Any) -> None:
+def run(context: ComposeContext, /, service: str, **given: Any) -> None:
     """Run a command in a new container of a service, and exit with its exit code.
 
     The container has the service's volumes and networks and the image that `up` would use, but gets
@@ -107,7 +107,9 @@ def run(context: Context, /, service: str, **given: Any) -> None:
     sys.exit(one_off_pod.run(context, objects, program, remove=request.remove))
 
 
-def _prepare_project(context: Context, project: Project, service: str, given: Doc) -> Command:
+def _prepare_project(
+    context: ComposeContext, project: Project, service: str, given: Doc
+) -> Command:
     """Start the service's dependencies, and provide its image, volumes and networks."""
     from edgek.cli.compose.starting.applying import ServiceApply
     from edgek.cli.compose.waiting import StartWait
@@ -134,10 +136,10 @@ def _prepare_project(context: Context, project: Project, service: str, given: Do
 
 
 def _request(
-    context: Context, project: Project, service: str, program: Program, given: Doc
-) -> Request:
+    context: ComposeContext, project: Project, service: str, program: Program, given: Doc
+) -> OneOffRequest:
     """Return what the flags ask of the one-off. Raises Failure if they cannot be followed."""
-    from edgek.projects.compose.one_off import Request
+    from edgek.projects.compose.one_off import OneOffRequest
 
     _check(project, service, program, given)
     try:
@@ -154,7 +156,7 @@ def _request(
         entrypoint = []
     mounts = [_mount(project, text) for text in given["volume"]]
     id = secrets.token_hex(4)
-    return Request(
+    return OneOffRequest(
         service=dns_name(service),
         name=dns_name(given["name"] or f"{context.name}-{service}-run-{id}"),
         id=id,
@@ -220,7 +222,7 @@ def _node_for(mounts: Sequence[Mount]) -> str:
     return local_node()
 
 
-def _require_claims(context: Context, mounts: Sequence[Mount]) -> None:
+def _require_claims(context: ComposeContext, mounts: Sequence[Mount]) -> None:
     """Raise Failure if --volume names a volume that the project does not have."""
     for claim in filter(None, (mount.source.get("persistentVolumeClaim") for mount in mounts)):
         name = claim["claimName"]

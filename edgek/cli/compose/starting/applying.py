@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from edgek.api.document import Doc
 from edgek.cli.compose import progress, services, waiting
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.images import build, pull
 from edgek.cli.objects import renames
 from edgek.cli.output.formats import warn
@@ -18,7 +18,7 @@ from edgek.procedures.manifests import lacking_grants, pruning
 from edgek.procedures.manifests.prerequisites import lack_lines
 from edgek.procedures.up import own_folder, procedure
 from edgek.procedures.up.command import Command, Flags
-from edgek.procedures.up.planning import Plan, Planner
+from edgek.procedures.up.planning import Planner, UpPlan
 from edgek.procedures.up.selection import containers_of, key_of
 from edgek.projects import stopping
 from edgek.projects.compose.host import unknown_volumes_warning
@@ -31,7 +31,11 @@ class ServiceApply:
     """One apply of the named services. Its methods raise Failure."""
 
     def __init__(
-        self, context: Context, names: Sequence[str], flags: Flags, data_for: Sequence[str] = ()
+        self,
+        context: ComposeContext,
+        names: Sequence[str],
+        flags: Flags,
+        data_for: Sequence[str] = (),
     ) -> None:
         """The arguments are as for `Planner`."""
         choice = context.choice([*names, *data_for])._replace(no_deps=flags.no_deps)
@@ -132,7 +136,7 @@ class ServiceApply:
         lacks = [lack for lack in lacks if not lacking_grants.is_for_file(lack)]
         sys.stderr.writelines(f"{line}\n" for line in lack_lines(lacks))
 
-    def _tell_of_orphans(self, plan: Plan) -> None:
+    def _tell_of_orphans(self, plan: UpPlan) -> None:
         """Look up their names in the file, and warn of those that stay."""
         if not plan.orphans:
             return
@@ -143,7 +147,7 @@ class ServiceApply:
             names = ", ".join(sorted(self._orphan_names.values()))
             warn(f"found orphan services, which --remove-orphans would remove: {names}")
 
-    def _stop_before_apply(self, plan: Plan) -> None:
+    def _stop_before_apply(self, plan: UpPlan) -> None:
         """Stop what the plan says, and give the pods that will be replaced --timeout to end."""
         timeout = self._flags.timeout
         if not plan.to_stop and timeout is None:
@@ -156,7 +160,7 @@ class ServiceApply:
         replaced = [pod for it in listed if it.container in plan.changed for pod in it.pods]
         lifecycle.allow_time(self._context, replaced, timeout)
 
-    def _prune(self, docs: Sequence[Doc], plan: Plan) -> None:
+    def _prune(self, docs: Sequence[Doc], plan: UpPlan) -> None:
         """Delete the objects, but for those that something still needs."""
         context = self._context
         leftovers = [pruning.Leftover(doc, frozenset()) for doc in docs]
@@ -168,7 +172,7 @@ class ServiceApply:
             elif orphan and containers_of(leftover.doc):
                 progress.report(context, orphan, "Removed")
 
-    def _start_unchanged(self, plan: Plan) -> None:
+    def _start_unchanged(self, plan: UpPlan) -> None:
         context = self._context
         for pod in plan.idle_pods:
             waiting.change_pod(context, pod, "DELETE")
@@ -176,7 +180,7 @@ class ServiceApply:
             path = kinds.find(workload["kind"]).path(context.namespace, key_of(workload)[1])
             context.client.patch(path, stopping.scaling_patch(workload, replicas, note=None))
 
-    def _report(self, plan: Plan) -> list[str]:
+    def _report(self, plan: UpPlan) -> list[str]:
         """Print what has become of each service, and return those that just keep running."""
         running = []
         for name in self.names:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import click
 
 from edgek.cli.compose import progress, services, waiting
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import logs
 from edgek.cli.compose.starting import exits
 from edgek.cli.compose.stopping import lifecycle
@@ -37,7 +37,7 @@ class Attachment:
     """Follows the services that an `up` has applied."""
 
     def __init__(
-        self, context: Context, names: Sequence[str], wait: waiting.StartWait, ending: Ending
+        self, context: ComposeContext, names: Sequence[str], wait: waiting.StartWait, ending: Ending
     ) -> None:
         self._context = context
         self._names = {dns_name(name): name for name in names}

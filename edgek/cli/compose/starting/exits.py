@@ -9,7 +9,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli.compose import services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.client import kinds, watching
 from edgek.client.failure import Failure
 from edgek.client.http import Client
@@ -58,7 +58,7 @@ def _exit_code(client: Client, container: services.Container) -> int:
 )
 @click.option("--down-project", is_flag=True, help="Then take the whole project down.")
 @click.pass_obj
-def wait(context: Context, names: tuple[str, ...], down_project: bool) -> None:
+def wait(context: ComposeContext, names: tuple[str, ...], down_project: bool) -> None:
     """Wait until the containers of services have ended, and exit with the last one's code.
 
     Unlike Docker, it also answers for a container that has exited, and prints names, not IDs.

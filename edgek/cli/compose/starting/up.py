@@ -19,7 +19,7 @@ import click
 
 from edgek.cli import options
 from edgek.cli.compose import flags, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import logs
 from edgek.cli.compose.waiting import StartWait
 from edgek.client.failure import Failure
@@ -119,7 +119,7 @@ edgek compose up --exit-code-from tests
     "-V", "--renew-anon-volumes", hint="first run `edgek compose rm --stop --volumes SERVICE`"
 )
 @click.pass_obj
-def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
+def up(context: ComposeContext, /, names: tuple[str, ...], **given: Any) -> None:
     """Create or update services and their dependencies, and start them.
 
     A new image is an update: a restore point is taken first, and the command waits until the new
@@ -170,7 +170,7 @@ def up(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
 @click.command(epilog=options.examples("edgek compose create && edgek compose start db"))
 @_create_options
 @click.pass_obj
-def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
+def create(context: ComposeContext, /, names: tuple[str, ...], **given: Any) -> None:
     """Create or update services and their dependencies, but start none that does not run.
 
     A running service that has changed is restarted, where Docker would leave it stopped.
@@ -178,7 +178,7 @@ def create(context: Context, /, names: tuple[str, ...], **given: Any) -> None:
     _read(context, names, given | {"no_start": True}).apply()
 
 
-def _read(context: Context, names: Sequence[str], given: dict[str, Any]) -> ServiceApply:
+def _read(context: ComposeContext, names: Sequence[str], given: dict[str, Any]) -> ServiceApply:
     """Check the flags, and read the project. Raises Failure."""
     from edgek.cli.compose.starting.applying import ServiceApply
     from edgek.procedures.up.command import Flags

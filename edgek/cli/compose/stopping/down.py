@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 import click
 
 from edgek.cli.compose import flags, progress, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.services import Service
 from edgek.cli.compose.stopping import lifecycle, volumes
 from edgek.cli.console import Terminal
@@ -50,7 +50,7 @@ _GIT_SOURCE = "edgek.dev/created-by-gitsource"  # as in `api/kinds/gitsource.py`
 )
 @lifecycle.timeout_option
 @click.pass_obj
-def down(context: Context, /, **given: Any) -> None:
+def down(context: ComposeContext, /, **given: Any) -> None:
     """Stop and remove services, and wait until their files are closed.
 
     A named service goes with those that depend on it. Data and restore points stay.
@@ -66,7 +66,7 @@ def down(context: Context, /, **given: Any) -> None:
 
 
 def take_down(
-    context: Context,
+    context: ComposeContext,
     names: Sequence[str] = (),
     *,
     with_volumes: bool = False,
@@ -106,12 +106,12 @@ def take_down(
         _mention_grant(context)
 
 
-def remove_services(context: Context) -> None:
+def remove_services(context: ComposeContext) -> None:
     """Remove all of a project's services, whatever its files say. Raises Failure."""
     _remove(context, services.listed(context), (), None, with_one_offs=True)
 
 
-def _mention_grant(context: Context) -> None:
+def _mention_grant(context: ComposeContext) -> None:
     """Point to the commands that replace `mv` and `rm -r`, which a grant's mount hinders."""
     name = context.namespace
     granted = [] if context.client.remote else trust.granted_folders()
@@ -132,7 +132,9 @@ def _mention_grant(context: Context) -> None:
 )
 @flags.harmless("-a", "--all")
 @click.pass_obj
-def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_volumes: bool) -> None:
+def rm(
+    context: ComposeContext, names: Sequence[str], force: bool, stop: bool, with_volumes: bool
+) -> None:
     """Remove stopped services. `up` creates them again."""
     chosen = services.chosen(context, names)
     going = [service for service in chosen if stop or lifecycle.is_down(service)]
@@ -152,12 +154,14 @@ def rm(context: Context, names: Sequence[str], force: bool, stop: bool, with_vol
     volumes.trash(context, volumes.unused(claims, staying))
 
 
-def _is_only_named(context: Context) -> bool:
+def _is_only_named(context: ComposeContext) -> bool:
     """Return whether -p is given without -f, so that the files at hand may be another project's."""
     return bool(context.given_name) and not context.given_files
 
 
-def _has_own_files(context: Context, project: Project | None, present: Sequence[Service]) -> bool:
+def _has_own_files(
+    context: ComposeContext, project: Project | None, present: Sequence[Service]
+) -> bool:
     """Return whether the project's files were read. With -p alone, they must have its services."""
     if project is None:
         return False
@@ -165,7 +169,7 @@ def _has_own_files(context: Context, project: Project | None, present: Sequence[
     return not _is_only_named(context) or created.issubset(map(dns_name, project.defined))
 
 
-def _load(context: Context, names: Sequence[str]) -> Project | None:
+def _load(context: ComposeContext, names: Sequence[str]) -> Project | None:
     """Return the parsed project, or None if its files are broken or gone."""
     with suppress(Failure):
         return one_project.load_to_remove(context.choice(names))
@@ -175,7 +179,7 @@ def _load(context: Context, names: Sequence[str]) -> Project | None:
 
 
 def _chosen(
-    context: Context, names: Sequence[str], present: list[Service], project: Project | None
+    context: ComposeContext, names: Sequence[str], present: list[Service], project: Project | None
 ) -> list[Service]:
     """Return the named services with their dependents, or the file's active services, or all."""
     if names:
@@ -193,7 +197,7 @@ def _chosen(
     return [service for service in present if service.workload in workloads]
 
 
-def _require_removable(context: Context, going: Sequence[Service]) -> None:
+def _require_removable(context: ComposeContext, going: Sequence[Service]) -> None:
     """Raise Failure if the services cannot go alone, or if git would bring them back at once."""
     if others := ", ".join(lifecycle.others_in_pods(going)):
         message = f"services that share a network by `network_mode` go together with {others}"
@@ -209,7 +213,7 @@ def _require_removable(context: Context, going: Sequence[Service]) -> None:
 
 
 def _remove(
-    context: Context,
+    context: ComposeContext,
     going: Sequence[Service],
     staying: Sequence[Service],
     timeout: int | None,
@@ -258,7 +262,7 @@ def _image_of(service: Service) -> str:
 
 
 def _images_of_absent(
-    context: Context, project: Project, names: Sequence[str], present: Sequence[Service]
+    context: ComposeContext, project: Project, names: Sequence[str], present: Sequence[Service]
 ) -> dict[str, str]:
     """Return the file's image for each chosen service that is down already."""
     created = {service.container for service in present}
@@ -269,7 +273,7 @@ def _images_of_absent(
     }
 
 
-def _remove_images(context: Context, images: Mapping[str, str], *, only_local: bool) -> None:
+def _remove_images(context: ComposeContext, images: Mapping[str, str], *, only_local: bool) -> None:
     """Remove the images, which are given by service. One that is in use stays, with a warning."""
     from edgek.cli.host.image import PATH
 

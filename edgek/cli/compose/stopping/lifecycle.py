@@ -10,7 +10,7 @@ import click
 
 from edgek.api.document import Doc
 from edgek.cli.compose import flags, progress, services
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.services import Container, Service
 from edgek.cli.objects import ending, stopping, unsaved_files
 from edgek.cli.output.formats import warn
@@ -37,7 +37,7 @@ timeout_option = click.option(
 @services.arguments
 @timeout_option
 @click.pass_obj
-def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
+def stop(context: ComposeContext, names: Sequence[str], timeout: int | None) -> None:
     """Stop services, and wait until they have ended. They stay stopped through reboots.
 
     Their logs and their files outside volumes are discarded. On a terminal, the command first names
@@ -67,7 +67,7 @@ def stop(context: Context, names: Sequence[str], timeout: int | None) -> None:
     help="Give up waiting after this long.",
 )
 @click.pass_obj
-def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int) -> None:
+def start(context: ComposeContext, names: Sequence[str], wait: bool, wait_timeout: int) -> None:
     """Start stopped or exited services, and those that they depend on.
 
     If one crashes at once, the exit code is 1.
@@ -94,7 +94,7 @@ def start(context: Context, names: Sequence[str], wait: bool, wait_timeout: int)
 @timeout_option
 @flags.harmless("--no-deps")
 @click.pass_obj
-def restart(context: Context, names: Sequence[str], timeout: int | None) -> None:
+def restart(context: ComposeContext, names: Sequence[str], timeout: int | None) -> None:
     """Stop services and start them again. Only `up` takes new images and the file's edits.
 
     As with `stop`, their logs and their files outside volumes are discarded. If one crashes at
@@ -130,7 +130,7 @@ def restart(context: Context, names: Sequence[str], timeout: int | None) -> None
 @click.option("-s", "--signal", "name", default="SIGKILL", metavar="SIGNAL", help="What to send.")
 @flags.harmless("--remove-orphans")
 @click.pass_obj
-def kill(context: Context, names: Sequence[str], name: str) -> None:
+def kill(context: ComposeContext, names: Sequence[str], name: str) -> None:
     """Send SIGKILL or another signal. A service that it ends stays down until `start` or `up`.
 
     A move to another host also starts it. A container that is between two restarts misses the
@@ -141,7 +141,7 @@ def kill(context: Context, names: Sequence[str], name: str) -> None:
     _kill(context, services.chosen(context, names), name)
 
 
-def _kill(context: Context, chosen: Sequence[Service], name: str) -> None:
+def _kill(context: ComposeContext, chosen: Sequence[Service], name: str) -> None:
     """Send a signal to the services and their one-off containers. After SIGKILL, wait for them."""
     is_fatal = signal_number(name) == signal.SIGKILL
     wanted = {service.name for service in chosen}
@@ -166,7 +166,9 @@ def _kill(context: Context, chosen: Sequence[Service], name: str) -> None:
         progress.report(context, killed, "Killed")
 
 
-def stop_services(context: Context, chosen: Sequence[Service], timeout: int | None = None) -> None:
+def stop_services(
+    context: ComposeContext, chosen: Sequence[Service], timeout: int | None = None
+) -> None:
     """Stop the services, and wait until nothing of theirs writes any more. Raises Failure.
 
     `timeout` replaces their grace periods, also if they are stopping already."""
@@ -177,7 +179,7 @@ def stop_services(context: Context, chosen: Sequence[Service], timeout: int | No
         progress.report(context, service.name, "Stopped")
 
 
-def stop_one_off(context: Context, container: Container) -> None:
+def stop_one_off(context: ComposeContext, container: Container) -> None:
     """End the container of a `run` by its pod's deadline, which keeps its log. Raises Failure."""
     if container.state != "exited":
         deadline = allow_time(context, [container.pod], None)
@@ -211,7 +213,7 @@ def others_in_pods(chosen: Sequence[Service]) -> list[str]:
     return sorted(in_pods - {service.container for service in chosen})
 
 
-def allow_time(context: Context, pods: Sequence[Doc], timeout: int | None) -> Deadline:
+def allow_time(context: ComposeContext, pods: Sequence[Doc], timeout: int | None) -> Deadline:
     """Give pods that are about to stop the grace period `timeout`, if there is one.
 
     Return when all should have ended, even if each container waits for another."""
@@ -226,12 +228,12 @@ def allow_time(context: Context, pods: Sequence[Doc], timeout: int | None) -> De
     return Deadline(total_s)
 
 
-def _warn_of_unsaved_files(context: Context, chosen: Sequence[Service]) -> None:
+def _warn_of_unsaved_files(context: ComposeContext, chosen: Sequence[Service]) -> None:
     if unsaved_files.has_audience() and not context.dry_run:
         unsaved_files.warn_of_discarding(context.client, [pod for it in chosen for pod in it.pods])
 
 
-def _stop(context: Context, chosen: Sequence[Service], timeout: int | None) -> None:
+def _stop(context: ComposeContext, chosen: Sequence[Service], timeout: int | None) -> None:
     """Scale the services to zero, and wait until their pods have ended."""
     if others := others_in_pods(chosen):
         warn(f"this also stops {', '.join(others)}, because of `network_mode`")
@@ -240,7 +242,9 @@ def _stop(context: Context, chosen: Sequence[Service], timeout: int | None) -> N
         stopping.stop_workloads(context.client, workloads_of(chosen), deadline)
 
 
-def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bool) -> list[str]:
+def _start(
+    context: ComposeContext, chosen: Sequence[Service], *, with_dependencies: bool
+) -> list[str]:
     """Start the services, and return the names of those that did not run before."""
     names = [service.name for service in chosen]
     if context.dry_run:
@@ -253,14 +257,16 @@ def _start(context: Context, chosen: Sequence[Service], *, with_dependencies: bo
     return [service.name for service in present if service.workload in started]
 
 
-def _check_folders(context: Context, chosen: Sequence[Service], *, with_dependencies: bool) -> None:
+def _check_folders(
+    context: ComposeContext, chosen: Sequence[Service], *, with_dependencies: bool
+) -> None:
     """Ask about the missing folders of the services that are about to start. Raises Failure."""
     workloads = workloads_of(chosen)
     peers = workloads_of(services.listed(context)) if with_dependencies else workloads
     stopping.check_folders(context.client, workloads, lambda _: peers, dry_run=context.dry_run)
 
 
-def _replace_waiting_pods(context: Context, chosen: Sequence[Service]) -> None:
+def _replace_waiting_pods(context: ComposeContext, chosen: Sequence[Service]) -> None:
     """Delete the pods that cannot start, whose cause a person may just have removed."""
     from edgek.cli.compose import waiting
 
@@ -271,7 +277,7 @@ def _replace_waiting_pods(context: Context, chosen: Sequence[Service]) -> None:
 
 
 def _wait_started(
-    context: Context,
+    context: ComposeContext,
     names: Sequence[str],
     *,
     healthy: bool = False,
@@ -303,14 +309,14 @@ def _refuse_ended_jobs(named: Sequence[Service]) -> None:
             raise Failure(f"service {service.name} runs once, and has ended", hint)
 
 
-def _post(context: Context, pod: Doc, subresource: str, **query: str) -> None:
+def _post(context: ComposeContext, pod: Doc, subresource: str, **query: str) -> None:
     """Call one of the routes in `server/streams/signals.py`. A pod that is gone is no error."""
     path = kinds.find("pods").path(context.namespace, pod["metadata"]["name"], subresource)
     with tolerating("NotFound"):
         context.client.request("POST", f"{path}?{urlencode(query)}", b"").body()
 
 
-def _wait_for_exit(context: Context, container: Container, deadline: Deadline) -> None:
+def _wait_for_exit(context: ComposeContext, container: Container, deadline: Deadline) -> None:
     """Wait until the run that the container had has ended. Raises Failure."""
 
     def has_exited(pod: Doc | None) -> bool:

@@ -10,7 +10,7 @@ import click
 from edgek.api.document import Doc
 from edgek.api.pruning import PROJECT
 from edgek.cli.compose import progress
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.services import Service
 from edgek.cli.console import Terminal
 from edgek.cli.objects.delete import delete_all
@@ -35,7 +35,7 @@ class _Mount(NamedTuple):
 
 
 def removable(
-    context: Context, project: Project | None, going: Sequence[Service], *, whole: bool
+    context: ComposeContext, project: Project | None, going: Sequence[Service], *, whole: bool
 ) -> list[Doc]:
     """Return the volumes of these services or, with `whole`, also all that the file has.
 
@@ -54,7 +54,9 @@ def removable(
     return [claim for claim in claims if _name(claim) in names]
 
 
-def anonymous(context: Context, project: Project | None, going: Sequence[Service]) -> list[Doc]:
+def anonymous(
+    context: ComposeContext, project: Project | None, going: Sequence[Service]
+) -> list[Doc]:
     """Return the anonymous volumes of these services.
 
     Only the file tells a volume named `db-data` from an anonymous one of `db` at /data."""
@@ -76,7 +78,7 @@ def unused(claims: Sequence[Doc], staying: Sequence[Service]) -> list[Doc]:
     return [claim for claim in claims if _name(claim) not in in_use]
 
 
-def chosen_without_files(context: Context, claims: Sequence[Doc]) -> list[Doc]:
+def chosen_without_files(context: ComposeContext, claims: Sequence[Doc]) -> list[Doc]:
     """Return the claims if a person chooses to remove them, although an unread file may call them
     external, and none if they are to stay. Raises Undecided."""
     names = list(map(_name, claims))
@@ -91,12 +93,12 @@ def chosen_without_files(context: Context, claims: Sequence[Doc]) -> list[Doc]:
     return list(claims) if choice == remove else []
 
 
-def _replicas(context: Context, claims: Sequence[str]) -> list[Doc]:
+def _replicas(context: ComposeContext, claims: Sequence[str]) -> list[Doc]:
     """Fetch the replicas that the file gave these claims."""
     return [doc for doc in _own(context, "VolumeReplica") if doc["spec"]["claimName"] in claims]
 
 
-def trash(context: Context, claims: Sequence[Doc]) -> None:
+def trash(context: ComposeContext, claims: Sequence[Doc]) -> None:
     """Delete the claims with the replicas that the file gave them, and print the way back."""
     if not claims:
         return
@@ -119,7 +121,7 @@ def trash(context: Context, claims: Sequence[Doc]) -> None:
         click.echo("\n".join(lines), err=True)
 
 
-def _wait_gone(context: Context, name: str) -> None:
+def _wait_gone(context: ComposeContext, name: str) -> None:
     """Wait until a deleted claim is gone, so that `up` can make a new one. Raises Failure."""
     namespace = context.namespace
     deadline = Deadline(DELETION_S)
@@ -127,7 +129,7 @@ def _wait_gone(context: Context, name: str) -> None:
         raise timed_out(f"the volume {name} to be removed", f"pvc/{name} -n {namespace}")
 
 
-def _volumes(context: Context, project: Project | None) -> list[Doc]:
+def _volumes(context: ComposeContext, project: Project | None) -> list[Doc]:
     """Fetch the project's claims, except those of bind mounts and external volumes."""
     declared = _declared(project)
 
@@ -143,7 +145,7 @@ def _volumes(context: Context, project: Project | None) -> list[Doc]:
     return list(filter(is_volume, _own(context, CLAIM)))
 
 
-def _own(context: Context, kind: str) -> list[Doc]:
+def _own(context: ComposeContext, kind: str) -> list[Doc]:
     """Fetch the objects of one kind that the project's file has made."""
     path = f"{kinds.find(kind).path(context.namespace)}?labelSelector={PROJECT}"
     return [{"kind": kind, **doc} for doc in context.client.get(path)["items"]]

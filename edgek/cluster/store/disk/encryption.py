@@ -26,7 +26,7 @@ from typing import Any, cast
 
 from edgek.cluster.replication.log import KEY_AT as ENTRY_KEY_AT
 from edgek.cluster.store import layout
-from edgek.cluster.store.disk.writer import Environment, Snapshot, WriteTxn
+from edgek.cluster.store.disk.writer import DatabaseSnapshot, Environment, WriteTxn
 from edgek.cluster.store.layout import Reader, Txn
 from edgek.errors import StoreUnavailable
 
@@ -102,7 +102,7 @@ def _lost() -> StoreUnavailable:
 class SealedReader:
     """A `layout.Reader` of plain rows."""
 
-    def __init__(self, below: Snapshot, seal: Seal) -> None:
+    def __init__(self, below: DatabaseSnapshot, seal: Seal) -> None:
         self._below = below
         self._seal = seal
 

@@ -37,7 +37,7 @@ from typing import Protocol
 from edgek.cluster.store import layout
 from edgek.cluster.store.disk.journal import RECORD_BYTES_MAX, Changes, encode_record, scan
 from edgek.cluster.store.disk.journalfile import JOURNAL_BYTES, make_journal, open_journal
-from edgek.cluster.store.disk.memtable import Base, Memtable, Snapshot, Staging
+from edgek.cluster.store.disk.memtable import Base, Memtable, MemtableSnapshot, Staging
 from edgek.cluster.store.disk.writer import WriteTxn
 from edgek.cluster.store.layout import Reader, Txn
 from edgek.errors import StoreUnavailable
@@ -94,7 +94,7 @@ class Journaled:
                 self._journal.close()
             raise
 
-    def read(self) -> Snapshot:
+    def read(self) -> MemtableSnapshot:
         return self._memtable.snapshot(self._databases.read())
 
     def write(self) -> Staging:

@@ -39,7 +39,13 @@ from edgek.cluster.store.disk import secretkeys
 from edgek.cluster.store.disk.databases import MAP_BYTES, Environment
 from edgek.cluster.store.disk.encryption import Seal, Sealed, reseal
 from edgek.cluster.store.disk.journaled import Journaled
-from edgek.cluster.store.disk.writer import Request, Round, Snapshot, Writer, monotonic_ms
+from edgek.cluster.store.disk.writer import (
+    DatabaseSnapshot,
+    Round,
+    Writer,
+    WriterRequest,
+    monotonic_ms,
+)
 from edgek.cluster.store.history import Opened, open_meta, owner
 from edgek.cluster.store.layout import Txn
 from edgek.cluster.store.reading import ReadSide
@@ -126,13 +132,13 @@ class LmdbStore(ReadSide):
                 f"{self.limits.write_queue_max}",
                 hint="retry with back-off",
             )
-        return await self._submit(Request(tuple(writes), writer=WRITER.get()))
+        return await self._submit(WriterRequest(tuple(writes), writer=WRITER.get()))
 
     async def flush(self) -> None:
         """Persist any volatile state now. Raises StoreUnavailable."""
-        await self._submit(Request((), flush=True))
+        await self._submit(WriterRequest((), flush=True))
 
-    async def _submit(self, request: Request) -> list[Written]:
+    async def _submit(self, request: WriterRequest) -> list[Written]:
         if self._closed or self._failure is not None:
             await trio.lowlevel.checkpoint()
             raise StoreUnavailable("commit: the store is closed")
@@ -193,7 +199,7 @@ class LmdbStore(ReadSide):
         elif reader is not None:
             self._reader = reader
         if reader is not None:
-            cast("Snapshot", before).close()
+            cast("DatabaseSnapshot", before).close()
         if self._writer.read_only_reason:
             self._refusing.set()
         if self._writer.read_only_reason != self._reported:
@@ -208,7 +214,7 @@ class LmdbStore(ReadSide):
         for request in requests:
             self._answer(request)
 
-    def _answer(self, request: Request) -> None:
+    def _answer(self, request: WriterRequest) -> None:
         task, request.task = request.task, None
         if task is not None:
             trio.lowlevel.reschedule(task, _result(request))
@@ -271,7 +277,7 @@ class LmdbStore(ReadSide):
         """Persist volatile state and record a clean close. A disk error loses only that state."""
         if self._failure is None:
             try:
-                await self._submit(Request((), flush=True, closing=True))
+                await self._submit(WriterRequest((), flush=True, closing=True))
             except StoreUnavailable as error:
                 log.warning("store.closed_dirty cause=%r", str(error))
         self._closed = True
@@ -281,7 +287,7 @@ class LmdbStore(ReadSide):
         trio.lowlevel.remove_instrument(self._handoff)
         self._ended = True
         os.eventfd_write(self._wakeup_fd, 1)
-        cast("Snapshot", self._reader).close()
+        cast("DatabaseSnapshot", self._reader).close()
         self._journaled.close()
 
     # --- what only this store knows ------------------------------------------------------
@@ -302,7 +308,7 @@ class LmdbStore(ReadSide):
         return self._writer.read_only_reason
 
 
-def _result(request: Request) -> outcome.Outcome[list[Written]]:
+def _result(request: WriterRequest) -> outcome.Outcome[list[Written]]:
     assert request.outcome is not None
     if isinstance(request.outcome, EdgekError):
         return outcome.Error(request.outcome)

@@ -55,9 +55,9 @@ class Memtable:
             self._counts = {**self._counts, **grown}
         self._version = version
 
-    def snapshot(self, base: Base) -> Snapshot:
+    def snapshot(self, base: Base) -> MemtableSnapshot:
         """A snapshot of the current version over `base`. Closing it closes `base`."""
-        return Snapshot(self, base, self._version, self._counts)
+        return MemtableSnapshot(self, base, self._version, self._counts)
 
     def changes(self) -> Changes:
         """The newest state of every key that was changed."""
@@ -79,7 +79,7 @@ class Memtable:
         return sorted(key for key in list(self._tables[db]) if start <= key < stop)
 
 
-class Snapshot:
+class MemtableSnapshot:
     """A `layout.Reader` of one version. Never changes until it is closed."""
 
     def __init__(
@@ -114,7 +114,7 @@ class Snapshot:
 class Staging:
     """A `layout.Txn`: the changes of one group over a snapshot."""
 
-    def __init__(self, below: Snapshot) -> None:
+    def __init__(self, below: MemtableSnapshot) -> None:
         self._below = below
         self.changes: dict[str, dict[bytes, bytes | None]] = {}
         self.counts: dict[str, int] = {}

@@ -41,7 +41,7 @@ GROUP_WRITES_MAX = 20_000  # writes in one transaction: bounds its memory and it
 
 
 @define(eq=False)
-class Request:
+class WriterRequest:
     """One commit that waits, or (without writes) a flush. `task` waits for the outcome."""
 
     writes: Sequence[AnyWrite]
@@ -52,7 +52,7 @@ class Request:
     writer: str = ""
 
 
-class Snapshot(Reader, Protocol):
+class DatabaseSnapshot(Reader, Protocol):
     def close(self) -> None: ...
 
 
@@ -63,7 +63,7 @@ class WriteTxn(Txn, Protocol):
 class Environment(Protocol):
     """The databases, as `encryption.py` and `journaled.py` present them."""
 
-    def read(self) -> Snapshot: ...
+    def read(self) -> DatabaseSnapshot: ...
     def write(self) -> WriteTxn: ...
     def prepare(self, txn: WriteTxn, put: Callable[[Txn], None]) -> None:
         """Do the part of a commit that needs no disk. Unprepared commits bypass the journal."""
@@ -85,7 +85,7 @@ class Environment(Protocol):
 class Round:
     """One group in progress. A round without requests runs a checkpoint."""
 
-    requests: list[Request]
+    requests: list[WriterRequest]
     now: float = 0.0
     mono_ms: int = 0
     txn: WriteTxn | None = None
@@ -94,7 +94,7 @@ class Round:
     error: BaseException | None = None  # a bug, which has ended the writer
 
     @property
-    def commits(self) -> list[Request]:
+    def commits(self) -> list[WriterRequest]:
         return [r for r in self.requests if not r.flush]
 
     @property
@@ -117,7 +117,7 @@ class Writer:
         self._clock = clock
         self._publish = publish
         self.meter = WriteMeter(core.meta.day)
-        self._waiting: list[Request] = []
+        self._waiting: list[WriterRequest] = []
         self._busy = False  # a group is under way
         self._rounds: SimpleQueue[Round | None] = SimpleQueue()
         self.read_only_reason = ""
@@ -125,7 +125,7 @@ class Writer:
 
     # --- the loop's thread ---------------------------------------------------------------
 
-    def queue(self, request: Request) -> None:
+    def queue(self, request: WriterRequest) -> None:
         self._waiting.append(request)
 
     def start(self) -> None:
@@ -145,7 +145,7 @@ class Writer:
                 return
         self._rounds.put(round_)
 
-    def accept(self, round_: Round) -> Snapshot | None:
+    def accept(self, round_: Round) -> DatabaseSnapshot | None:
         """Make a finished group the current state, so that the next can begin. Returns a new
         snapshot if the databases changed."""
         self._busy = False
@@ -176,13 +176,13 @@ class Writer:
         """End the thread after what is under way."""
         self._rounds.put(None)
 
-    def abandoned(self, under_way: Sequence[Request] = ()) -> list[Request]:
+    def abandoned(self, under_way: Sequence[WriterRequest] = ()) -> list[WriterRequest]:
         """Fail and return the requests that were waiting or `under_way` when the thread died."""
         out, self._waiting = [*under_way, *self._waiting], []
         _fail(out)
         return out
 
-    def _take(self) -> list[Request]:
+    def _take(self) -> list[WriterRequest]:
         """Take the waiting requests for one group, up to its size limit."""
         size, writes = len(self._waiting), 0
         for n, request in enumerate(self._waiting):
@@ -280,7 +280,7 @@ def _needs_disk(round_: Round) -> bool:
     return round_.group is None or round_.group.durable
 
 
-def _changes(request: Request) -> int:
+def _changes(request: WriterRequest) -> int:
     """Estimate a request's number of changes. One write from a peer can hold many, and snapshot
     batches and new epochs may scan the whole store."""
     return sum(
@@ -293,12 +293,12 @@ def _changes(request: Request) -> int:
     )
 
 
-def _is_alone(request: Request) -> bool:
+def _is_alone(request: WriterRequest) -> bool:
     """Whether a request needs a group of its own, because later writes use a new epoch."""
     return any(isinstance(w, Reopen) for w in request.writes)
 
 
-def _fail(requests: list[Request]) -> None:
+def _fail(requests: list[WriterRequest]) -> None:
     for request in requests:
         request.outcome = StoreUnavailable("commit: the store failed", hint="see the agent's log")
 

@@ -43,7 +43,7 @@ from edgek.host.mounts.folders import (
     command,
 )
 from edgek.host.mounts.table import Table
-from edgek.util.mountinfo import Entry, entries, unescaped
+from edgek.util.mountinfo import MountEntry, entries, unescaped
 from edgek.util.safe_text import shown
 
 UID_MAX, USUAL_UID = 65535, 1000
@@ -238,7 +238,7 @@ def _disks_below(folder: Folder) -> list[Path]:
     return [mount.point for mount in below if _holds_data(mount, table)]
 
 
-def _holds_data(mount: Entry, table: Table) -> bool:
+def _holds_data(mount: MountEntry, table: Table) -> bool:
     """Return whether a mount could be granted by each of its paths, unlike a bind mount of /etc."""
     same = (m for m in table.entries if m.device == mount.device and VIEWS not in m.point.parents)
     ways = [m.point / mount.root.relative_to(m.root) for m in same if _is_above(m, mount)]
@@ -250,7 +250,7 @@ def _holds_data(mount: Entry, table: Table) -> bool:
     return not mount.is_virtual and not any(map(why_not_granted, ways))
 
 
-def _is_above(mount: Entry, other: Entry) -> bool:
+def _is_above(mount: MountEntry, other: MountEntry) -> bool:
     return other.root.is_relative_to(mount.root)
 
 
@@ -561,7 +561,7 @@ def _remove_guard(folder: Folder) -> None:
         run("umount", "--no-canonicalize", "--lazy", folder.path)
 
 
-def _is_guard(mount: Entry, path: Path, table: Table) -> bool:
+def _is_guard(mount: MountEntry, path: Path, table: Table) -> bool:
     return mount.point == path and "nosuid" in mount.options and table.is_on_itself(mount)
 
 

@@ -14,7 +14,7 @@ from attrs import evolve
 
 from edgek.api.grant import Grant, host_command
 from edgek.host.facts import grant_file
-from edgek.host.facts.grant_file import Entry
+from edgek.host.facts.grant_file import GrantEntry
 from edgek.host.install import record
 from edgek.host.install.grants import access, device, docker, folder, lan, monitoring, share, ufw
 from edgek.host.install.grants.base import Files, GrantType, reload
@@ -45,7 +45,7 @@ def type_of(grant: Grant) -> GrantType:
     raise InstallError(f"The grant {grant} is from a newer edgek. Revoke it with that version.")
 
 
-def recorded() -> list[Entry]:
+def recorded() -> list[GrantEntry]:
     try:
         return grant_file.read(FILE)
     except ValueError as error:
@@ -182,7 +182,7 @@ def _remove(grant: Grant) -> None:
     grant_file.write(FILE, others)
 
 
-def _find(grant: Grant) -> Entry | None:
+def _find(grant: Grant) -> GrantEntry | None:
     return next((entry for entry in recorded() if str(entry.grant) == str(grant)), None)
 
 
@@ -190,10 +190,10 @@ def _all_files() -> set[str]:
     return {path for entry in recorded() for path in entry.files}
 
 
-def _update(grant: Grant, *, pending: bool | None = None, made: str = "") -> Entry:
+def _update(grant: Grant, *, pending: bool | None = None, made: str = "") -> GrantEntry:
     entries = {str(entry.grant): entry for entry in recorded()}
     old = entries.get(str(grant))
-    new = evolve(old, grant=grant) if old else Entry(grant)
+    new = evolve(old, grant=grant) if old else GrantEntry(grant)
     if pending is not None:
         new = evolve(new, pending=pending)
     if made and made not in new.files:

@@ -19,7 +19,7 @@ from edgek.host.install.system import InstallError, run
 from edgek.host.mounts.folders import Folder
 from edgek.host.mounts.table import Table
 from edgek.util import mountinfo
-from edgek.util.mountinfo import Entry
+from edgek.util.mountinfo import MountEntry
 
 Maps = tuple[list[Extent], list[Extent]]  # of uids and of gids
 
@@ -115,18 +115,18 @@ def _mapped(
     return idmap.private_clone(source, maps)
 
 
-def _mount_at(point: Path) -> Entry | None:
+def _mount_at(point: Path) -> MountEntry | None:
     entry = Table(mountinfo.entries()).holding(point)
     return entry if entry.point == point else None
 
 
-def _is_former(entry: Entry) -> bool:
+def _is_former(entry: MountEntry) -> bool:
     """Return whether a view follows the host's mounts, as earlier versions made it. The new view
     goes on top of it, because Podman would keep one that has nested mounts."""
     return "master:" in entry.options
 
 
-def _is_dead(entry: Entry) -> bool:
+def _is_dead(entry: MountEntry) -> bool:
     if entry.is_bindfs:
         try:
             os.statvfs(entry.point)
@@ -135,7 +135,7 @@ def _is_dead(entry: Entry) -> bool:
     return False
 
 
-def _detach(entry: Entry) -> None:
+def _detach(entry: MountEntry) -> None:
     """Unmount a part of a view with all below it, also for the agent and for Podman."""
     if _is_former(entry):  # The mounts below it are peers of the host's, which must stay.
         for child in Table(mountinfo.entries()).below(entry.point):

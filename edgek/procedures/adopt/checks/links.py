@@ -18,7 +18,7 @@ from edgek.client.failure import Failure
 from edgek.host.install.grants.refusals import why_not_granted
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import Record
+from edgek.procedures.docker.record import AdoptionRecord
 from edgek.util.safe_text import shown
 
 LINKS_MAX = 255  # Docker follows no more than these in one path.
@@ -36,7 +36,7 @@ def present(containers: Sequence[Container]) -> dict[str, str]:
     return {str(link): os.readlink(link) for link in links}
 
 
-def refuse_new(record: Record, containers: Sequence[Container]) -> None:
+def refuse_new(record: AdoptionRecord, containers: Sequence[Container]) -> None:
     """Raise Failure if a container would mount through a link that is newer than the take-over.
 
     If the record lists no links, as with 2026.12.3, a link's time of change decides. One that was
@@ -103,7 +103,7 @@ def _changed_at(link: Path, writable: Sequence[Path]) -> float:
     return max(path.lstat().st_ctime for path in (link, *movable))
 
 
-def _last_start(record: Record, containers: Sequence[Container]) -> float:
+def _last_start(record: AdoptionRecord, containers: Sequence[Container]) -> float:
     """Return when Docker last started one of the containers before the take-over."""
     times = record.started.values() or [each.doc["State"]["StartedAt"] for each in containers]
     return max(datetime.fromisoformat(time).timestamp() for time in times)

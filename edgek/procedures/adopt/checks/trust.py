@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from edgek.api.document import Doc
 from edgek.procedures.docker.docker import Container
 from edgek.projects.compose import needs
-from edgek.projects.compose.needs import Mount, Need
+from edgek.projects.compose.needs import HostNeed, Mount
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.trust import Guard, resolve_trusted
 
@@ -29,7 +29,7 @@ def doubts(
     # A container that writes `/` is root already.
     real = set(map(os.path.realpath, named)) - {"/"}
     writable = {resolve_trusted(path, real) for path in named} - {"/"}
-    new: list[Need] = []
+    new: list[HostNeed] = []
     guard = Guard(resolve_trusted(project.folder, writable), writable, new.extend)
     guard.note_definition(project.path(".env"))
     for file in () if own else (*project.options["filename"], *project.options["env-file"]):
@@ -42,7 +42,7 @@ def doubts(
         for file in files:
             guard.note_definition(file)
         files += (mount.path for mount in _binds(container))  # Docker mounts secrets and configs.
-        guard.agreed |= {Need(needs.READ, guard.resolve(file)) for file in files}
+        guard.agreed |= {HostNeed(needs.READ, guard.resolve(file)) for file in files}
         config = container.doc["HostConfig"]
         guard.agreed |= needs.settings([_as_pod(config)])
         guard.allow_mounts(_binds(container))

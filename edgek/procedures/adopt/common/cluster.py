@@ -19,7 +19,7 @@ from edgek.client.following import poll
 from edgek.client.http import Client
 from edgek.client.watching import Deadline
 from edgek.procedures.adopt.common import messages
-from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
+from edgek.procedures.docker.record import ADOPTING, TOKEN, AdoptionRecord
 from edgek.procedures.manifests import survey
 from edgek.procedures.manifests.apply_request import PATH as APPLY
 from edgek.procedures.manifests.compose import local_node
@@ -93,14 +93,14 @@ def delete(docs: Sequence[Doc]) -> None:
                 client.request("DELETE", path, json.dumps(body).encode()).body()
 
 
-def _annotate(record: Record, key: str, value: str | None) -> None:
+def _annotate(record: AdoptionRecord, key: str, value: str | None) -> None:
     with closing(Client()) as client:
         path = f"/api/v1/namespaces/{record.namespace}"
         client.patch(path, {"metadata": {"annotations": {key: value}}})
 
 
 @contextmanager
-def under_way(records: Sequence[Record]) -> Iterator[None]:
+def under_way(records: Sequence[AdoptionRecord]) -> Iterator[None]:
     """Have `edgek status` show these moves as Settling. That lapses if the command is killed."""
 
     def mark(*, is_running: bool) -> None:
@@ -123,7 +123,7 @@ def under_way(records: Sequence[Record]) -> Iterator[None]:
         mark(is_running=False)
 
 
-def show_state(record: Record, console: Console) -> None:
+def show_state(record: AdoptionRecord, console: Console) -> None:
     """Have `edgek status` name the command that finishes a project's move, or no longer do so.
 
     The move goes on if the agent does not answer."""
@@ -139,7 +139,7 @@ def show_state(record: Record, console: Console) -> None:
             )
 
 
-def was_applied(record: Record) -> bool:
+def was_applied(record: AdoptionRecord) -> bool:
     """Return whether the objects of this very take-over have reached the cluster."""
     namespace = every("Namespace").get(record.namespace, {"metadata": {}})
     return annotations_of(namespace).get(TOKEN) == record.token

@@ -16,7 +16,7 @@ from edgek.client import file_sessions
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.volumes import Place, url
+from edgek.client.volumes import FilesAddress, url
 from edgek.procedures.adopt.common import cluster
 from edgek.procedures.adopt.project.plan import ProjectPlan, Volume
 from edgek.procedures.docker import docker
@@ -86,7 +86,7 @@ def _refuse_high_owners(path: str) -> None:
         raise Failure(f"pods do not have the owner of {file.strip()}", hint)
 
 
-def copy_first(volume: Volume, claim: Place, console: Console) -> Copied | None:
+def copy_first(volume: Volume, claim: FilesAddress, console: Console) -> Copied | None:
     """Copy the settled files of a volume that is in use into a claim. Return which they are, or
     None if one has shrunk meanwhile, which leaves the claim as it was."""
     copied = Copied()
@@ -100,7 +100,7 @@ def copy_first(volume: Volume, claim: Place, console: Console) -> Copied | None:
     return copied
 
 
-def copy(volume: Volume, claim: Place, copied: Copied | None, console: Console) -> None:
+def copy(volume: Volume, claim: FilesAddress, copied: Copied | None, console: Console) -> None:
     """Make the contents of a claim those of a volume that is no longer in use.
 
     Without a first copy, what an earlier attempt has left in the claim goes to the trash."""
@@ -116,7 +116,7 @@ def copy(volume: Volume, claim: Place, copied: Copied | None, console: Console) 
 
 
 def _import(
-    claim: Place, chunks: Iterator[bytes], size_bytes: int, console: Console, **how: str
+    claim: FilesAddress, chunks: Iterator[bytes], size_bytes: int, console: Console, **how: str
 ) -> None:
     """Send a tar archive to a claim on this node, with a progress bar."""
     path = url("import", claim, node=local_node(), archiveBytes=size_bytes, **how)

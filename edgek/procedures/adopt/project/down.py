@@ -32,7 +32,7 @@ def project_in(folder: str) -> str:
         return project_name(os.path.basename(folder)) if has_files else ""
 
 
-def read(folder: str, name: str, without: Collection[str]) -> source.Source:
+def read(folder: str, name: str, without: Collection[str]) -> source.ProjectSource:
     """Load the project in a folder, which gets this name in edgek. Raises Invalid."""
     usual = _load(folder, "", (), follows_name=False)
     left_out = sorted(usual.defined.intersection(without))
@@ -40,7 +40,7 @@ def read(folder: str, name: str, without: Collection[str]) -> source.Source:
     command = source.command(
         project, usual.name, project.options["profile"], _variables(folder), Tree()
     )
-    return source.Source(project, [], left_out, [], command, None)
+    return source.ProjectSource(project, [], left_out, [], command, None)
 
 
 def _load(

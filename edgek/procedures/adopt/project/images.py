@@ -35,7 +35,7 @@ from edgek.images.architectures import OWN, normalised
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import Record
+from edgek.procedures.docker.record import AdoptionRecord
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.project import Project
 
@@ -271,7 +271,9 @@ def _archive(id: str, console: Console) -> _Archive:
     return _archives[id]
 
 
-def copy(images: Mapping[str, Image], record: Record, console: Console) -> dict[str, list[str]]:
+def copy(
+    images: Mapping[str, Image], record: AdoptionRecord, console: Console
+) -> dict[str, list[str]]:
     """Copy each of a project's images that this node lacks. Return them as a record has them: by
     service, Docker's id, and edgek's name and id. Raises Failure."""
     copied = {}
@@ -293,7 +295,7 @@ def _present_id(image: Image, console: Console) -> str:
     return ""
 
 
-def _bring(image: Image, record: Record, console: Console) -> str:
+def _bring(image: Image, record: AdoptionRecord, console: Console) -> str:
     """Copy an image, or pull that very image if Docker cannot save it. Return its id in edgek."""
     messages.say(console, record.project, f"copying the image {image.written}")
     try:

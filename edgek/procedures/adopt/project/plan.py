@@ -18,7 +18,7 @@ from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.project import source
 from edgek.procedures.adopt.project.images import Image
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import Record
+from edgek.procedures.docker.record import AdoptionRecord
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.draft import Site, dns_name
 from edgek.projects.compose.host import Host, Ungranted
@@ -64,9 +64,9 @@ class Carried:
 
 @define
 class ProjectPlan:
-    record: Record  # It is not stored yet.
+    record: AdoptionRecord  # It is not stored yet.
     found: list[Container]  # all of the project's
-    source: source.Source
+    source: source.ProjectSource
     mounts: Sequence[VolumeMount] = ()  # of the services that edgek is to run
     images: dict[str, Image] = Factory(dict)  # by service
     volumes: dict[str, Volume] = Factory(dict)  # by the claim that gets it

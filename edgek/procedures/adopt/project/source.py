@@ -31,7 +31,7 @@ _SHOWN = (
 
 
 @frozen
-class Source:
+class ProjectSource:
     project: Project
     containers: list[Container]  # of the services that edgek is to run
     left_out: list[str]
@@ -47,7 +47,7 @@ def read(
     stack: Stack | None,
     name: str,
     without: Collection[str],
-) -> Source:
+) -> ProjectSource:
     """Load a project with the variables of the login that best explains its containers.
 
     Raises Invalid or Failure."""
@@ -91,7 +91,7 @@ def _read(
     name: str,
     without: Collection[str],
     variables: Mapping[str, str],
-) -> Source:
+) -> ProjectSource:
     """Load a project with one set of variables, and compare it with its containers."""
     files = newest.paths("project.config_files")
     env_files = newest.paths("project.environment_file")
@@ -118,7 +118,7 @@ def _read(
     ]
     differences += (f"{each}: it is not in the files" for each in {*running} - {*defined, *without})
     again = command(project, usual, profiles, variables, tree)
-    return Source(project, kept, left_out, list(dict.fromkeys(differences)), again, stack)
+    return ProjectSource(project, kept, left_out, list(dict.fromkeys(differences)), again, stack)
 
 
 def command(
@@ -134,7 +134,7 @@ def command(
     left_out = list(project.options["without"])
     folder = os.path.dirname(files[0])
     present = [os.path.join(folder, each) for each in files_in(tree.names(folder) or ())]
-    request = selection.Request(present, env_files, folder)
+    request = selection.ReadRequest(present, env_files, folder)
     has_usual_files = files == selection.files_for(request, tree, variables)
     folder_flag = "-f" if left_out else "--project-directory"
     flags = {folder_flag: [folder]} if has_usual_files else {"-f": files}

@@ -31,7 +31,7 @@ from edgek.client import volume_moves
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.volumes import BASE, Place, exported
+from edgek.client.volumes import BASE, FilesAddress, exported
 from edgek.client.watching import Deadline, condition_is
 from edgek.host.install.record import remove
 from edgek.host.runtime import image_names
@@ -40,7 +40,13 @@ from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.common.messages import Say
 from edgek.procedures.docker import docker
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import ADOPTING, GOING_BACK, IN_DOCKER, STARTING_DOCKER, Record
+from edgek.procedures.docker.record import (
+    ADOPTING,
+    GOING_BACK,
+    IN_DOCKER,
+    STARTING_DOCKER,
+    AdoptionRecord,
+)
 from edgek.procedures.manifests import projects
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose.draft import SERVICE, dns_name
@@ -50,17 +56,17 @@ from edgek.util import atomic
 from edgek.util.humanize import binary_size
 
 START_S = 1.0  # A proxy that cannot resolve a name ends within this time.
-Step = Callable[[Record, Sequence[Container], Console], None]
+Step = Callable[[AdoptionRecord, Sequence[Container], Console], None]
 
 
-def edgek_has_data(record: Record) -> bool:
+def edgek_has_data(record: AdoptionRecord) -> bool:
     """Return whether the project's current data is in edgek's claims rather than in Docker."""
     if record.state == ADOPTING:  # The agent need not be asked before the volumes are copied.
         return record.may_be_applied and cluster.was_applied(record)
     return record.state not in (IN_DOCKER, STARTING_DOCKER)
 
 
-def doubts(record: Record) -> Iterator[str]:
+def doubts(record: AdoptionRecord) -> Iterator[str]:
     """Yield the risks of going back, for the user to accept. Raises Failure if it is impossible."""
     containers = _containers(record)
     links.refuse_new(record, containers)
@@ -143,7 +149,7 @@ def _doubts_about_points(namespace: str) -> Iterator[str]:
         yield f"Its restore points are deleted, among them {', '.join(names)}."
 
 
-def _doubts_about_claims(record: Record, containers: Sequence[Container]) -> Iterator[str]:
+def _doubts_about_claims(record: AdoptionRecord, containers: Sequence[Container]) -> Iterator[str]:
     """Yield a warning for each claim whose data cannot go back, and if Docker lacks the room."""
     claims = cluster.every("PersistentVolumeClaim", record.namespace)
     for name in sorted(record.claims.keys() - claims.keys()):
@@ -161,7 +167,7 @@ def _doubts_about_claims(record: Record, containers: Sequence[Container]) -> Ite
 
 
 def _changed_images(
-    record: Record, containers: Sequence[Container], docs: Sequence[Doc]
+    record: AdoptionRecord, containers: Sequence[Container], docs: Sequence[Doc]
 ) -> list[str]:
     """Return the services whose image has changed since the take-over, in edgek or in Docker."""
     names = {}  # by container: the name under which adopting would have imported its image
@@ -186,7 +192,7 @@ def _changed_images(
     ]
 
 
-def _containers(record: Record) -> list[Container]:
+def _containers(record: AdoptionRecord) -> list[Container]:
     """Return the recorded containers, or those that a person has made in their place."""
     containers = docker.of_project(record.project)
     wanted = set(record.running)
@@ -202,7 +208,7 @@ def _containers(record: Record) -> list[Container]:
     return containers
 
 
-def _volume_directory(record: Record, claim: str, containers: Sequence[Container]) -> Path:
+def _volume_directory(record: AdoptionRecord, claim: str, containers: Sequence[Container]) -> Path:
     """Return the directory of the Docker volume that gets a claim's data. Raises Failure."""
     service, target = record.claims[claim]
     if record.volumes is None:
@@ -236,7 +242,7 @@ def _check_hosts(namespace: str) -> None:
             raise Failure(f"the claim {name} is on node {node}, which does not answer", hint)
 
 
-def carry_out(records: Sequence[Record], timeout_s: float, console: Console) -> None:
+def carry_out(records: Sequence[AdoptionRecord], timeout_s: float, console: Console) -> None:
     """Stop all these projects in edgek, bring their data back, and then start them in Docker.
 
     A project that fails is reported and does not hold up the others. Its state tells of that."""
@@ -246,7 +252,7 @@ def carry_out(records: Sequence[Record], timeout_s: float, console: Console) -> 
         with messages.reporting(console, failed, record.project):
             found[record.project] = _containers(record)
 
-    def attempt(step: Step, record: Record) -> None:
+    def attempt(step: Step, record: AdoptionRecord) -> None:
         if record.project not in failed:
             with messages.reporting(console, failed, record.project):
                 step(record, found[record.project], console)
@@ -266,7 +272,9 @@ def carry_out(records: Sequence[Record], timeout_s: float, console: Console) -> 
             _close_firewall(record, console)
 
 
-def _keep_docker_stopped(record: Record, containers: Sequence[Container], console: Console) -> None:
+def _keep_docker_stopped(
+    record: AdoptionRecord, containers: Sequence[Container], console: Console
+) -> None:
     """Record that a project goes back, and make sure that Docker does not run it meanwhile."""
     if record.state != STARTING_DOCKER:
         record.policies = {
@@ -279,7 +287,9 @@ def _keep_docker_stopped(record: Record, containers: Sequence[Container], consol
         docker.stop(containers, record.needs)
 
 
-def _stop_in_edgek(record: Record, _containers: Sequence[Container], console: Console) -> None:
+def _stop_in_edgek(
+    record: AdoptionRecord, _containers: Sequence[Container], console: Console
+) -> None:
     """Tell edgek to stop a project, if it has started it."""
     if record.state == GOING_BACK:
         messages.say(console, record.project, "stopping it in edgek")
@@ -287,7 +297,7 @@ def _stop_in_edgek(record: Record, _containers: Sequence[Container], console: Co
 
 
 def _take_from_edgek(
-    record: Record, containers: Sequence[Container], console: Console, timeout_s: float
+    record: AdoptionRecord, containers: Sequence[Container], console: Console, timeout_s: float
 ) -> None:
     """Wait until no pod of a project writes, and give its data to Docker."""
     if record.state == GOING_BACK:
@@ -299,7 +309,7 @@ def _take_from_edgek(
     record.save(STARTING_DOCKER)
 
 
-def _let_go(record: Record, containers: Sequence[Container], console: Console) -> None:
+def _let_go(record: AdoptionRecord, containers: Sequence[Container], console: Console) -> None:
     """Name a project's containers as before and release its claims, unless pods run or Docker
     would follow a link of theirs."""
     _refuse_pods(record.namespace)
@@ -309,7 +319,9 @@ def _let_go(record: Record, containers: Sequence[Container], console: Console) -
     release(record, partial(messages.say, console, record.project))
 
 
-def _start_in_docker(record: Record, containers: Sequence[Container], console: Console) -> None:
+def _start_in_docker(
+    record: AdoptionRecord, containers: Sequence[Container], console: Console
+) -> None:
     """Give a project's containers their restart policies, and start those that ran."""
     if record.running:
         messages.say(console, record.project, "starting it in Docker")
@@ -321,21 +333,23 @@ def _start_in_docker(record: Record, containers: Sequence[Container], console: C
     cluster.show_state(record, console)
 
 
-def _start_failed_again(record: Record, containers: Sequence[Container], _: Console) -> None:
+def _start_failed_again(
+    record: AdoptionRecord, containers: Sequence[Container], _: Console
+) -> None:
     """Start the containers that have failed, perhaps because another project was not up yet."""
     ids = {container.id for container in containers if container.service in record.running}
     ended = (c for c in docker.of_project(record.project) if c.id in ids and not c.is_running)
     docker.start([c for c in ended if c.doc["State"].get("ExitCode")], record.needs)
 
 
-def _close_firewall(record: Record, console: Console) -> None:
+def _close_firewall(record: AdoptionRecord, console: Console) -> None:
     """Take back what the firewall was opened for a project."""
     from edgek.procedures.adopt.needs import firewall  # It loads only on Linux.
 
     firewall.take_back(record.project, console, record.namespace)
 
 
-def release(record: Record, say: Say) -> None:
+def release(record: AdoptionRecord, say: Say) -> None:
     """Delete the claims whose data is Docker's, so that edgek neither starts on a stale copy nor
     restores a folder under Docker's containers. A folder keeps its files, and a copy goes to the
     trash. Docker must get the project even if the agent does not answer."""
@@ -407,7 +421,7 @@ def _bring_folders(namespace: str, say: Say, timeout_s: float, console: Console)
 
 
 def _bring_data(
-    record: Record, containers: Sequence[Container], console: Console, timeout_s: float
+    record: AdoptionRecord, containers: Sequence[Container], console: Console, timeout_s: float
 ) -> None:
     """Put the project's folders back in place, and copy its claims into Docker's volumes."""
     namespace = record.namespace
@@ -416,13 +430,13 @@ def _bring_data(
     for claim in record.claims.keys() & cluster.every("PersistentVolumeClaim", namespace).keys():
         say(f"copying the claim {claim} into Docker's volume")
         directory = _volume_directory(record, claim, containers)
-        kept = _replace_directory(directory, Place("claim", namespace, claim, ""), console)
+        kept = _replace_directory(directory, FilesAddress("claim", namespace, claim, ""), console)
         say(f"what the volume had is kept in {kept}")
     if _writers(namespace):
         raise Failure("something has started it in edgek again", "remove it from /etc/edgek")
 
 
-def _replace_directory(directory: Path, claim: Place, console: Console) -> Path:
+def _replace_directory(directory: Path, claim: FilesAddress, console: Console) -> Path:
     """Replace a directory with a copy of a claim, and return where the old directory is kept.
 
     Only root can reach the directory above, and the archive's links are created last."""

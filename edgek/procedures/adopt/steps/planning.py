@@ -15,7 +15,7 @@ from edgek.procedures.adopt.project import down, images, portainer, source
 from edgek.procedures.adopt.project.plan import ProjectPlan, VolumeMount, as_failure
 from edgek.procedures.adopt.traefik import replacement
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import IN_DOCKER, Record
+from edgek.procedures.docker.record import IN_DOCKER, AdoptionRecord
 from edgek.procedures.manifests.compose import local_node
 from edgek.projects.compose import in_docker
 from edgek.projects.compose.differences import underscore_warnings
@@ -27,7 +27,7 @@ def make(
     project: str,
     name: str,
     without: Collection[str],
-    records: Mapping[str, Record],
+    records: Mapping[str, AdoptionRecord],
     group: Collection[str],
     console: Console,
     folder: str = "",
@@ -78,7 +78,7 @@ def _of_containers(
     project: str,
     name: str,
     without: Collection[str],
-    old: Record | None,
+    old: AdoptionRecord | None,
 ) -> ProjectPlan:
     """Begin the plan of a project that has containers. Raises Invalid or Failure."""
     found = [each for each in every if each.project == project]
@@ -106,7 +106,7 @@ def _of_files(
 ) -> ProjectPlan:
     """Begin the plan of a project that has no containers. Raises Invalid or Failure."""
     loaded = down.read(folder, name, without)
-    record = Record(project, dns_name(name), folder)
+    record = AdoptionRecord(project, dns_name(name), folder)
     plan = ProjectPlan(record, [], loaded, list(down.volume_mounts(loaded.project, project)))
     volumes_of_files = loaded.project.doc["volumes"].items()
     declared = {key: it for key, it in volumes_of_files if in_docker.is_directory(it)}
@@ -142,10 +142,10 @@ def _add_needs(plan: ProjectPlan, every: Sequence[Container], console: Console) 
 
 
 def _new_record(
-    found: Sequence[Container], newest: Container, name: str, old: Record | None
-) -> Record:
+    found: Sequence[Container], newest: Container, name: str, old: AdoptionRecord | None
+) -> AdoptionRecord:
     """Return the record of how Docker runs a project's containers, or did before it was stopped."""
-    record = Record(newest.project, dns_name(name), found[0].folder)
+    record = AdoptionRecord(newest.project, dns_name(name), found[0].folder)
     record.policies = {each.id: each.policy for each in found}
     record.folders = {each.service: each.folders for each in found}
     running = {each.service for each in found if each.is_running}
@@ -159,7 +159,9 @@ def _new_record(
     return record
 
 
-def _check_namespace(record: Record, old: Record | None, records: Mapping[str, Record]) -> None:
+def _check_namespace(
+    record: AdoptionRecord, old: AdoptionRecord | None, records: Mapping[str, AdoptionRecord]
+) -> None:
     """Raise Failure if the namespace has another project, or an outdated copy of the data."""
     name = record.namespace
     hint = "choose another name with -p NAME"

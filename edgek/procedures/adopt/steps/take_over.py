@@ -13,21 +13,21 @@ from edgek.client.console import Console
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.http import Client
 from edgek.client.settling import UNSETTLED_EXIT, wait_settled
-from edgek.client.volumes import Place
+from edgek.client.volumes import FilesAddress
 from edgek.host.install import units
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.needs import volumes
 from edgek.procedures.adopt.project import images
 from edgek.procedures.adopt.project.plan import ProjectPlan
 from edgek.procedures.docker import docker
-from edgek.procedures.docker.record import ADOPTING, TOKEN, Record
+from edgek.procedures.docker.record import ADOPTING, TOKEN, AdoptionRecord
 from edgek.projects.compose import own_files
 from edgek.sources.tree import Tree
 from edgek.storage.archive import Copied
 
 PATIENCE_S = 30  # in all, with an Unsettled project: a service may fail until its database is up
 STEADY_S = 3.0  # A service without a health check is ready even if it is about to fail.
-FirstCopies = Mapping[Place, Copied | None]
+FirstCopies = Mapping[FilesAddress, Copied | None]
 
 
 def prepare(plan: ProjectPlan, state: str, console: Console) -> list[Doc]:
@@ -67,7 +67,7 @@ def copy_first(plans: Sequence[ProjectPlan], console: Console) -> FirstCopies:
         for claim, volume in plan.volumes.items():
             text = f"making a first copy of {volume.name[:40]} in the claim {claim}"
             messages.say(console, plan.record.project, text)
-            place = Place("claim", plan.record.namespace, claim, "")
+            place = FilesAddress("claim", plan.record.namespace, claim, "")
             copies[place] = volumes.copy_first(volume, place, console)
     return copies
 
@@ -112,14 +112,14 @@ def _take_data(plan: ProjectPlan, copies: FirstCopies, console: Console) -> None
         messages.say(
             console, record.project, f"copying the volume {volume.name[:40]} into the claim {claim}"
         )
-        place = Place("claim", record.namespace, claim, "")
+        place = FilesAddress("claim", record.namespace, claim, "")
         volumes.copy(volume, place, copies.get(place), console)
     if plan.volumes and _require_stopped(record) != record.started:
         raise Failure(f"something has started {record.project} in Docker again")
     record.save(ADOPTING)
 
 
-def _require_stopped(record: Record) -> dict[str, str]:
+def _require_stopped(record: AdoptionRecord) -> dict[str, str]:
     """Return when each container last started. Raises Failure if any runs or was replaced."""
     containers = docker.of_project(record.project)
     ids = {container.id for container in containers}
@@ -129,7 +129,7 @@ def _require_stopped(record: Record) -> dict[str, str]:
 
 
 def await_ready(
-    records: Sequence[Record], timeout_s: float, console: Console
+    records: Sequence[AdoptionRecord], timeout_s: float, console: Console
 ) -> tuple[float, list[str]]:
     """Wait until the projects stay ready without restarts. Return the moment since which they are
     ready, and their warnings. Raises Failure."""

@@ -34,7 +34,7 @@ class Held(NamedTuple):
 
 
 @define
-class Outcome:
+class TakenCertificates:
     secrets: list[Doc] = Factory(list)
     notes: list[str] = Factory(list)
     doubts: list[str] = Factory(list)
@@ -43,9 +43,9 @@ class Outcome:
 
 def carry(
     traefik: Traefik, hosts: Collection[str], namespace: str, issuers: Sequence[Doc], now: float
-) -> Outcome:
+) -> TakenCertificates:
     """Return what becomes of the certificates of these host names, given the ClusterIssuers."""
-    outcome = Outcome()
+    outcome = TakenCertificates()
     unread: list[str] = []
     held = [*_of_resolvers(traefik, unread), *_of_files(traefik, unread)]
     default = next((each for each in issuers if annotations_of(each).get(DEFAULT) == "true"), None)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from edgek.procedures.adopt.traefik.access import Ports
 from edgek.procedures.adopt.traefik.configuration import below, is_set, items, sections
-from edgek.procedures.adopt.traefik.routing import Origin, Routing, qualified
+from edgek.procedures.adopt.traefik.routing import Routing, RoutingOrigin, qualified
 
 _OWN_PARTS = {
     "api": "dashboard (`edgek dashboard` shows the routes)",
@@ -48,7 +48,7 @@ def notes(routing: Routing) -> Iterator[str]:
             yield f"The router {router.name} for {router.rule} ends with Traefik."
 
 
-def doubts(routing: Routing, origins: list[Origin], ports: Ports) -> Iterator[str]:
+def doubts(routing: Routing, origins: list[RoutingOrigin], ports: Ports) -> Iterator[str]:
     """Yield the losses and risks that a person has to accept."""
     static = routing.traefik.static
     lost = [
@@ -81,5 +81,5 @@ def doubts(routing: Routing, origins: list[Origin], ports: Ports) -> Iterator[st
             yield f"The entry point {name} takes the PROXY protocol, which edgek's proxy does not."
 
 
-def _place(origin: Origin) -> str:
+def _place(origin: RoutingOrigin) -> str:
     return f"the labels of {origin.container.name}" if origin.container else "Traefik's files"

@@ -11,10 +11,10 @@ from collections.abc import Callable, Iterator, Sequence
 
 from edgek.api.document import Doc
 from edgek.api.kinds.middleware import Middleware
-from edgek.api.machinery.places import Place
+from edgek.api.machinery.places import TextPosition
 from edgek.client.failure import Failure
 from edgek.procedures.adopt.traefik.configuration import Settings, labels_of, sections
-from edgek.procedures.adopt.traefik.routing import Origin, Routing
+from edgek.procedures.adopt.traefik.routing import Routing, RoutingOrigin
 from edgek.procedures.docker.docker import Container
 from edgek.projects.compose import labels
 from edgek.projects.compose.draft import Draft, Node, Site, dns_name
@@ -25,7 +25,7 @@ NamespaceOf = Callable[[str], str]  # by the name of a project in Docker
 
 def stand_ins(
     routing: Routing,
-    own: Sequence[Origin],
+    own: Sequence[RoutingOrigin],
     namespace: str,
     every: Sequence[Container],
     namespace_of: NamespaceOf,
@@ -56,7 +56,7 @@ def stand_ins(
             yield _translated(namespace, name, settings), note
 
 
-def _links(routing: Routing, names: Sequence[str], own: Sequence[Origin]) -> list[Doc]:
+def _links(routing: Routing, names: Sequence[str], own: Sequence[RoutingOrigin]) -> list[Doc]:
     """Return the links of a copied chain. Raises Failure if Traefik lacks one."""
     links = []
     for name in names:
@@ -109,7 +109,7 @@ def _routed_container(name: str, every: Sequence[Container]) -> Container:
 
 def _translated(namespace: str, name: str, settings: Settings) -> list[Doc]:
     """Return a Middleware and its Secret, as labels with these settings give them."""
-    root = Node({}, Place((1, 1)))
+    root = Node({}, TextPosition((1, 1)))
     draft = Draft(namespace, "", Site(Tree()), root, [], {})
     nodes = {key: Node(value, root.place, key) for key, value in settings.items()}
     labels.add_middleware(draft, labels.stored_name(name), root, nodes, {"middlewares": {}})

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from edgek.api.document import Doc
 from edgek.api.kinds.traefik_rules import Match
-from edgek.api.machinery.places import Place
+from edgek.api.machinery.places import TextPosition
 from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.host.install import packages
@@ -17,12 +17,12 @@ from edgek.procedures.adopt.checks.visitor import Check, Route
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.project import images
 from edgek.procedures.adopt.project.plan import ProjectPlan
-from edgek.procedures.adopt.project.source import Source
+from edgek.procedures.adopt.project.source import ProjectSource
 from edgek.procedures.adopt.traefik import access, certificates, configuration, losses, middlewares
 from edgek.procedures.adopt.traefik.configuration import Traefik, is_traefik, labels_of, sections
-from edgek.procedures.adopt.traefik.routing import Origin, Router, Routing, collect
+from edgek.procedures.adopt.traefik.routing import Router, Routing, RoutingOrigin, collect
 from edgek.procedures.docker.docker import Container
-from edgek.procedures.docker.record import IN_DOCKER, Record
+from edgek.procedures.docker.record import IN_DOCKER, AdoptionRecord
 from edgek.projects.compose.names import dns_name
 from edgek.projects.compose.project import Project
 
@@ -32,17 +32,17 @@ def services(found: Sequence[Container]) -> set[str]:
     return {each.service for each in found if configuration.read(each)}
 
 
-def without_services(record: Record, name: str) -> Source:
+def without_services(record: AdoptionRecord, name: str) -> ProjectSource:
     """Return the source of a project of which edgek runs nothing, so its files need no reading."""
     doc: Doc = {key: {} for key in ("services", "volumes", "networks", "secrets", "configs")}
-    project = Project(name, record.folder, "", doc, Place((1, 1)))
-    return Source(project, [], record.running, [], "", None)
+    project = Project(name, record.folder, "", doc, TextPosition((1, 1)))
+    return ProjectSource(project, [], record.running, [], "", None)
 
 
 def add_to(
     plan: ProjectPlan,
     every: Sequence[Container],
-    records: Mapping[str, Record],
+    records: Mapping[str, AdoptionRecord],
     group: Collection[str],
     without: Collection[str],
 ) -> None:
@@ -109,11 +109,11 @@ def _exposed_ports(plan: ProjectPlan) -> dict[str, list[int]]:
     return ports
 
 
-def _origin_in_files(plan: ProjectPlan, container: Container) -> Origin:
+def _origin_in_files(plan: ProjectPlan, container: Container) -> RoutingOrigin:
     """Return a service's labels as its files have them, which is what edgek goes by."""
     service = plan.source.project.doc["services"][container.service]
     labels = {**service.get("labels", {}), **service.get("deploy", {}).get("labels", {})}
-    return Origin(labels_of(labels), container, moves=True)
+    return RoutingOrigin(labels_of(labels), container, moves=True)
 
 
 def _dropped_labels(plan: ProjectPlan) -> Iterator[str]:
@@ -145,15 +145,15 @@ def _current(every: Sequence[Container]) -> Traefik | None:
 
 def _origins(
     traefik: Traefik, every: Sequence[Container], moving: Collection[str], without: Collection[str]
-) -> Iterator[Origin]:
+) -> Iterator[RoutingOrigin]:
     """Yield Traefik's files, and the labels that it reads of these containers."""
-    yield Origin(traefik.dynamic)
+    yield RoutingOrigin(traefik.dynamic)
     for each in every:
         labels = labels_of(each.doc["Config"]["Labels"])
         # Once Traefik is stopped, so are the containers that it served.
         if traefik.is_enabled(labels) and (each.is_running or not traefik.container.is_running):
             moves = each.project in moving and each.service not in without and not is_traefik(each)
-            yield Origin(labels, each, moves)
+            yield RoutingOrigin(labels, each, moves)
 
 
 def _proxy_ports() -> dict[int, int]:
@@ -192,7 +192,7 @@ def _add_certificates(plan: ProjectPlan, traefik: Traefik, routers: Sequence[Rou
 
 
 def doubts_about_undo(
-    saved: Record, every: Sequence[Container], namespaces: Collection[str]
+    saved: AdoptionRecord, every: Sequence[Container], namespaces: Collection[str]
 ) -> Iterator[str]:
     """Warn if a project's Traefik returns while edgek keeps routes outside these namespaces."""
     own = (each for each in every if each.project == saved.project and is_traefik(each))

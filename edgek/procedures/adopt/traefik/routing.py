@@ -25,7 +25,7 @@ _HARMLESS = re.compile(
 )
 
 
-class Origin(NamedTuple):
+class RoutingOrigin(NamedTuple):
     """A container's labels, or Traefik's files."""
 
     settings: Settings
@@ -40,7 +40,7 @@ class Origin(NamedTuple):
 class Router(NamedTuple):
     name: str
     settings: Settings
-    origin: Origin
+    origin: RoutingOrigin
 
     @property
     def rule(self) -> str:
@@ -77,7 +77,7 @@ class Router(NamedTuple):
 
 class Middleware(NamedTuple):
     settings: Settings
-    origin: Origin
+    origin: RoutingOrigin
 
     @property
     def types(self) -> set[str]:
@@ -136,7 +136,7 @@ def qualified(text: str, provider: str) -> list[str]:
     return [name if "@" in name else f"{name}@{provider}" for name in names]
 
 
-def collect(traefik: Traefik, origins: Sequence[Origin]) -> Routing:
+def collect(traefik: Traefik, origins: Sequence[RoutingOrigin]) -> Routing:
     """Return what the origins define. Of two middlewares with one name, the later counts."""
     routers = [
         Router(name, settings, origin)

@@ -20,7 +20,7 @@ from edgek.projects.compose.reading import builds, paths, volumes_from
 from edgek.projects.compose.reading.inputs import Inputs
 from edgek.projects.compose.reading.merging import SECTIONS, Merger, Scope
 from edgek.projects.compose.reading.parsing import drop_reset, drop_unused
-from edgek.projects.compose.reading.selection import Request, Selection, select
+from edgek.projects.compose.reading.selection import ReadRequest, Selection, select
 from edgek.projects.compose.reading.values import Report, Value
 from edgek.projects.compose.reading.variables import note_password, read_env, substitute
 from edgek.util.classes import evolve, frozen
@@ -78,7 +78,7 @@ def load(
         only_mounts=only_mounts, secret_variables=dict.fromkeys(secret_variables, False)
     )
     inputs = Inputs(tree, report, on_definition, needs_values)
-    chosen = select(Request(files, env_files, folder, project_directory), inputs, given)
+    chosen = select(ReadRequest(files, env_files, folder, project_directory), inputs, given)
     loader, root, name = _merged(chosen, inputs, name, default_name, project_directory, purpose)
     defined = root.entries("services")
     built = frozenset(key for key, at in defined.items() if at.get("build"))
@@ -131,7 +131,7 @@ def outline(
 ) -> tuple[str, dict[str, Outline]]:
     """Return the project's name and all its services, active or not. Raises Invalid."""
     inputs = Inputs(tree, Report())
-    chosen = select(Request(files, env_files), inputs, dict(variables))
+    chosen = select(ReadRequest(files, env_files), inputs, dict(variables))
     _, root, name = _merged(chosen, inputs, "", "", "", Purpose.RUN)
     return name, {
         key: Outline(
@@ -146,7 +146,7 @@ def outline(
     }
 
 
-def included_files(request: Request, tree: Tree, variables: Mapping[str, str]) -> list[str]:
+def included_files(request: ReadRequest, tree: Tree, variables: Mapping[str, str]) -> list[str]:
     """Return the files that a project includes, or none if its files cannot be merged."""
     inputs = Inputs(tree, Report())
     try:

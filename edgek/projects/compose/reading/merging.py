@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from edgek.api.files import yamltext
 from edgek.api.machinery.fields import did_you_mean, item
-from edgek.api.machinery.places import FileSpot, Place, Spot, TextError
+from edgek.api.machinery.places import FileSpot, Spot, TextError, TextPosition
 from edgek.errors import FieldError
 from edgek.projects.compose.reading import builds, keys, paths
 from edgek.projects.compose.reading.inputs import Inputs
@@ -45,7 +45,7 @@ class Document(NamedTuple):
 
     file: str
     data: Any
-    place: Place
+    place: TextPosition
     tags: dict[Spot, str]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from edgek.api.machinery.fields import did_you_mean, item
-from edgek.api.machinery.places import FileSpot, Place, Spot
+from edgek.api.machinery.places import FileSpot, Spot, TextPosition
 from edgek.projects.compose.reading import forms
 from edgek.projects.compose.reading.keys import Always, Pairs, Short, Unused, as_written
 from edgek.projects.compose.reading.values import Report, Value, merge
@@ -27,7 +27,7 @@ class Parser:
     report: Report
     interpolates: bool = True  # If not, text with a variable stays as it is written.
 
-    def value(self, data: Any, place: Place, spot: Spot, path: str = "") -> Value:
+    def value(self, data: Any, place: TextPosition, spot: Spot, path: str = "") -> Value:
         """Returns parsed YAML with its variables substituted. `spot` is that of its key.
 
         Only values are substituted, so a variable cannot add keys."""

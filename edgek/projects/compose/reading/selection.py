@@ -28,7 +28,7 @@ _TRUE = ("1", "t", "T", "true", "True", "TRUE")
 _FALSE = ("0", "f", "F", "false", "False", "FALSE")
 
 
-class Request(NamedTuple):
+class ReadRequest(NamedTuple):
     """What the project is read from. With a `folder`, the `files` are only its usual ones."""
 
     files: Sequence[str]
@@ -43,14 +43,14 @@ class Selection(NamedTuple):
     named_at: Value | None = None  # where COMPOSE_FILE is set, if that chose the files
 
 
-def select(request: Request, inputs: Inputs, variables: dict[str, str]) -> Selection:
+def select(request: ReadRequest, inputs: Inputs, variables: dict[str, str]) -> Selection:
     """Read the env files and choose the Compose files. Raises Invalid."""
     selector = _Selector(request, inputs, _known(variables))
     selector.read_env_files()
     return selector.choose()
 
 
-def files_for(request: Request, tree: Tree, variables: Mapping[str, str]) -> list[str]:
+def files_for(request: ReadRequest, tree: Tree, variables: Mapping[str, str]) -> list[str]:
     """Return the Compose files that `select` chooses, or none if it fails."""
     try:
         return list(select(request, Inputs(tree, Report()), dict(variables)).files)
@@ -67,7 +67,7 @@ def _known(variables: dict[str, str]) -> ChainMap[str, str]:
 
 @frozen
 class _Selector:
-    request: Request
+    request: ReadRequest
     inputs: Inputs
     known: ChainMap[str, str]
     entries: dict[str, Value] = Factory(dict)  # of the env files

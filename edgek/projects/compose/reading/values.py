@@ -8,7 +8,7 @@ from typing import Any, NoReturn
 from attrs import Factory, define
 
 from edgek.api.files.documents import invalid
-from edgek.api.machinery.places import ERRORS_MAX, FileSpot, Place
+from edgek.api.machinery.places import ERRORS_MAX, FileSpot, TextPosition
 from edgek.errors import FieldError
 from edgek.projects.compose.project import Password, Passwords
 from edgek.projects.compose.reading.keys import Unused
@@ -74,12 +74,14 @@ class Value:
             return {key: child.plain() for key, child in self.data.items()}
         return [child.plain() for child in self.data] if isinstance(self.data, list) else self.data
 
-    def place(self) -> Place:
+    def place(self) -> TextPosition:
         """Return the positions in the files of this value and of everything inside it."""
         if isinstance(self.data, dict):
-            return Place(self.spot, {key: (v.spot, v.place()) for key, v in self.data.items()})
+            return TextPosition(
+                self.spot, {key: (v.spot, v.place()) for key, v in self.data.items()}
+            )
         items = self.data if isinstance(self.data, list) else []
-        return Place(self.spot, items=[child.place() for child in items])
+        return TextPosition(self.spot, items=[child.place() for child in items])
 
 
 def merge(into: dict[str, Value], key: str, later: Value) -> None:

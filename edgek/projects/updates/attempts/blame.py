@@ -16,7 +16,7 @@ from edgek.cluster.cache.node_liveness import away_since, is_unsure
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects.updates import port_check, probation
 from edgek.projects.updates.attempts import groups, rewind_limits
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 
 SERVES_S = 5.0  # A server may be ready for this long before it answers.
 
@@ -57,7 +57,7 @@ def failures_count_since(workload: Workload, snapshot: Snapshot, *, patient: boo
     return Since(deadline, crashes, int(attempt.since) if runs_on else 0.0)
 
 
-def _depends_on(attempt: Attempt, part: Part) -> list[Part]:
+def _depends_on(attempt: Attempt, part: AttemptMember) -> list[AttemptMember]:
     """Return the judged members that this one depends on. Without a `depends_on`, it is assumed to
     need each member that has a claim and no `depends_on`."""
     needed = attempt.dependencies(part) or [
@@ -69,14 +69,14 @@ def _depends_on(attempt: Attempt, part: Part) -> list[Part]:
     return [other for other in needed if other.uid in attempt.group.judged]
 
 
-def _is_serving(part: Part, snapshot: Snapshot) -> bool:
+def _is_serving(part: AttemptMember, snapshot: Snapshot) -> bool:
     """Return whether the member is up and, if it has a new version, listens like the old one."""
     pods = part.pods(snapshot) if part.changes else []
     compared = (pod for pod in pods if port_check.needs_port_check(part.workload, pod, snapshot))
     return part.is_up(snapshot) and all(map(port_check.listens_since, compared))
 
 
-def _up_since(part: Part, snapshot: Snapshot) -> float:
+def _up_since(part: AttemptMember, snapshot: Snapshot) -> float:
     """Return when the last of the member's ready pods became ready or began to listen, or 0."""
     moments = [0.0]
     for pod in filter(podstate.is_ready, part.pods(snapshot)):

@@ -20,7 +20,7 @@ from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.storage import places
-from edgek.controllers.storage.places import Place
+from edgek.controllers.storage.places import WorkloadPlace
 from edgek.controllers.workloads import snapshots
 from edgek.projects.project import updatable
 from edgek.projects.updates import history
@@ -38,7 +38,7 @@ _WHY_NO_CLAIM = {
 class Covered:
     """A claim that the restore point includes."""
 
-    place: Place
+    place: WorkloadPlace
     volume: PersistentVolume
     left_out: tuple[str, ...] = ()  # sub-folders, relative to the volume's root
 
@@ -48,10 +48,10 @@ class Covered:
 
 
 @frozen
-class Lack:
+class OmittedPlace:
     """A place with data that the restore point omits, and why."""
 
-    place: Place
+    place: WorkloadPlace
     why: str
     is_accepted: bool = False  # The owner has left it out or waived it.
     is_once: bool = False  # That answer holds for this point alone.
@@ -71,7 +71,7 @@ class Coverage:
     """The data that a restore point would include and omit if it were taken now."""
 
     claims: tuple[Covered, ...]
-    lacks: tuple[Lack, ...]
+    lacks: tuple[OmittedPlace, ...]
 
     def left_out(self, claim: str) -> tuple[str, ...]:
         """Return the sub-folders that the claim's snapshot omits."""
@@ -87,7 +87,7 @@ class Coverage:
             names.difference_update(taken)
         return tuple(sorted(names))
 
-    def unanswered(self) -> list[Lack]:
+    def unanswered(self) -> list[OmittedPlace]:
         """Return the omissions that keep a new version from starting until they are accepted."""
         return [lack for lack in self.lacks if not (lack.is_accepted or lack.is_library)]
 
@@ -105,16 +105,18 @@ def of(namespace: str, snapshot: Snapshot) -> Coverage:
         if place.claim is not None and volume is None:
             continue
         if place.waived:
-            lacks.append(Lack(place, "it is waived", is_accepted=True))
+            lacks.append(OmittedPlace(place, "it is waived", is_accepted=True))
         elif place.name in kept:
-            lacks.append(Lack(place, "it is left out", is_accepted=True))
+            lacks.append(OmittedPlace(place, "it is left out", is_accepted=True))
         elif place.name in once:
-            lacks.append(Lack(place, "it is left out this once", is_accepted=True, is_once=True))
+            lacks.append(
+                OmittedPlace(place, "it is left out this once", is_accepted=True, is_once=True)
+            )
         elif volume is None:
             is_library = data_kinds.is_library(place, snapshot)
-            lacks.append(Lack(place, _WHY_NO_CLAIM[place.kind], is_library=is_library))
+            lacks.append(OmittedPlace(place, _WHY_NO_CLAIM[place.kind], is_library=is_library))
         elif why := snapshots.why_fixed(volume, snapshot):
-            lacks.append(Lack(place, why))
+            lacks.append(OmittedPlace(place, why))
         else:
             claims.append(Covered(place, volume, sub_folders(place.name, kept)))
     return Coverage(tuple(claims), tuple(lacks))
@@ -192,7 +194,7 @@ def _left_out_once(namespace: str, snapshot: Snapshot) -> set[str]:
     return names
 
 
-def _written_places(namespace: str, snapshot: Snapshot) -> list[Place]:
+def _written_places(namespace: str, snapshot: Snapshot) -> list[WorkloadPlace]:
     """Return the project's places, without the claims that it only reads.
 
     For a project that is down, its history says how the places were mounted."""

@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 from edgek.api.pod import PodSpec
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.storage.places import IMAGE, Place
+from edgek.controllers.storage.places import IMAGE, WorkloadPlace
 from edgek.util.classes import frozen
 
 # The last part of a path that holds a library or its intake. No version has its own format there.
@@ -35,19 +35,19 @@ class _Mount:
     sub_path: PurePosixPath
 
 
-def is_media(place: Place, spec: PodSpec) -> bool:
+def is_media(place: WorkloadPlace, spec: PodSpec) -> bool:
     """Return whether a host path or a share is named like a media library, there or in the pod."""
     names = (place.name, *(mount.target for mount in _mounts(place, spec)))
     return place.claim is None and place.kind != IMAGE and any(map(_MEDIA.fullmatch, names))
 
 
-def is_library(place: Place, snapshot: Snapshot) -> bool:
+def is_library(place: WorkloadPlace, snapshot: Snapshot) -> bool:
     """Return whether the place is a media library to all its users, and no database mounts it."""
     specs = pod_specs_using(place, snapshot) or [PodSpec()]
     return all(is_media(place, spec) for spec in specs) and not is_database(place, snapshot)
 
 
-def is_database(place: Place, snapshot: Snapshot, sub_folder: str = ".") -> bool:
+def is_database(place: WorkloadPlace, snapshot: Snapshot, sub_folder: str = ".") -> bool:
     """Return whether the place's sub-folder is named like a database's, or a database mounts it."""
     path = PurePosixPath(sub_folder)
     names = [PurePosixPath(place.name).name, sub_folder]
@@ -59,13 +59,13 @@ def is_database(place: Place, snapshot: Snapshot, sub_folder: str = ".") -> bool
     return any(map(_DATABASE.search, names))
 
 
-def pod_specs_using(place: Place, snapshot: Snapshot) -> list[PodSpec]:
+def pod_specs_using(place: WorkloadPlace, snapshot: Snapshot) -> list[PodSpec]:
     """Return the pod specs of the workloads that use the place."""
     users = map(snapshot.find, place.users)
     return [user.template().spec for user in users if isinstance(user, Workload)]
 
 
-def _mounts(place: Place, spec: PodSpec) -> Iterator[_Mount]:
+def _mounts(place: WorkloadPlace, spec: PodSpec) -> Iterator[_Mount]:
     sources = dict[str, str]()
     for volume in spec.volumes:
         if volume.host_path:

@@ -22,13 +22,13 @@ from edgek.cluster.cache import part_time, update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.policies import rollback_of
-from edgek.controllers.settled import Told
+from edgek.controllers.settled import Explanation
 from edgek.controllers.storage import move, places
 from edgek.controllers.workloads import next_images, snapshots
 from edgek.projects import wording
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import coverage, data_kinds, groups, partial_points, sole_host
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.projects.updates.records import empty_points
 from edgek.util.classes import evolve, field, frozen
 
@@ -43,7 +43,9 @@ class Wait:
 
     awaited: str
     steps: Steps = field(default=(), converter=steps_of)  # none unless a person must act
-    told: Told | None = None  # Its `happened` is a clause, which takes the place of `awaited`.
+    told: Explanation | None = (
+        None  # Its `happened` is a clause, which takes the place of `awaited`.
+    )
 
     @property
     def remedy(self) -> str:
@@ -141,7 +143,7 @@ def withdrawal(attempt: Attempt, snapshot: Snapshot) -> Wait | None:
         f"{part.title(snapshot)} is to get its old version back, but the new one may have changed "
         "the data"
     )
-    return Wait(awaited, steps, Told(awaited, "The new version keeps running."))
+    return Wait(awaited, steps, Explanation(awaited, "The new version keeps running."))
 
 
 def _is_rewind_forbidden(attempt: Attempt, snapshot: Snapshot) -> bool:
@@ -239,7 +241,7 @@ def _obstacles(
                 yield _image_wait(part, error, snapshot)
 
 
-def _image_wait(part: Part, error: str, snapshot: Snapshot) -> Wait:
+def _image_wait(part: AttemptMember, error: str, snapshot: Snapshot) -> Wait:
     """Return the Wait for a member's new images. `error` is that of the last pull, or ""."""
     fetching = f"the images of {part.title(snapshot)} are being fetched"
     if not error:
@@ -251,7 +253,9 @@ def _image_wait(part: Part, error: str, snapshot: Snapshot) -> Wait:
     said, hint = parsed_texts.split_hint(error)
     wait = Step(hint) if hint else Step("wait for its registry", condition="if the name is right")
     failed = f"the image of service {service} could not be pulled"
-    told = Told(failed, "The earlier version stays, and edgek keeps trying.", (said,), service)
+    told = Explanation(
+        failed, "The earlier version stays, and edgek keeps trying.", (said,), service
+    )
     correct = wording.edit("correct the image", part.workload)
     return Wait(f"{fetching}: {error}", (correct, wait), told)
 
@@ -284,7 +288,7 @@ def _container_names(jobs: Iterable[Job]) -> set[str]:
     return {name for job in jobs for name in groups.container_names(job.template().spec)}
 
 
-def _data_mode(attempt: Attempt, part: Part, snapshot: Snapshot) -> str | None:
+def _data_mode(attempt: Attempt, part: AttemptMember, snapshot: Snapshot) -> str | None:
     """Return what a rollback does to the member's data: Restore, Keep, or None if it is not set."""
     return (rollback_of(part.workload, snapshot) or attempt.group.rule()).data
 
@@ -321,7 +325,9 @@ def lacking(namespace: str, snapshot: Snapshot) -> Wait:
     return Wait(f"the restore point would lack {named}", steps)
 
 
-def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> Iterator[Wait]:
+def _unrestorable_places(
+    attempt: Attempt, part: AttemptMember, snapshot: Snapshot
+) -> Iterator[Wait]:
     """Yield a Wait for each place that a rollback without restore points could not restore."""
     for place in places.of(snapshot, part.workload):
         if place.claim is None and not (place.waived or data_kinds.is_media(place, part.new.spec)):
@@ -333,7 +339,7 @@ def _unrestorable_places(attempt: Attempt, part: Part, snapshot: Snapshot) -> It
 
 
 def _unready_dependencies(
-    attempt: Attempt, part: Part, due_jobs: set[str], snapshot: Snapshot
+    attempt: Attempt, part: AttemptMember, due_jobs: set[str], snapshot: Snapshot
 ) -> Iterator[Wait]:
     """Yield a Wait for each stopped or unhealthy member without which `part` could not restart."""
     for other in attempt.dependencies(part):
@@ -347,7 +353,7 @@ def _unready_dependencies(
             yield Wait(awaited, Step("see", logs or command("why", other.workload.key)))
 
 
-def _stopped_wait(part: Part, snapshot: Snapshot) -> Wait:
+def _stopped_wait(part: AttemptMember, snapshot: Snapshot) -> Wait:
     """Return the Wait for a stopped member, with the command that starts it."""
     start = Step("run", wording.start(part.workload, snapshot))
     return Wait(f"{part.title(snapshot)} is stopped", start)

@@ -64,7 +64,7 @@ class _Record(NamedTuple):
 
 
 @frozen
-class Part:
+class AttemptMember:
     """One member of a group in an attempt, with its last good template and its new one."""
 
     workload: Workload
@@ -135,16 +135,16 @@ class Attempt:
 
     namespace: str
     group: Group
-    parts: Sequence[Part]
+    parts: Sequence[AttemptMember]
     number: int = 0
     since: float = 0.0  # when its phase began
     is_whole: bool = True  # This node has the same record for all members.
 
-    def changed(self) -> list[Part]:
+    def changed(self) -> list[AttemptMember]:
         """Return the members that get another template."""
         return [part for part in self.parts if part.changes]
 
-    def judged(self) -> list[Part]:
+    def judged(self) -> list[AttemptMember]:
         """Return the members that must pass the probation."""
         return [part for part in self.parts if part.uid in self.group.judged]
 
@@ -178,7 +178,7 @@ class Attempt:
         jobs = snapshot.list(Job, self.namespace)
         return [job for job in jobs if names & container_names(job.template().spec)]
 
-    def dependencies(self, part: Part, *goals: str) -> list[Part]:
+    def dependencies(self, part: AttemptMember, *goals: str) -> list[AttemptMember]:
         """Return the members that `part` waits for, by default to be started or healthy."""
         names = part.awaits(*(goals or ("started", "healthy")))
         return [p for p in self.parts if p.uid != part.uid and names & container_names(p.new.spec)]
@@ -229,7 +229,7 @@ def recorded(namespace: str, policy: str, snapshot: Snapshot) -> Attempt | None:
         return None
     _, last, group = max(records, key=lambda r: (r.update.progress(), r.update.since))
     parts = [
-        Part(member, u.revision, u.good, u.new or u.good, u.fault)
+        AttemptMember(member, u.revision, u.good, u.new or u.good, u.fault)
         for member, u, _ in records
         if u.number == last.number and u.good
     ]
@@ -320,7 +320,9 @@ def _images(template: PodTemplateSpec) -> object:
     return names, template.metadata.annotations.get(digests.STAMP)
 
 
-def requested_parts(members: Sequence[Workload], snapshot: Snapshot) -> tuple[list[Part], str]:
+def requested_parts(
+    members: Sequence[Workload], snapshot: Snapshot
+) -> tuple[list[AttemptMember], str]:
     """Return each member with the template that it would run in a new attempt, and the uid of the
     member that caused the last failure, or "" if that failure no longer applies.
 
@@ -349,7 +351,7 @@ def is_retried(workload: Workload) -> bool:
     return bool(update and workload.metadata.annotations.get(RETRY) == str(update.number))
 
 
-def part_of(workload: Workload, snapshot: Snapshot) -> Part:
+def part_of(workload: Workload, snapshot: Snapshot) -> AttemptMember:
     """Return the workload as a member of an attempt, with its good and its new template."""
     update = update_of(workload)
     new = wanted(undone.without_undone_images(workload, snapshot, ""))
@@ -359,7 +361,7 @@ def part_of(workload: Workload, snapshot: Snapshot) -> Part:
     if goes_back or good_template.is_plain_edit(workload, snapshot):
         good = new
     fault = update.fault if update and probation.is_current(update, workload) else ""
-    return Part(workload, template_hash(new), good, good if fault else new, fault)
+    return AttemptMember(workload, template_hash(new), good, good if fault else new, fault)
 
 
 def last_good_template(workload: Workload, snapshot: Snapshot) -> PodTemplateSpec | None:

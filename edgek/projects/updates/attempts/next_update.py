@@ -14,7 +14,7 @@ from edgek.api.stored.update_record import update_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import groups, rewind_limits
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.util.classes import evolve
 
 
@@ -41,7 +41,7 @@ def is_undecided(attempt: Attempt) -> bool:
     return not all(update and probation.is_current(update, member) for update, member in records)
 
 
-def _has_exited(part: Part, since: float, snapshot: Snapshot) -> bool:
+def _has_exited(part: AttemptMember, since: float, snapshot: Snapshot) -> bool:
     """Return whether a container of the member has exited after `since`, and was restarted."""
     statuses = (c for pod in part.pods(snapshot) for c in podstate.container_statuses(pod))
     ends = filter(None, (status.last_state.terminated for status in statuses))

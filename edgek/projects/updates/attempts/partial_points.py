@@ -111,7 +111,7 @@ def once_step(namespace: str, names: Iterable[str]) -> Step:
     return Step("run", once, condition="to go on once with no way back for that data")
 
 
-def lack_steps(namespace: str, lacks: Iterable[coverage.Lack]) -> Steps:
+def lack_steps(namespace: str, lacks: Iterable[coverage.OmittedPlace]) -> Steps:
     """Return the steps that leave these places out of the next point, and out of all."""
     names = list(dict.fromkeys(lack.name for lack in lacks))
     always = leave_out_command(namespace, names)

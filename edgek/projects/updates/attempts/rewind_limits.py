@@ -22,7 +22,7 @@ from edgek.controllers.policies import policy_for
 from edgek.projects import wording
 from edgek.projects.updates import probation
 from edgek.projects.updates.attempts import groups
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.projects.updates.history import NO_REWIND, forbid_rewind, is_edited_file, overtaken
 
 LATE_S = 1800.0  # This long after the deadline and the probation, nothing rewinds any more.
@@ -48,7 +48,7 @@ def only_exits_count(attempt: Attempt, snapshot: Snapshot) -> bool:
     )
 
 
-def _is_plain_import(part: Part, snapshot: Snapshot) -> bool:
+def _is_plain_import(part: AttemptMember, snapshot: Snapshot) -> bool:
     """Return whether the member's new images were imported, and it has no rollback policy."""
     record = digests.record_of(part.workload)
     before = digests.run_by(part.good, record).values()

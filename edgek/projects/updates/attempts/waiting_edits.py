@@ -9,7 +9,7 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import policy_for
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.projects.updates import history, probation
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.util.classes import evolve
 
 
@@ -32,7 +32,7 @@ def apply_early(
     return None if parts == list(plan.parts) else evolve(plan, parts=parts)
 
 
-def _with_edit(part: Part, before: Part) -> Part:
+def _with_edit(part: AttemptMember, before: AttemptMember) -> AttemptMember:
     """Return the member with its edit applied to the images that run, if it has such an edit.
 
     An edit that came together with a new image is meant for that image, and so are its mounts."""

@@ -70,7 +70,7 @@ from edgek.projects.updates.attempts import (
     rewind_limits,
     waiting_edits,
 )
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.projects.updates.attempts.leader_choice import leading_node
 from edgek.projects.updates.leaders import group_undo
 from edgek.projects.updates.points import (
@@ -135,7 +135,7 @@ def reconcile(snapshot: Snapshot, key: ObjectKey, now: float, me: str) -> Result
 class Fault(NamedTuple):
     """A reason to roll the group back."""
 
-    member: Part
+    member: AttemptMember
     message: str
     writes: tuple[Write, ...] = ()  # They keep a failed Job's pod for its log.
 
@@ -201,7 +201,7 @@ class Leader:
             return self._take_point()
         return self._enter(STOPPING) if group.claims else self._switch()
 
-    def _is_up(self, part: Part) -> bool:
+    def _is_up(self, part: AttemptMember) -> bool:
         """Return whether the member's pods are available, on nodes that the update reaches."""
         nodes = {pod.spec.node_name for pod in part.pods(self.snapshot)}
         skipped = groups.skipped_hosts(self.attempt, self.snapshot)
@@ -315,7 +315,7 @@ class Leader:
             self.group = evolve(self.group, claims=(), rewound=())  # Only the templates go back.
         return self._revert(fault.member, fault.message, fault.writes)
 
-    def _go_back(self, withdrawn: list[Part], *, is_judged: bool) -> Result:
+    def _go_back(self, withdrawn: list[AttemptMember], *, is_judged: bool) -> Result:
         """Let the withdrawn members' old versions return on the present data, as the next update.
 
         A service without data does not end the probation of the others."""
@@ -324,14 +324,14 @@ class Leader:
             return self._drop_change(withdrawn[0])
         return Result(self._end(PASSED).writes)
 
-    def _drop_change(self, member: Part) -> Result:
+    def _drop_change(self, member: AttemptMember) -> Result:
         """Give a member its good template again, and end the attempt if no other one changes."""
         back = evolve(member, new=member.good, revision=template_hash(member.good))
         parts = [back if part is member else part for part in self.attempt.parts]
         self.attempt = evolve(self.attempt, parts=parts, number=self.attempt.number + 1)
         return self._enter(PROBATION) if self.attempt.changed() else self._end(PASSED)
 
-    def undo(self, asker: Part) -> Result:
+    def undo(self, asker: AttemptMember) -> Result:
         """Begin the rollback that a person has asked for, or refuse it."""
         group = self.group
         if group.phase in (FETCHING, STOPPING):
@@ -389,7 +389,7 @@ class Leader:
         return Result((*writes, *self._enter(FETCHING).writes))
 
     def _revert(
-        self, cause: Part, fault: str, first: tuple[Write, ...] = (), reason: str = FAILED
+        self, cause: AttemptMember, fault: str, first: tuple[Write, ...] = (), reason: str = FAILED
     ) -> Result:
         """Begin the rollback, in one commit with the writes in `first`."""
         self.group = evolve(self.group, cause=cause.uid, fault=fault, reason=reason)
@@ -479,7 +479,7 @@ class Leader:
             writes += map(delete, filter(podstate.is_active, replaced))
         return Result(tuple(writes))
 
-    def _fault_of(self, part: Part) -> str:
+    def _fault_of(self, part: AttemptMember) -> str:
         """Return why the member stays on its good template, or ""."""
         if not (self.group.fault and part.changes):
             return part.fault
@@ -501,7 +501,7 @@ def _predates_group(update: Update) -> bool:
     return update.is_open and update.good is not None and update.group is None
 
 
-def _release(part: Part, now: float, me: str) -> tuple[Write, ...]:
+def _release(part: AttemptMember, now: float, me: str) -> tuple[Write, ...]:
     """Return the writes that take the member out of the attempt, on its good template."""
     last = group_of(part.workload)
     assert last is not None
@@ -514,7 +514,7 @@ def _release(part: Part, now: float, me: str) -> tuple[Write, ...]:
 
 
 def _record(
-    part: Part, group: Group, state: str, now: float, me: str, number: int = 0
+    part: AttemptMember, group: Group, state: str, now: float, me: str, number: int = 0
 ) -> tuple[Write, ...]:
     """Return the writes that give the member a new update record with this group and state."""
     last = update_of(part.workload)

@@ -17,11 +17,11 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.projects import wording
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import group_waits, groups
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.projects.updates.points import point_requests, restore_plan
 
 
-def requester(attempt: Attempt) -> Part | None:
+def requester(attempt: Attempt) -> AttemptMember | None:
     """Return the member on which a person has asked to undo this attempt, if any."""
     parts = attempt.parts if attempt.group.phase in (FETCHING, STOPPING, PROBATION, PASSED) else ()
     number = str(attempt.number)
@@ -36,7 +36,7 @@ def earlier_templates(attempt: Attempt) -> tuple[str, ...]:
 def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     """Return the attempt as it was on probation, or why it cannot be rolled back."""
     group = attempt.group
-    parts = list[Part]()
+    parts = list[AttemptMember]()
     same = {p.uid for p in attempt.parts if p.revision == template_hash(wanted(p.workload))}
     for workload in groups.workloads(attempt.namespace, snapshot):
         if workload.metadata.uid in {*group.members} - same:
@@ -54,7 +54,9 @@ def reopened(attempt: Attempt, snapshot: Snapshot) -> Attempt | str:
     return next((wait.awaited for wait in group_waits.waits(on_probation, snapshot)), on_probation)
 
 
-def ask_restore(attempt: Attempt, part: Part, snapshot: Snapshot, now: float) -> tuple[Write, ...]:
+def ask_restore(
+    attempt: Attempt, part: AttemptMember, snapshot: Snapshot, now: float
+) -> tuple[Write, ...]:
     """Return the writes that turn the member's undo request into one to restore the attempt's
     point, or that refuse it."""
     own = history.of(attempt.namespace, snapshot)
@@ -65,6 +67,6 @@ def ask_restore(attempt: Attempt, part: Part, snapshot: Snapshot, now: float) ->
     return *asked, *edit(part.workload, with_annotations(part.workload, {UNDO: None}))
 
 
-def refuse(attempt: Attempt, part: Part, why: str) -> tuple[Write, ...]:
+def refuse(attempt: Attempt, part: AttemptMember, why: str) -> tuple[Write, ...]:
     """Return the write that adds the reason for a refusal to the member's undo request."""
     return edit(part.workload, with_annotations(part.workload, {UNDO: f"{attempt.number} {why}"}))

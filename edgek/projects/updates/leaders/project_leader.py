@@ -92,7 +92,7 @@ class ProjectLeader:
         """Begin the attempt for a request, or refuse the request."""
         if point_requests.blocking_update(self.namespace, self.snapshot):
             return _LATER
-        plan = restore_plan.Plan()
+        plan = restore_plan.PointRestorePlan()
         if request.purpose == RESTORE:
             plan = restore_plan.named(self.namespace, request.target, self.snapshot)
         if plan.refusal:
@@ -205,7 +205,9 @@ class ProjectLeader:
             writes += self.refuse(replaced, Wait("another restore has taken its place", ""))
         return Result(writes)
 
-    def _not_restored_by(self, stuck: Attempt, target: str, plan: restore_plan.Plan) -> list[str]:
+    def _not_restored_by(
+        self, stuck: Attempt, target: str, plan: restore_plan.PointRestorePlan
+    ) -> list[str]:
         """Return the claims and sub-folders that the attempt rewinds, and `target` would not.
 
         A folder that was removed has no earlier state to get back."""

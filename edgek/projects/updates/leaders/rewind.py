@@ -32,7 +32,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.projects.updates import history
 from edgek.projects.updates.attempts import groups, migrations, project_attempts
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.projects.updates.leaders.group_leader import AHEAD, Leader
 from edgek.projects.updates.points import new_points
 from edgek.projects.updates.records import overtaken, versions
@@ -143,7 +143,7 @@ def _restored_groups(
     those of the point."""
     fault = restore.group.fault or UNDONE
     workloads = groups.workloads(restore.namespace, snapshot)
-    by_policy = defaultdict[str, list[Part]](list)
+    by_policy = defaultdict[str, list[AttemptMember]](list)
     for workload in workloads:
         policy = groups.policy_of(workload, snapshot) or UNGROUPED
         by_policy[policy].append(_restored_part(workload, back, fault, snapshot))
@@ -165,14 +165,16 @@ def _restored_groups(
 
 def _restored_part(
     workload: Workload, back: versions.PutBack, fault: str, snapshot: Snapshot
-) -> Part:
+) -> AttemptMember:
     """Return the workload as a member whose good template is the point's. A workload that the
     point does not know stays on the template that it runs."""
     key = workload.key
     good = back.templates.get(key) or history.running(workload, snapshot)
     edited = back.workloads.get(key, workload)
     new = wanted(edited)
-    return Part(edited, template_hash(new), good, new, fault if key in back.other_values else "")
+    return AttemptMember(
+        edited, template_hash(new), good, new, fault if key in back.other_values else ""
+    )
 
 
 def _with_jobs(attempt: Attempt, point: RestorePoint, snapshot: Snapshot) -> Attempt:

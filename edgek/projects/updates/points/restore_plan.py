@@ -30,7 +30,7 @@ _LEFT_OUT = "is left out, so earlier versions run on its present data"
 
 
 @frozen(kw_only=True)
-class Plan:
+class PointRestorePlan:
     """Describes the restore of one point, as the project is now."""
 
     claims: tuple[str, ...] = ()  # the names of the claims that are rewound
@@ -40,16 +40,16 @@ class Plan:
     remedy: str = ""
 
 
-def named(namespace: str, name: str, snapshot: Snapshot) -> Plan:
+def named(namespace: str, name: str, snapshot: Snapshot) -> PointRestorePlan:
     """Return the plan for restoring the restore point of this name, which may not exist."""
     point = snapshot.get(RestorePoint, namespace, name)
     if point is None:
         remedy = f"`edgek project history {namespace}` lists the points"
-        return Plan(refusal=f"the project has no restore point {name}", remedy=remedy)
+        return PointRestorePlan(refusal=f"the project has no restore point {name}", remedy=remedy)
     return of(point, snapshot)
 
 
-def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
+def of(point: RestorePoint, snapshot: Snapshot) -> PointRestorePlan:
     """Return the plan for restoring the project to this restore point."""
     namespace = point.key.namespace
     covered = coverage.of(namespace, snapshot)
@@ -79,7 +79,7 @@ def of(point: RestorePoint, snapshot: Snapshot) -> Plan:
         notes.append(f"{title} is not in the point, and keeps its present data")
     notes += (f"at this point, {overtaken.problem(mark)}" for mark in history.overtaken(point))
     refusal = next(_refusals(namespace, rewound, snapshot), group_waits.NOTHING)
-    return Plan(
+    return PointRestorePlan(
         claims=tuple(claim.name for claim in rewound),
         workloads=tuple(_changed_workloads(point, snapshot)),
         notes=(*notes, *_workload_notes(point, snapshot)),

@@ -29,7 +29,7 @@ class Gap(NamedTuple):
     until: float
 
 
-class Entry(NamedTuple):
+class TimelineEntry(NamedTuple):
     """A point in any store."""
 
     store: str
@@ -38,7 +38,11 @@ class Entry(NamedTuple):
 
 
 def standings(
-    project: str, entries: Sequence[Entry], snapshot: Snapshot, now: float, as_of: float = math.inf
+    project: str,
+    entries: Sequence[TimelineEntry],
+    snapshot: Snapshot,
+    now: float,
+    as_of: float = math.inf,
 ) -> Iterator[Standing]:
     """Yield the standing of each entry, as it was at the time `as_of`."""
     gaps = gaps_at(project, snapshot, as_of)
@@ -126,8 +130,8 @@ def before_change(
 
 
 def _doubtful(
-    project: str, entries: Sequence[Entry], gaps: Sequence[Gap], snapshot: Snapshot
-) -> Iterator[Entry]:
+    project: str, entries: Sequence[TimelineEntry], gaps: Sequence[Gap], snapshot: Snapshot
+) -> Iterator[TimelineEntry]:
     """Yield the entries from after an emptying that nobody has dismissed or taken back.
 
     An emptying is only known to lie between two copies. Sizes tell about the entries in between."""
@@ -141,7 +145,9 @@ def _doubtful(
                     yield entry
 
 
-def _has_shrunk(entry: Entry, claim: str, emptying: losses.Loss, entries: Sequence[Entry]) -> bool:
+def _has_shrunk(
+    entry: TimelineEntry, claim: str, emptying: losses.Loss, entries: Sequence[TimelineEntry]
+) -> bool:
     """Return whether the entry has nothing of the claim, or less than half of what its store had
     before the emptying."""
     before = (e for e in entries if e.store == entry.store and e.taken_at <= emptying.until)

@@ -16,13 +16,13 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.storage import places
 from edgek.projects.updates import history, probation
 from edgek.projects.updates.attempts import groups, rewind_limits
-from edgek.projects.updates.attempts.groups import Attempt, Part
+from edgek.projects.updates.attempts.groups import Attempt, AttemptMember
 from edgek.projects.updates.points import new_points
 from edgek.projects.updates.records import restored_by_hand
 from edgek.util.classes import evolve
 
 
-def may_have_run(part: Part, attempt: Attempt, snapshot: Snapshot) -> bool:
+def may_have_run(part: AttemptMember, attempt: Attempt, snapshot: Snapshot) -> bool:
     """Return False only if the member's new images are known never to have started.
 
     A node records an image in the history before it creates the first container of it."""
@@ -49,7 +49,9 @@ def members_that_ran(attempt: Attempt, snapshot: Snapshot) -> tuple[str, ...]:
     return tuple(sorted({*attempt.group.ran, *(part.workload.key.name for part in run)}))
 
 
-def withdrawn(attempt: Attempt, snapshot: Snapshot, applied: Sequence[Workload] = ()) -> list[Part]:
+def withdrawn(
+    attempt: Attempt, snapshot: Snapshot, applied: Sequence[Workload] = ()
+) -> list[AttemptMember]:
     """Return the members on probation that ask for their good version again, or will once the
     `applied` workloads are stored. Without claims, that is a change like any other.
 
@@ -67,7 +69,7 @@ def withdrawn(attempt: Attempt, snapshot: Snapshot, applied: Sequence[Workload] 
     return found
 
 
-def needs_choice(part: Part, attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
+def needs_choice(part: AttemptMember, attempt: Attempt, snapshot: Snapshot, now: float) -> bool:
     """Return whether a person must choose the data on which a withdrawn member's old version runs.
 
     While a member was stopped or down, the owner may have put data back by hand. And once no
@@ -85,7 +87,7 @@ def needs_choice(part: Part, attempt: Attempt, snapshot: Snapshot, now: float) -
     return part.uid in group.withdrawn or not rewind_limits.why_forbidden(attempt, snapshot, now)
 
 
-def is_stateless(part: Part, snapshot: Snapshot) -> bool:
+def is_stateless(part: AttemptMember, snapshot: Snapshot) -> bool:
     """Return whether a Compose service has no data, and depends on no service that may have any."""
     workload = part.workload
     if part.awaits("started", "healthy", "completed"):

@@ -14,7 +14,7 @@ from edgek.errors import FieldError
 from edgek.sources.applications.parameters.merging import (
     WRONG,
     Draft,
-    Origin,
+    ValueOrigin,
     member,
     opened,
     put,
@@ -29,7 +29,7 @@ from edgek.sources.applications.parameters.shapes import (
     expected,
 )
 
-_SET = Origin()
+_SET = ValueOrigin()
 _STEP = re.compile(r"\.?(?:\[([^\]]+)\]|((?:\\.|[^.\[\\])+))")
 
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from edgek.api.machinery import fields
-from edgek.api.machinery.places import BOOLEAN_WORDS, Place, WordPlace
+from edgek.api.machinery.places import BOOLEAN_WORDS, TextPosition, WordPlace
 from edgek.errors import FieldError
 from edgek.sources.applications.parameters import scalars
 from edgek.sources.applications.parameters.shapes import (
@@ -37,20 +37,20 @@ _GOT = {
 
 
 @frozen
-class Origin:
+class ValueOrigin:
     """Where a value was given: a place in a file, or else a --set, whose scalars are all text."""
 
     file: str = ""
-    place: Place | None = None
+    place: TextPosition | None = None
 
-    def inner(self, key: str | int) -> Origin:
+    def inner(self, key: str | int) -> ValueOrigin:
         if self.place is None:
             return self
         inner = self.place.items[key] if isinstance(key, int) else self.place.keys[key][1]
-        return Origin(self.file, inner)
+        return ValueOrigin(self.file, inner)
 
-    def key(self, key: str) -> Origin:
-        return Origin(self.file, Place(self.place.keys[key][0])) if self.place else self
+    def key(self, key: str) -> ValueOrigin:
+        return ValueOrigin(self.file, TextPosition(self.place.keys[key][0])) if self.place else self
 
     def error(self, path: str, message: str, hint: str = "") -> FieldError:
         if self.place is None:
@@ -63,11 +63,11 @@ class Draft:
     """A group, dict or list that is being filled. A value is a Draft, a final value or WRONG."""
 
     values: dict[Any, Any]
-    origin: Origin | None = None
-    origins: dict[Any, Origin] = Factory(dict)
+    origin: ValueOrigin | None = None
+    origins: dict[Any, ValueOrigin] = Factory(dict)
 
 
-def opened(shape: Shape, value: Any, origin: Origin) -> Draft:
+def opened(shape: Shape, value: Any, origin: ValueOrigin) -> Draft:
     """A Draft that starts from a default, which is not changed."""
     if isinstance(value, Draft):
         return value
@@ -93,7 +93,7 @@ def member(shape: Shape, draft: Draft, key: Any) -> tuple[Shape, Any]:
     return parameter.shape, value
 
 
-def unknown(shape: Group, key: str, path: str, origin: Origin) -> FieldError:
+def unknown(shape: Group, key: str, path: str, origin: ValueOrigin) -> FieldError:
     names = {name.replace("_", ""): name for name in shape.parameters}
     known = f"the parameters are {', '.join(names.values())}" if names else "there are none"
     for name, parameter in shape.parameters.items():
@@ -112,7 +112,7 @@ def put(
     key: Any,
     given: Any,
     path: str,
-    origin: Origin,
+    origin: ValueOrigin,
     errors: list[FieldError],
 ) -> None:
     """Lays `given` over one member of a draft. `path` is the member's."""
@@ -125,7 +125,7 @@ def put(
 
 
 def merge(
-    shape: Shape, before: Any, given: Any, path: str, origin: Origin, errors: list[FieldError]
+    shape: Shape, before: Any, given: Any, path: str, origin: ValueOrigin, errors: list[FieldError]
 ) -> Any:
     """Returns `given` laid over `before`, and appends what is wrong with it to `errors`."""
     if _is_null(given, origin):
@@ -158,11 +158,13 @@ def merge(
     return WRONG
 
 
-def _is_null(given: Any, origin: Origin) -> bool:
+def _is_null(given: Any, origin: ValueOrigin) -> bool:
     return given is None or (origin.place is None and given == "null")
 
 
-def _single(shape: Single, given: Any, path: str, origin: Origin, errors: list[FieldError]) -> Any:
+def _single(
+    shape: Single, given: Any, path: str, origin: ValueOrigin, errors: list[FieldError]
+) -> Any:
     is_text = origin.place is None and isinstance(given, str)
     readings = [given]
     if isinstance(origin.place, WordPlace):

@@ -15,7 +15,7 @@ import trio
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.log import decode_entry, verify
 from edgek.cluster.replication.merge import merge
-from edgek.cluster.replication.registers import Record, decode, decode_record
+from edgek.cluster.replication.registers import ObjectRecord, decode, decode_record
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import Apply, Delete, PutEvent, PutStatus, Scale
 from edgek.cluster.store.disk.databases import MAP_BYTES, MAP_BYTES_MIN, Environment
@@ -116,11 +116,11 @@ def check_disk(folder: Path) -> None:
     assert entries == [] or entries[-1][0] == meta.seq
     for _, entry in entries:  # the store holds what its log says
         delta = decode(entry.delta)
-        if isinstance(delta, Record) and entry.key in dbs["records"]:
+        if isinstance(delta, ObjectRecord) and entry.key in dbs["records"]:
             _, _, body = layout.decode_record_value(dbs["records"][entry.key])
             record = decode_record(body)
             assert merge(record, delta) == merge(record, record)
-        elif not isinstance(delta, Record):
+        elif not isinstance(delta, ObjectRecord):
             assert delta.uid.encode() in dbs["tombstones"]
     for value in dbs["records"].values():
         assert layout.decode_record_value(value)[0] <= meta.revision

@@ -27,7 +27,7 @@ from edgek.network.ingress import endpoints as keeper
 from edgek.network.ingress import proxy, task
 from edgek.network.ingress.default_certificate import default_certificate
 from edgek.network.nftables.balancing import Hold
-from edgek.network.nftables.render import Place, ports_of
+from edgek.network.nftables.render import NodeLocation, ports_of
 from edgek.network.routes.model import Backend, BackendTls, Match, Route, Routes
 from tests.integration.network.ingress.failing_backends import endpoints, running
 from tests.support.network.haproxy import (  # noqa: F401
@@ -206,7 +206,7 @@ async def test_the_dataplane_decides_which_endpoints_count(world):
         for how, reached in (
             ({"live": lambda node: node == "m"}, TWO),
             ({"to": sticky}, VIP),
-            ({"to": local, "here": Place("n")}, ONE),
+            ({"to": local, "here": NodeLocation("n")}, ONE),
             ({"hold": Hold.ASLEEP}, VIP),
         ):
             site.lead(slice_=both, **how)

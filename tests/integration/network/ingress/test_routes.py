@@ -8,7 +8,7 @@ from ipaddress import ip_network
 import pytest
 from attrs import evolve
 
-from edgek.api.kinds.ingress_annotations import Access
+from edgek.api.kinds.ingress_annotations import ClientRanges
 from edgek.api.meta import ObjectKey
 from edgek.network.ingress.default_certificate import default_certificate
 from edgek.network.routes.certificates import pair
@@ -35,7 +35,7 @@ from tests.support.objects.ingresses import key_pair
 
 __all__ = ["play"]
 
-ONLY_FRIEND = Access(allow=((ip_network(FRIEND),),))
+ONLY_FRIEND = ClientRanges(allow=((ip_network(FRIEND),),))
 
 
 def route(host, match=Match(), *filters, to=1, **more):  # noqa: B008

@@ -191,7 +191,9 @@ async def test_a_refused_route_is_closed_and_the_others_change(world):
         assert await refusals.serve(Routes((route("/slow", TWO),)), faulty, world.proxy) == ""
         await answers(world, "/slow", (200, "two"))
 
-        with pytest.raises(proxy.Refused):  # No route is at fault, so the proxy stays as it is.
+        with pytest.raises(
+            proxy.ConfigRefused
+        ):  # No route is at fault, so the proxy stays as it is.
             await refusals.serve(wanted, lambda _: Files("nonsense\n", {}), world.proxy)
         assert await get(world, "/slow") == (200, "two")
 

@@ -12,7 +12,7 @@ import trio.testing
 
 from edgek.host.runtime.exec.nsexec import open_zygote
 from edgek.network.links.host import Links
-from edgek.network.links.lan_device import Outcome, Wish
+from edgek.network.links.lan_device import LanOutcome, Wish
 from edgek.network.links.pods import PodNetwork
 from tests.support.network.netns import Namespace, Pod, skip_unless_possible
 
@@ -97,7 +97,9 @@ def dnsmasq(switch, folder, only):
 
 async def test_the_lan_and_both_hosts_reach_a_fixed_address(lan):
     pod = await lan.pod(0)
-    assert await pod.keep(gateway=ROUTER) == Outcome(f"{OWN}/24") == await pod.keep(gateway=ROUTER)
+    assert (
+        await pod.keep(gateway=ROUTER) == LanOutcome(f"{OWN}/24") == await pod.keep(gateway=ROUTER)
+    )
     assert peer_seen(lan.switch, pod, OWN) == ROUTER
     assert peer_seen(lan.hosts[0], pod, OWN) == HOST
     assert peer_seen(lan.hosts[1], pod, OWN) == "192.0.2.12"
@@ -117,7 +119,7 @@ async def test_the_lan_and_both_hosts_reach_a_fixed_address(lan):
             mouth.sendto(b"hello", (to, 5353))
             assert ear.recvfrom(9)[1][0] == OWN
 
-    assert await pod.keep("192.0.2.54/24") == Outcome("192.0.2.54/24")
+    assert await pod.keep("192.0.2.54/24") == LanOutcome("192.0.2.54/24")
     assert [a["local"] for a in addresses(pod)] == ["192.0.2.54"]
     assert way(lan.hosts[0], OWN) == ("up0", None)
     await pod.device.remove(pod.pid)
@@ -152,13 +154,13 @@ async def test_an_address_or_mac_that_is_in_use_is_not_taken(lan):
 async def test_a_lease_is_renewed_follows_the_pod_and_can_be_withdrawn(lan, tmp_path):
     first, second = await lan.pod(0), await lan.pod(1)
     with dnsmasq(lan.switch, tmp_path, OWN):
-        assert await first.keep("dhcp") == Outcome(f"{OWN}/24", 60)
+        assert await first.keep("dhcp") == LanOutcome(f"{OWN}/24", 60)
         assert way(first, "198.51.100.1") == ("net1", ROUTER)
         first.sh(f"ip address change {OWN}/24 dev net1 valid_lft 90 preferred_lft 90")
-        assert await first.keep("dhcp") == Outcome(f"{OWN}/24", 60)
+        assert await first.keep("dhcp") == LanOutcome(f"{OWN}/24", 60)
         assert 0 < addresses(first)[0]["valid_life_time"] <= 120
         await first.device.remove(first.pid)
-        assert await second.keep("dhcp") == Outcome(f"{OWN}/24", 60)
+        assert await second.keep("dhcp") == LanOutcome(f"{OWN}/24", 60)
         await until(lambda: f"{MAC} {OWN} web" in (tmp_path / "leases").read_text())
     with dnsmasq(lan.switch, tmp_path, "192.0.2.99"):
         assert (await second.keep("dhcp")).address == "192.0.2.99/24"

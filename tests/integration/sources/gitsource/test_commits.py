@@ -11,7 +11,7 @@ from edgek.api.kinds.gitsource import GitSourceSpec
 from edgek.errors import Unavailable
 from edgek.host.install import packages
 from edgek.sources.gitsource import git, program
-from edgek.sources.gitsource.errors import Refused
+from edgek.sources.gitsource.errors import GitRefused
 from tests.support.network import netns
 from tests.support.services.gitserver import run, ssh_key
 
@@ -33,13 +33,13 @@ async def test_a_branch_a_tag_and_the_default_are_told_apart(repo, checkout):
         found, tree = await checkout(**ref)
         assert (found, (tree / "a").read_text()) == (commit, text)
         assert [*tree.iterdir()] == [tree / "a"]
-    with pytest.raises(Refused, match="has no branch gone"):
+    with pytest.raises(GitRefused, match="has no branch gone"):
         await git.remote_commit(GitSourceSpec(url=url, branch="gone"), {})
 
 
 async def test_an_empty_or_missing_repository_is_refused(repo):
     for path, words in ((repo.path, "no default branch"), (repo.path / "x", "no such repository")):
-        with pytest.raises(Refused, match=words):
+        with pytest.raises(GitRefused, match=words):
             await git.remote_commit(GitSourceSpec(url=f"file://{path}"), {})
 
 
@@ -83,7 +83,7 @@ async def test_no_hook_filter_or_setting_of_the_host_has_an_effect(
 )  # fmt: skip
 async def test_a_dangerous_url_starts_no_program(url, checkout, monkeypatch):
     monkeypatch.delattr(program, "run")
-    with pytest.raises(Refused, match=r"spec\.url") as caught:
+    with pytest.raises(GitRefused, match=r"spec\.url") as caught:
         await checkout(url)
     assert "s3cret" not in str(caught.value)
 
@@ -105,7 +105,7 @@ async def test_a_link_inside_the_tree_is_kept(repo, checkout):
 )
 async def test_a_link_out_of_the_tree_is_refused(links, words, repo, checkout):
     repo.commit({name: Path(target) for name, target in links.items()})
-    with pytest.raises(Refused, match=words):
+    with pytest.raises(GitRefused, match=words):
         await checkout()
 
 
@@ -114,7 +114,7 @@ async def test_a_submodule_is_refused_only_where_it_would_be_read(repo, checkout
     repo.git("update-index", "--add", "--cacheinfo", f"160000,{commit},lib/sub")
     repo.git("commit", "-mSubmodule")
     for path in (None, "./lib/", "lib/sub/deeper"):
-        with pytest.raises(Refused, match="'lib/sub' is a submodule"):
+        with pytest.raises(GitRefused, match="'lib/sub' is a submodule"):
             await checkout(path=path)
     _, tree = await checkout(path="apps")
     assert not [*(tree / "lib/sub").iterdir()]
@@ -143,7 +143,7 @@ async def test_a_bad_tree_is_refused_before_it_is_written(
     size, levels, words, repo, checkout, tmp_path
 ):
     commit_tree(repo, bytes(size), *levels)
-    with pytest.raises(Refused, match=words):
+    with pytest.raises(GitRefused, match=words):
         await checkout()
     assert not [*(tmp_path / "work 0/tree").iterdir()]
 
@@ -154,7 +154,7 @@ async def test_a_large_download_is_stopped_and_history_does_not_count(
     monkeypatch.setattr(program, "BYTES_MAX", 100_000)
     rng = random.Random(0)
     repo.commit({f"big/{n}": rng.randbytes(50_000) for n in range(10)})
-    with pytest.raises(Refused, match="the repository is too large"):
+    with pytest.raises(GitRefused, match="the repository is too large"):
         await checkout()
     assert sum(p.stat().st_size for p in tmp_path.glob("work 0/**/*") if p.is_file()) < 110_000
     shutil.rmtree(repo.path / "big")
@@ -179,25 +179,25 @@ async def test_a_missing_program_is_named_with_its_package(checkout, monkeypatch
     monkeypatch.setattr(
         packages, "locate", lambda package: None if package == packages.SSH else "x"
     )
-    with pytest.raises(Refused, match=r"ssh is not installed.*install openssh-client"):
+    with pytest.raises(GitRefused, match=r"ssh is not installed.*install openssh-client"):
         await checkout("git@host.invalid:x")
 
 
 async def test_only_a_commit_signed_by_a_listed_ssh_key_is_written(repo, checkout, tmp_path):
     good, other = ssh_key(tmp_path / "good"), ssh_key(tmp_path / "other")
     repo.commit({"a": "1"})
-    with pytest.raises(Refused, match="is not signed"):
+    with pytest.raises(GitRefused, match="is not signed"):
         await checkout(signed_by=(good,))
     assert not [*(tmp_path / "work 0/tree").iterdir()]
     signing = "commit.gpgSign=true", "gpg.format=ssh", f"user.signingKey={tmp_path}/good"
     commit = repo.commit({"a": "2"}, *signing)
     assert (await checkout(signed_by=(other, good + "\n")))[0] == commit
-    with pytest.raises(Refused, match="no valid signature"):
+    with pytest.raises(GitRefused, match="no valid signature"):
         await checkout(signed_by=(other,))
     changed = repo.git("cat-file", "commit", commit).replace("Change", "Other") + "\n"
     forged = repo.git("hash-object", "-tcommit", "-w", "--stdin", input=changed.encode())
     repo.git("update-ref", "HEAD", forged)
-    with pytest.raises(Refused, match="no valid signature"):
+    with pytest.raises(GitRefused, match="no valid signature"):
         await checkout(signed_by=(good,))
 
 
@@ -223,7 +223,7 @@ async def test_a_pgp_key_counts_until_it_is_revoked(repo, checkout, gpg_home, tm
     assert (await checkout(signed_by=(other, good)))[0] == commit
     gpg("--import", input=revocation.read_bytes().replace(b":-----BEGIN", b"-----BEGIN"))
     for key in (other, ssh_key(tmp_path / "key"), gpg("--armor", "--export", "good")):
-        with pytest.raises(Refused, match="no valid signature"):
+        with pytest.raises(GitRefused, match="no valid signature"):
             await checkout(signed_by=(key,))
-    with pytest.raises(Refused, match=r"read spec\.signedBy"):
+    with pytest.raises(GitRefused, match=r"read spec\.signedBy"):
         await checkout(signed_by=(good[:100],))

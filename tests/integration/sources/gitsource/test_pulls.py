@@ -4,7 +4,7 @@ import trio
 
 from edgek.api.codec import structure_lenient
 from edgek.config import Config
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 from edgek.sources.gitsource.repository import Repositories
 from tests.fakes.slow_images import SlowImages
 from tests.fakes.store import MemoryStore
@@ -15,7 +15,7 @@ async def test_another_source_is_read_during_a_pull(repo, tmp_path):
     repo.commit({"shop/compose.yaml": "services: {app: {image: app}}", "maps/a.yaml": maps("a")})
     config = Config(node_name="n", state_dir=tmp_path)
     images = SlowImages(["/db"])
-    repositories = Repositories(config, Cluster(MemoryStore(config), images.open))
+    repositories = Repositories(config, SourceCluster(MemoryStore(config), images.open))
     names = {}
 
     async def read(path):

@@ -11,7 +11,7 @@ import trio
 
 from edgek.api.kinds.gitsource import GitSourceSpec
 from edgek.sources.gitsource import git, program
-from edgek.sources.gitsource.errors import Refused, Unreachable
+from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from tests.support.network import netns
 from tests.support.polling import until
 from tests.support.services import gitserver
@@ -62,7 +62,7 @@ async def refused(url, secret, words):
     """The text must not vary, or each look at the server would write the status."""
     texts = set()
     for _ in range(2):
-        with pytest.raises(Refused, match=words) as caught:
+        with pytest.raises(GitRefused, match=words) as caught:
             await head(url, secret)
         texts.add(str(caught.value))
     (text,) = texts
@@ -142,7 +142,7 @@ async def test_a_redirect_gets_no_login_and_keeps_tls(net, https):
 
 
 @pytest.mark.parametrize(
-    ("status", "error"), [(403, Refused), (429, Unreachable), (502, Unreachable)]
+    ("status", "error"), [(403, GitRefused), (429, Unreachable), (502, Unreachable)]
 )
 async def test_an_overloaded_server_is_no_refusal(https, status, error):
     https.instead = lambda request, _: request.answer(status)

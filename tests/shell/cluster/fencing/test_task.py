@@ -25,7 +25,7 @@ from edgek.cluster.fencing import stream as streams
 from edgek.cluster.fencing.coverage import Fenced
 from edgek.cluster.fencing.epochs import first
 from edgek.cluster.fencing.link import Link, boottime
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.record import VoterRecord
 from edgek.cluster.fencing.task import Fencing
 from edgek.cluster.fencing.times import LEASE_S_MAX
 from edgek.errors import BadRequest, Invalid, StoreUnavailable, Unavailable
@@ -325,7 +325,7 @@ async def test_a_voter_whose_disk_refuses_says_nothing(tmp_path, monkeypatch):
     async with net(tmp_path) as n:
         one = n.nodes[NAMES[0]]
 
-        def refuse(record: Record) -> None:
+        def refuse(record: VoterRecord) -> None:
             raise StoreUnavailable("write: full")
 
         monkeypatch.setattr(one.fencing._disk, "save", refuse)
@@ -333,16 +333,16 @@ async def test_a_voter_whose_disk_refuses_says_nothing(tmp_path, monkeypatch):
         with pytest.raises(StoreUnavailable):
             await one.fencing.answer(m.Prepare(1, ballot))
         with pytest.raises(StoreUnavailable):  # nor later, before it is durable
-            await one.fencing.answer(m.Query())
+            await one.fencing.answer(m.EpochQuery())
         monkeypatch.undo()
-        assert isinstance(await one.fencing.answer(m.Query()), m.Known)
+        assert isinstance(await one.fencing.answer(m.EpochQuery()), m.Known)
         assert disks.Disk(one.path).load().choice.promised == ballot
 
 
 def test_the_record_is_kept_and_garbage_is_refused(tmp_path):
     disk = disks.Disk(tmp_path)
     assert disk.load() is None
-    record = Record(3, first(NAMES), ceiling=77)
+    record = VoterRecord(3, first(NAMES), ceiling=77)
     disk.save(record)
     assert disk.load() == record
     (tmp_path / disks.NAME).write_bytes(b"\x07nonsense")
@@ -380,7 +380,7 @@ async def test_questions_are_answered_in_order(autojump_clock):
     async with served() as (near, errors):
         client = streams.Client(near, CLUSTER)
         for _ in range(3):
-            assert await client.ask(m.Query(), 1.0) == m.Known(first(NAMES))
+            assert await client.ask(m.EpochQuery(), 1.0) == m.Known(first(NAMES))
     assert errors == []
 
 
@@ -394,7 +394,7 @@ async def test_questions_are_answered_in_order(autojump_clock):
         (wire.encode(CLUSTER, m.Known(first(NAMES))), "expected a request"),
         (wire.encode(CLUSTER, m.Ask(NAMES[1], 1, 1, 1, ())), "claims to be"),
         (wire.encode(CLUSTER, m.Prepare(1, m.Ballot(1, NAMES[1], 1))), "claims to be"),
-        (wire.encode("1" * 32, m.Query()), "another cluster"),
+        (wire.encode("1" * 32, m.EpochQuery()), "another cluster"),
     ],
 )
 async def test_a_peer_that_breaks_the_protocol_is_hung_up_on(autojump_clock, raw, words):
@@ -415,10 +415,10 @@ async def test_a_silent_peer_is_closed_in_time(autojump_clock):
 async def test_a_voter_that_answers_late_or_never_is_given_up(autojump_clock):
     near, far = trio.testing.memory_stream_pair()
     with pytest.raises(Unavailable, match="no answer"):
-        await streams.Client(near, CLUSTER).ask(m.Query(), 2.0)
+        await streams.Client(near, CLUSTER).ask(m.EpochQuery(), 2.0)
     await far.aclose()
     with pytest.raises(Unavailable, match="closed the connection"):
-        await streams.Client(near, CLUSTER).ask(m.Query(), 2.0)
+        await streams.Client(near, CLUSTER).ask(m.EpochQuery(), 2.0)
 
 
 # --- limits ------------------------------------------------------------------------------------

@@ -277,7 +277,7 @@ async def drop_deletes(world, doc, *, whole_file):
     applied, _ = await committer.apply("a.json", "old", "inode 1", (), (), ())
     try:
         if whole_file:
-            await committer.remove(applied, core.Delete("a.json", deletes, ()), core.Origin())
+            await committer.remove(applied, core.Delete("a.json", deletes, ()), core.FileOrigin())
         else:
             await committer.apply("a.json", "new", "inode 1", (), deletes, ())
     except Forbidden as error:

@@ -71,7 +71,7 @@ class Board:
         grant = Grant(type="device", name=SERIAL, options={"paths": paths, **more})
         device.DEVICE.check(grant, ())
         self.grants[:] = [grant]
-        grant_file.write(device.GRANTS, [grant_file.Entry(grant)])
+        grant_file.write(device.GRANTS, [grant_file.GrantEntry(grant)])
         device.DEVICE.apply(grant, Files(self.files.append, lambda: self.files))
         return grant
 

@@ -7,7 +7,7 @@ from edgek.api.grant import Grant
 from edgek.config import Config
 from edgek.errors import ConfigError
 from edgek.host.facts import grant_file
-from edgek.host.facts.grant_file import Entry
+from edgek.host.facts.grant_file import GrantEntry
 from edgek.host.facts.grants import Grants
 from edgek.pods import actions
 from tests.support.pods.podman_rig import pod_document, running_rig
@@ -27,7 +27,7 @@ async def test_it_follows_whole_grants_beside_those_of_the_settings(tmp_path, nu
 
     with trio.fail_after(120):
         for withdraw in (lambda: grant_file.write(file, []), lambda: file.write_text("{")):
-            grant_file.write(file, [Entry(LOGS), Entry(Grant(type="lan"), pending=True)])
+            grant_file.write(file, [GrantEntry(LOGS), GrantEntry(Grant(type="lan"), pending=True)])
             await grants.wait_for("logs")
             assert await changes.receive() == (PRIVILEGED, LOGS)
             withdraw()
@@ -50,5 +50,5 @@ async def test_a_grant_ends_the_back_off_of_a_waiting_pod(tmp_path, nursery, mon
         rig.create(pod_document("web", volumes=volumes))
         await rig.until(lambda: rig.events("FailedMount"))
         folder.mkdir()
-        grant_file.write(file, [Entry(PRIVILEGED)])
+        grant_file.write(file, [GrantEntry(PRIVILEGED)])
         await rig.until_phase("web", "Running")

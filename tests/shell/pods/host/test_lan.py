@@ -12,12 +12,12 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Create, Delete
 from edgek.host.facts import grant_file
 from edgek.host.runtime.model import Phase
-from edgek.network.links.lan_device import Outcome
+from edgek.network.links.lan_device import LanOutcome
 from tests.shell.pods.host.lan_waits import waits
 from tests.support.pods.podman_rig import pod_document, running_rig
 
 POLICY = ObjectKey("WorkloadPolicy", "default", "web")
-LEASED = Outcome("192.0.2.53/24", renew_s=600)
+LEASED = LanOutcome("192.0.2.53/24", renew_s=600)
 
 
 class Device:
@@ -40,7 +40,7 @@ class Device:
 @asynccontextmanager
 async def on_lan(folder, *, granted=True, **spec):
     file, grant = folder / "grants.json", Grant(type="lan", options={"interface": "eth0"})
-    grant_file.write(file, [grant_file.Entry(grant)] * granted)
+    grant_file.write(file, [grant_file.GrantEntry(grant)] * granted)
     spec = {"targets": {"selector": {}}, "lan": {"address": "dhcp"}, **spec}
     meta = {"name": "web", "namespace": "default"}
     policy = {"apiVersion": "edgek.dev/v1", "kind": POLICY.kind, "metadata": meta, "spec": spec}
@@ -60,7 +60,7 @@ async def test_containers_wait_for_the_address_which_lasts_as_long_as_the_policy
     tmp_path, autojump_clock
 ):
     async with on_lan(tmp_path) as (rig, device, _):
-        device.answer = Outcome(reason="InUse", message="another pod has it")
+        device.answer = LanOutcome(reason="InUse", message="another pod has it")
         await rig.until(
             lambda: (told(rig), waits(rig)) == (("False", "InUse"), "WaitingForLanAddress")
         )

@@ -14,7 +14,7 @@ import trio
 
 from edgek.api.container import GRPCAction
 from edgek.pods.probes.runner import probe_grpc
-from edgek.pods.probes.schedule import Result
+from edgek.pods.probes.schedule import ProbeResult
 
 HOST = "127.0.0.1"
 OK = [("grpc-status", "0")]
@@ -54,7 +54,7 @@ async def ask(port, service="", timeout_s=20.0):
 async def test_a_service_that_serves():
     asked = []
     async with server(b"\x08\x01", asked=asked) as port:
-        assert await ask(port, "shop.v1.Basket") == (Result.SUCCESS, "")
+        assert await ask(port, "shop.v1.Basket") == (ProbeResult.SUCCESS, "")
     request, message = asked
     headers = dict(request.headers)
     assert headers[":path"] == "/grpc.health.v1.Health/Check"
@@ -78,7 +78,7 @@ async def test_a_service_that_serves():
 async def test_what_is_no_health(body, trailers, words):
     async with server(body, trailers) as port:
         result, said = await ask(port)
-    assert (result, words in said) == (Result.FAILURE, True)
+    assert (result, words in said) == (ProbeResult.FAILURE, True)
 
 
 async def test_servers_of_other_protocols_and_none():
@@ -97,10 +97,10 @@ async def test_servers_of_other_protocols_and_none():
         ):
             listeners = await nursery.start(trio.serve_tcp, handler, 0)
             result, said = await ask(listeners[0].socket.getsockname()[1], timeout_s=timeout_s)
-            assert (result, words in said) == (Result.FAILURE, True), said
+            assert (result, words in said) == (ProbeResult.FAILURE, True), said
         nursery.cancel_scope.cancel()
     result, said = await ask(1)
-    assert (result, "connection refused" in said) == (Result.FAILURE, True)
+    assert (result, "connection refused" in said) == (ProbeResult.FAILURE, True)
 
 
 def test_nobody_else_loads_the_library():

@@ -24,7 +24,7 @@ from edgek.errors import NotFound, Unavailable
 from edgek.host.runtime.exec.nsexec import Completed
 from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.probes.runner import Prober, probe_http, probe_tcp
-from edgek.pods.probes.schedule import Result
+from edgek.pods.probes.schedule import ProbeResult
 from edgek.util.gates import Gates
 
 C = Container(name="web")
@@ -111,11 +111,13 @@ async def test_the_request_is_plain_and_headers_can_be_replaced():
 
 async def test_a_named_port():
     c = Container(name="web", ports=(ContainerPort(name="http", container_port=1),))
-    assert (await probe_http(HTTPGetAction(port="nope"), c, HOST, 1.0))[0] is Result.UNKNOWN
-    assert (await probe_tcp(TCPSocketAction(port="nope"), c, HOST, 1.0))[0] is Result.UNKNOWN
+    assert (await probe_http(HTTPGetAction(port="nope"), c, HOST, 1.0))[0] is ProbeResult.UNKNOWN
+    assert (await probe_tcp(TCPSocketAction(port="nope"), c, HOST, 1.0))[0] is ProbeResult.UNKNOWN
     async with served(answer("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")) as port:
         c = Container(name="web", ports=(ContainerPort(name="http", container_port=port),))
-        assert (await probe_http(HTTPGetAction(port="http"), c, HOST, 5.0))[0] is Result.SUCCESS
+        assert (await probe_http(HTTPGetAction(port="http"), c, HOST, 5.0))[
+            0
+        ] is ProbeResult.SUCCESS
 
 
 async def test_redirects_are_followed_on_the_same_host_and_no_further():
@@ -133,10 +135,10 @@ async def test_redirects_are_followed_on_the_same_host_and_no_further():
         await stream.send_all(text.encode())
 
     async with served(handler) as port:
-        assert (await http(port, "/a"))[0] is Result.FAILURE
-        assert (await http(port, "/away"))[0] is Result.SUCCESS
+        assert (await http(port, "/a"))[0] is ProbeResult.FAILURE
+        assert (await http(port, "/away"))[0] is ProbeResult.SUCCESS
         got, words = await http(port, "/loop")
-        assert got is Result.FAILURE
+        assert got is ProbeResult.FAILURE
         assert "stopped after 10 redirects" in words
 
 
@@ -147,12 +149,12 @@ async def test_an_endless_body_is_cut():
             await stream.send_all(b"x" * 65536)
 
     async with served(handler) as port:
-        assert await http(port) == (Result.SUCCESS, "")
+        assert await http(port) == (ProbeResult.SUCCESS, "")
 
 
 async def test_a_body_cut_short_is_no_failure():
     async with served(answer("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nabc")) as port:
-        assert await http(port) == (Result.SUCCESS, "")
+        assert await http(port) == (ProbeResult.SUCCESS, "")
 
 
 @pytest.mark.parametrize(
@@ -166,7 +168,7 @@ async def test_a_body_cut_short_is_no_failure():
 async def test_what_is_no_http_is_a_failure(text, words):
     async with served(answer(text)) as port:
         got, said = await http(port)
-    assert got is Result.FAILURE
+    assert got is ProbeResult.FAILURE
     assert words in said or "Receive buffer" in said
 
 
@@ -174,10 +176,10 @@ async def test_a_refused_connection_says_so():
     async with served(answer("")) as port:
         pass
     got, words = await http(port)
-    assert got is Result.FAILURE
+    assert got is ProbeResult.FAILURE
     assert words == f'Get "http://{HOST}:{port}/": connection refused'
     assert await probe_tcp(TCPSocketAction(port=port), C, HOST, 5.0) == (
-        Result.FAILURE, f"connect to {HOST}:{port}: connection refused",
+        ProbeResult.FAILURE, f"connect to {HOST}:{port}: connection refused",
     )  # fmt: skip
 
 
@@ -187,21 +189,24 @@ async def test_a_hanging_server_is_a_failure_in_time():
 
     async with served(handler) as port:
         got, words = await probe_http(HTTPGetAction(port=port), C, HOST, 0.05)
-    assert got is Result.FAILURE
+    assert got is ProbeResult.FAILURE
     assert "no answer within 0.05s" in words
 
 
 async def test_a_bad_header_is_a_failure_not_a_crash():
     async with served(answer("")) as port:
         got, _ = await http(port, http_headers=(HTTPHeader(name="A", value="b\r\nC: d"),))
-        assert got is Result.FAILURE
+        assert got is ProbeResult.FAILURE
         got, _ = await http(port, http_headers=(HTTPHeader(name="ü", value="b"),))
-        assert got is Result.FAILURE
+        assert got is ProbeResult.FAILURE
 
 
 async def test_tcp_needs_no_more_than_a_listener():
     async with served(answer("")) as port:
-        assert await probe_tcp(TCPSocketAction(port=port), C, HOST, 5.0) == (Result.SUCCESS, "")
+        assert await probe_tcp(TCPSocketAction(port=port), C, HOST, 5.0) == (
+            ProbeResult.SUCCESS,
+            "",
+        )
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl to make a certificate")
@@ -215,7 +220,7 @@ async def test_https_does_not_ask_who_it_is(tmp_path):
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(cert, key)
     async with served(answer("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"), context) as port:
-        assert await http(port, scheme="HTTPS") == (Result.SUCCESS, "")
+        assert await http(port, scheme="HTTPS") == (ProbeResult.SUCCESS, "")
 
 
 # --- exec and the drive --------------------------------------------------------------------
@@ -243,12 +248,12 @@ EXEC = Probe(exec=ExecAction(command=("check", "me")), timeout_seconds=3)
 @pytest.mark.parametrize(
     ("outcome", "expected"),
     [
-        (Completed(0, b"fine\n"), (Result.SUCCESS, "fine")),
-        (Completed(1, b"bad\xff\n"), (Result.FAILURE, "bad\ufffd")),
-        (Completed(7, b""), (Result.FAILURE, "command ended with exit code 7")),
-        (Completed(-9, b"x", True), (Result.FAILURE, "command timed out after 3s: x")),
-        (NotFound("gone"), (Result.UNKNOWN, "gone")),
-        (Unavailable("dead"), (Result.UNKNOWN, "dead")),
+        (Completed(0, b"fine\n"), (ProbeResult.SUCCESS, "fine")),
+        (Completed(1, b"bad\xff\n"), (ProbeResult.FAILURE, "bad\ufffd")),
+        (Completed(7, b""), (ProbeResult.FAILURE, "command ended with exit code 7")),
+        (Completed(-9, b"x", True), (ProbeResult.FAILURE, "command timed out after 3s: x")),
+        (NotFound("gone"), (ProbeResult.UNKNOWN, "gone")),
+        (Unavailable("dead"), (ProbeResult.UNKNOWN, "dead")),
     ],
 )
 async def test_exec(outcome, expected):
@@ -295,7 +300,7 @@ async def test_a_probe_that_a_freeze_interrupts_is_repeated_afterwards(autojump_
         async with zygote.gates.closed([5]):
             await trio.sleep(60)
             assert (len(zygote.calls), outcomes) == (1, [])
-    assert outcomes == [(Result.SUCCESS, "")]
+    assert outcomes == [(ProbeResult.SUCCESS, "")]
 
 
 class Heard:

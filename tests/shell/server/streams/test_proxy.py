@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from edgek.server.streams import proxy
-from edgek.server.streams.proxy import Target
+from edgek.server.streams.proxy import ProxyTarget
 from tests.shell.server.documents import CORE, SLICES, service, slice_
 from tests.shell.server.streams.scripted import Pod, put_pod
 from tests.support.server.serverkit import serving
@@ -41,7 +41,7 @@ async def test_a_request_arrives_unchanged_but_without_credentials(world, pod, m
     assert sent.endswith("\r\n\r\ndata")
     assert "x-own: 1" in sent
     assert "secret" not in sent
-    assert pod.targets == [Target("http", "10.42.0.2", 8080)]
+    assert pod.targets == [ProxyTarget("http", "10.42.0.2", 8080)]
 
 
 async def test_an_answer_is_streamed_and_cannot_act_on_the_origin_of_the_api(world, pod):
@@ -84,7 +84,7 @@ async def test_a_service_leads_to_a_ready_endpoint_only(world, pod):
     await trio.testing.wait_all_tasks_blocked()
     for name in ("web", "web:80", "http:web:") * 4:
         assert (await client.ask("GET", f"{CORE}/services/{name}/proxy/")).body == b"ok"
-    assert set(pod.targets) == {Target("http", "10.42.0.4", 8080)}
+    assert set(pod.targets) == {ProxyTarget("http", "10.42.0.4", 8080)}
     assert (
         "it has web:80" in (await client.ask("GET", f"{CORE}/services/web:81/proxy/")).body.decode()
     )
@@ -120,7 +120,7 @@ async def test_https_takes_any_certificate_and_a_closed_port_is_a_bad_gateway(tm
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(pem)
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
-    target = Target("https", *listener.socket.getsockname())
+    target = ProxyTarget("https", *listener.socket.getsockname())
     async with listener:
         stream = await proxy.connect(target)
         served = trio.SSLStream(await listener.accept(), context, server_side=True)

@@ -9,7 +9,7 @@ import pytest
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply, Delete
 from edgek.sources.filedrop import listing, records, task
-from edgek.sources.filedrop.core import Origin
+from edgek.sources.filedrop.core import FileOrigin
 from edgek.util.birth import birth_ns
 from tests.fakes.store import MemoryStore
 from tests.shell.sources.filedrop.watched_folder import (  # noqa: F401
@@ -103,7 +103,7 @@ async def test_an_upgrade_notes_the_origin_once_and_applies_nothing_again(world)
     await world.store.commit([Delete(key("y"))])
     async with world.agent():
         await world.rest()
-    origin = Origin(world.store.node_id, (birth_ns(str(world.directory)),))
+    origin = FileOrigin(world.store.node_id, (birth_ns(str(world.directory)),))
     assert (records.parse(world.store.get(RECORD))[1].origin, world.value("y")) == (origin, None)
     revision = world.store.revision()
     async with world.agent():
@@ -128,8 +128,8 @@ def test_a_folder_that_is_made_again_has_another_birth_time(tmp_path):
 @pytest.mark.parametrize(
     ("name", "origin"),
     [
-        ("without-origin", Origin()),
-        ("with-origin", Origin("5f3c9e01a7b2d468", (1799000000123456789, 1799000500000000000))),
+        ("without-origin", FileOrigin()),
+        ("with-origin", FileOrigin("5f3c9e01a7b2d468", (1799000000123456789, 1799000500000000000))),
     ],
 )
 def test_every_form_of_a_record_is_read(name, origin):

@@ -19,7 +19,7 @@ def project(folder, service, image_volumes=("/db",)):
     text = f"name: shop\nservices: {{{service}: {{image: db, volumes: ['./data:/data']}}}}"
     (folder / "compose.yaml").write_text(text)
     host = Host(volumes_of=lambda *_: list(image_volumes))
-    found = objects.read(str(folder), Tree(), [], objects.Options(survey=lambda _: host))
+    found = objects.read(str(folder), Tree(), [], objects.ComposeOptions(survey=lambda _: host))
     return "\n---\n".join(json.dumps(it.value) for it in found)
 
 
@@ -52,7 +52,7 @@ def projects(folder, image, **volumes):
         service = {"image": image, "volumes": [f"{volume}:/db"]}
         compose = {"name": name, "services": {"app": service}, "volumes": {volume: None}}
         (folder / "compose.yaml").write_text(json.dumps(compose))
-        docs += (it.value for it in objects.read(str(folder), Tree(), [], objects.Options()))
+        docs += (it.value for it in objects.read(str(folder), Tree(), [], objects.ComposeOptions()))
     return "\n---\n".join(map(json.dumps, docs))
 
 

@@ -15,7 +15,7 @@ from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.cluster.store.api import Allocate, Delete, Scale
 from edgek.errors import Invalid, StoreUnavailable
 from edgek.sources.filedrop.commits import Committer
-from edgek.sources.gitsource.errors import Refused, Unreachable
+from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from edgek.sources.gitsource.hiding import hidden
 from edgek.status.behaviours.registry import explain
 from tests.support.benches.controllerkit import deployment_yaml, service_yaml
@@ -91,7 +91,7 @@ async def test_a_server_that_is_down_is_no_alarm_but_a_refusal_and_a_wrong_addre
         await it.apply(gitsource(branch="other"))
         assert it.verdict().state == "Unsettled"
         assert await it.rests()
-        it.git.failure = lambda: Refused("wrong \x1b[2J password")
+        it.git.failure = lambda: GitRefused("wrong \x1b[2J password")
         await trio.sleep(POLL_S)
         assert it.verdict().reason == "wrong \\x1b[2J password"
         it.git.failure = None

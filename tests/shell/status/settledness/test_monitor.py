@@ -21,7 +21,7 @@ from edgek.controllers.settled import (
     UNSETTLED,
     WARNING,
     Caution,
-    Settled,
+    Verdict,
 )
 from edgek.status.behaviours import registry
 from edgek.status.settledness.monitor import REVIEW_S, Monitor
@@ -160,10 +160,10 @@ async def test_time_alone_raises_a_warning(nursery, autojump_clock, monkeypatch)
     def judge(obj, _snapshot, now, _of_kind):
         left_s = START + 86400 - now
         if obj.key.name != "a":
-            return Settled(SETTLED)
+            return Verdict(SETTLED)
         if left_s > 0:
-            return Settled(SETTLED, changes_in_s=left_s)
-        return Settled(SETTLED, warnings=(Caution("it expires soon"),))
+            return Verdict(SETTLED, changes_in_s=left_s)
+        return Verdict(SETTLED, warnings=(Caution("it expires soon"),))
 
     monkeypatch.setattr(registry, "judge", judge)
     world = await MonitoredNode().start(nursery)

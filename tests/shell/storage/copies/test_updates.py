@@ -31,7 +31,7 @@ from edgek.cluster.store.api import Apply, Bind, Delete, Replace
 from edgek.controllers.access.authorizer import Rights
 from edgek.controllers.access.principal import Principal
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.controllers.workloads import deployment, replicaset, statefulset
@@ -237,7 +237,7 @@ class UpdatingNode:
         old = unstructure(self.web)
         new = with_annotations(self.web, {RESTORE_DATA: revision})
         new = evolve(new, spec=evolve(new.spec, template=template))
-        request = Request(unstructure(new), old, self.snapshot, rights=rights)
+        request = AdmissionRequest(unstructure(new), old, self.snapshot, rights=rights)
         doc = chain.run(request, [chain.undo_with_data]).doc
         self.rig.store.commit_now([Replace(self.web.key, doc, base=old)])
 

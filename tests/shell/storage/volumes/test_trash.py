@@ -12,7 +12,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.volume import HostPathVolumeSource
 from edgek.cluster.store.api import Delete, Replace
 from edgek.controllers.admission import storage
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.errors import NotFound, Unavailable
 from edgek.storage.layout import on_disk
 from tests.fakes.store import MemoryStore
@@ -100,7 +100,7 @@ async def test_a_volume_that_is_retained_and_deleted_while_the_agent_is_down_sta
         await trio.sleep(1)
         old = rig.store.get(key)
         new = {**old, "spec": {**old["spec"], "persistentVolumeReclaimPolicy": "Retain"}}
-        admitted = storage.await_retention(Request(new, old, None, rig.config))
+        admitted = storage.await_retention(AdmissionRequest(new, old, None, rig.config))
         rig.store.commit_now([Replace(key, admitted.doc), Delete(key)])
         rig.root.free = 0
         await rig.restart()

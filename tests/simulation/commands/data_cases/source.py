@@ -29,7 +29,7 @@ class ComposeGit(FakeGit):
 
     def _built(self, text):
         host = survey.host(lambda kind, within: self._store.list(kind, within).docs, "shop")
-        options = objects.Options(name="shop", survey=lambda _: host)
+        options = objects.ComposeOptions(name="shop", survey=lambda _: host)
         with TemporaryDirectory() as folder:
             Path(folder, "compose.yaml").write_text(text)
             written = objects.read(folder, Tree(), [], options)

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner
 
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import listing
 from edgek.cli.compose.programs import run
 from edgek.cli.compose.stopping import lifecycle
@@ -29,7 +29,7 @@ def pod(labels, **status):
 def context(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "compose.yaml").write_text("services:\n  my_app: {image: app}\n")
-    return Context({"project_name": "shop"})
+    return ComposeContext({"project_name": "shop"})
 
 
 def serve(context, pod, unreachable=()):

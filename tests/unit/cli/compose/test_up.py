@@ -4,12 +4,12 @@ import json
 
 import pytest
 
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.waiting import StartWait
 from edgek.client.failure import Failure
 from edgek.procedures.up import selection
 from edgek.projects.membership import SERVICE
-from edgek.projects.start_report import Report, Stage, Start
+from edgek.projects.start_report import Stage, Start, StartReport
 
 
 @pytest.fixture(autouse=True)
@@ -41,12 +41,12 @@ def test_only_the_objects_of_the_chosen_services_are_applied():
 
 
 def reports(stage, **fields):
-    report = Report("Deployment", "my-app", ["my-app"], Start(stage, "why"), **fields)
-    return [Report.from_doc(json.loads(json.dumps(report.to_doc())) | {"newer": 1})]
+    report = StartReport("Deployment", "my-app", ["my-app"], Start(stage, "why"), **fields)
+    return [StartReport.from_doc(json.loads(json.dumps(report.to_doc())) | {"newer": 1})]
 
 
 def wait(**how):
-    return StartWait(Context({"project_name": "shop"}), ["my_app"], **how)
+    return StartWait(ComposeContext({"project_name": "shop"}), ["my_app"], **how)
 
 
 def test_a_crash_after_the_start_fails_only_a_wait_for_health():
@@ -57,7 +57,7 @@ def test_a_crash_after_the_start_fails_only_a_wait_for_health():
 
 def crash(code, **fields):
     start = Start(Stage.UNHEALTHY, f"it exited ({code})", pod="p", exit_code=code, **fields)
-    return [Report("Deployment", "my-app", ["my-app"], start)]
+    return [StartReport("Deployment", "my-app", ["my-app"], start)]
 
 
 def test_a_restart_fails_for_a_service_that_crashes_at_once(capsys, monkeypatch):
@@ -75,7 +75,7 @@ def test_a_restart_fails_for_a_service_that_crashes_at_once(capsys, monkeypatch)
 def test_a_restart_lets_a_service_with_a_restart_policy_try_again(capsys, monkeypatch, code):
     monkeypatch.setattr(StartWait, "_lasted_s", lambda *_: 0.0)
     monkeypatch.setattr(StartWait, "_pod", lambda *_: {})
-    again = [Report("Deployment", "my-app", ["my-app"], Start(Stage.HEALTHY, exit_code=code))]
+    again = [StartReport("Deployment", "my-app", ["my-app"], Start(Stage.HEALTHY, exit_code=code))]
     waiting = wait(watches=True)
     assert not waiting.step(crash(code))
     assert not waiting.step(again)
@@ -127,7 +127,7 @@ def test_a_failed_update_has_one_step_also_if_its_cause_is_another_services(monk
     monkeypatch.setattr("edgek.cli.compose.waiting.CONFIRM_S", 0)
     start = Start(Stage.FAILED, "why", "one way, or another")
     with pytest.raises(Failure, match=r"^It does not work.\nNext: go back.$"):
-        wait().step([Report("Deployment", "my-app", ["my-app"], start, phase="Probation")])
+        wait().step([StartReport("Deployment", "my-app", ["my-app"], start, phase="Probation")])
 
 
 @pytest.mark.parametrize("way_back", ["", "undo"])

@@ -19,9 +19,9 @@ from edgek.cluster.fencing.holder import (
     Renewed,
     Stopping,
 )
-from edgek.cluster.fencing.messages import Verdict
+from edgek.cluster.fencing.messages import Ruling
 from edgek.cluster.fencing.proposer import Proposer
-from edgek.cluster.fencing.record import TOKENS_RESERVED, Record
+from edgek.cluster.fencing.record import TOKENS_RESERVED, VoterRecord
 from edgek.cluster.fencing.times import DRIFT, GRACE_SHARE, LeaseDurations
 from edgek.cluster.fencing.voter import GRANTS_MAX, Voter, restarted
 
@@ -36,7 +36,7 @@ def ask(holder=A, round=1, token=0, life=1, epoch=1, identity=POD) -> m.Ask:
 
 def voter(now=0.0, record=None) -> Voter:
     """One that has been silent for long enough."""
-    made = Voter(B, record or Record(1, EPOCH), now - 100.0)
+    made = Voter(B, record or VoterRecord(1, EPOCH), now - 100.0)
     assert made.silent_s(now) == 0.0
     return made
 
@@ -67,20 +67,20 @@ def test_a_grace_never_eats_the_lease():
 
 
 def test_a_voter_grants_nothing_for_a_lease_after_its_start():
-    v = Voter(B, Record(1, EPOCH), 50.0)
+    v = Voter(B, VoterRecord(1, EPOCH), 50.0)
     reply = verdict(v, ask(), 50.0)
-    assert (reply.verdict, reply.wait_s) == (Verdict.SILENT, pytest.approx(11.1))
-    assert verdict(v, ask(), 61.0).verdict is Verdict.SILENT
-    assert verdict(v, ask(), 61.2).verdict is Verdict.GRANTED
+    assert (reply.verdict, reply.wait_s) == (Ruling.SILENT, pytest.approx(11.1))
+    assert verdict(v, ask(), 61.0).verdict is Ruling.SILENT
+    assert verdict(v, ask(), 61.2).verdict is Ruling.GRANTED
 
 
 def test_one_holder_at_a_time_until_lease_and_drift_are_over():
     v = voter()
-    assert verdict(v, ask(A), 0.0).verdict is Verdict.GRANTED
-    assert verdict(v, ask(C), 1.0) == m.Reply(Verdict.HELD, pytest.approx(10.1))
-    assert verdict(v, ask(A, round=2), 5.0).verdict is Verdict.GRANTED
-    assert verdict(v, ask(C), 16.0).verdict is Verdict.HELD
-    assert verdict(v, ask(C), 16.2).verdict is Verdict.GRANTED
+    assert verdict(v, ask(A), 0.0).verdict is Ruling.GRANTED
+    assert verdict(v, ask(C), 1.0) == m.Reply(Ruling.HELD, pytest.approx(10.1))
+    assert verdict(v, ask(A, round=2), 5.0).verdict is Ruling.GRANTED
+    assert verdict(v, ask(C), 16.0).verdict is Ruling.HELD
+    assert verdict(v, ask(C), 16.2).verdict is Ruling.GRANTED
     assert v.holders(17.0) == {POD: C}
 
 
@@ -92,14 +92,14 @@ def test_only_the_holders_own_later_release_frees(holder, life, round, free):
     v = voter()
     verdict(v, ask(A, round=2), 0.0)
     v.answer(m.Release(holder, life, round, (POD,)), 1.0)
-    assert (verdict(v, ask(D), 1.0).verdict is Verdict.GRANTED) == free
+    assert (verdict(v, ask(D), 1.0).verdict is Ruling.GRANTED) == free
 
 
 def test_an_earlier_agent_run_changes_nothing():
     v = voter()
     verdict(v, ask(A, life=5), 0.0)
-    assert verdict(v, ask(A, life=4, round=9), 1.0).verdict is Verdict.STALE
-    assert verdict(v, ask(A, life=6), 1.0).verdict is Verdict.GRANTED
+    assert verdict(v, ask(A, life=4, round=9), 1.0).verdict is Ruling.STALE
+    assert verdict(v, ask(A, life=6), 1.0).verdict is Ruling.GRANTED
 
 
 def test_the_same_token_is_only_the_firsts():
@@ -125,20 +125,20 @@ def test_grants_are_bounded_and_those_that_go_leave_their_tokens():
     v = voter()
     for n in range(GRANTS_MAX):
         reply = verdict(v, ask(A, token=n + 1, identity=f"pod-{n}"), 0.0)
-        assert reply.verdict is Verdict.GRANTED
-    assert verdict(v, ask(A, identity="more"), 1.0).verdict is Verdict.FULL
-    assert verdict(v, ask(A, identity="pod-3"), 1.0).verdict is Verdict.GRANTED
+        assert reply.verdict is Ruling.GRANTED
+    assert verdict(v, ask(A, identity="more"), 1.0).verdict is Ruling.FULL
+    assert verdict(v, ask(A, identity="pod-3"), 1.0).verdict is Ruling.GRANTED
     reply = verdict(v, ask(C, identity="more"), 11.5)
-    assert (reply.verdict, reply.high) == (Verdict.GRANTED, GRANTS_MAX)
+    assert (reply.verdict, reply.high) == (Ruling.GRANTED, GRANTS_MAX)
 
 
 def test_of_another_epoch_it_says_what_it_knows():
     v = voter()
     assert v.answer(ask(epoch=2), 0.0) == m.Known(EPOCH)
     assert v.answer(m.Learn(joined(EPOCH, [A])), 0.0) == m.Known(joined(EPOCH, [A]))
-    stranger = Voter(D, Record(1, EPOCH), -100.0)
+    stranger = Voter(D, VoterRecord(1, EPOCH), -100.0)
     assert stranger.answer(ask(), 0.0) == m.Known(EPOCH)
-    nobody = Voter(D, Record(), 0.0)
+    nobody = Voter(D, VoterRecord(), 0.0)
     assert nobody.answer(m.Prepare(0, Ballot(1, A, 1)), 0.0) == m.Known(NONE)
 
 
@@ -178,7 +178,7 @@ def test_going_back_to_the_old_list_remembers_its_longer_leases():
     back = settled(joined(EPOCH, [C, D], 2.0), forward=False)
     assert (back.voters, back.lease_s, back.quiet_s) == ((A, B, C), 2.0, pytest.approx(11.1))
     assert joined(back, [D], 2.0).quiet_s == pytest.approx(11.1)
-    assert Voter(B, Record(1, back), 0.0).silent_s(0.0) == pytest.approx(11.1)
+    assert Voter(B, VoterRecord(1, back), 0.0).silent_s(0.0) == pytest.approx(11.1)
 
 
 def test_a_promise_is_kept_and_reported():
@@ -237,7 +237,7 @@ class Table:
     def __init__(self) -> None:
         self.holder = Holder(A, 1, 0.0, Random(0))
         self.holder.learn(EPOCH, 0.0)
-        self.voters = {n: Voter(n, Record(1, EPOCH), -100.0) for n in (A, B, C)}
+        self.voters = {n: Voter(n, VoterRecord(1, EPOCH), -100.0) for n in (A, B, C)}
         self.deaf: set[str] = set()
         self.sent = 0
 

@@ -14,14 +14,14 @@ from edgek.cluster.fencing.epochs import (
     UNDECIDED,
     VOTERS_MAX,
     Ballot,
-    Choice,
     Epoch,
+    EpochChoice,
     first,
     joined,
     settled,
 )
-from edgek.cluster.fencing.messages import Verdict
-from edgek.cluster.fencing.record import Record
+from edgek.cluster.fencing.messages import Ruling
+from edgek.cluster.fencing.record import VoterRecord
 from edgek.errors import BadRequest
 from tests.support.paths import ROOT
 
@@ -35,23 +35,23 @@ BALLOT = Ballot(7, B, 3)
 EXAMPLES: dict[str, m.Message] = {
     "ask": m.Ask(A, 3, 41, 2, (m.Item("StatefulSet/default/db-0"), m.Item("Job/ns/é", 1 << 40))),
     "release": m.Release(A, 3, 41, ("StatefulSet/default/db-0",)),
-    "query": m.Query(),
+    "query": m.EpochQuery(),
     "learn": m.Learn(settled(JOINT)),
     "prepare": m.Prepare(1, BALLOT),
     "accept": m.Accept(1, BALLOT, JOINT),
     "answer": m.Answer(
-        3, 41, 2, (m.Reply(Verdict.GRANTED, high=1 << 40), m.Reply(Verdict.HELD, 12.5))
+        3, 41, 2, (m.Reply(Ruling.GRANTED, high=1 << 40), m.Reply(Ruling.HELD, 12.5))
     ),
     "known": m.Known(OLD),
     "known-none": m.Known(NONE),
     "promise": m.Promise(1, BALLOT, NOBODY, None),
     "promise-accepted": m.Promise(1, BALLOT, Ballot(2, A, 1), JOINT),
     "accepted": m.Accepted(1, BALLOT),
-    "refused": m.Refused(2, BALLOT, Ballot(9, C, 1), 3.25),
+    "refused": m.BallotRefused(2, BALLOT, Ballot(9, C, 1), 3.25),
 }
 RECORDS = {
-    "record": Record(4, JOINT, Choice(BALLOT, Ballot(2, A, 1), settled(JOINT)), 1 << 33),
-    "record-fresh": Record(),
+    "record": VoterRecord(4, JOINT, EpochChoice(BALLOT, Ballot(2, A, 1), settled(JOINT)), 1 << 33),
+    "record-fresh": VoterRecord(),
 }
 
 u64 = st.integers(0, 2**64 - 1)
@@ -65,13 +65,13 @@ stable = st.builds(lambda v, s, n: Epoch(n, tuple(sorted(v)), lease_s=s), lists,
                    st.integers(1, 2**31 - 4))  # fmt: skip
 epochs = st.one_of(stable, st.builds(joined, stable, lists, milliseconds))
 durations = st.integers(0, 2**32 - 1).map(lambda ms: ms / 1000)
-replies = st.builds(m.Reply, st.sampled_from(Verdict), durations, tokens)
+replies = st.builds(m.Reply, st.sampled_from(Ruling), durations, tokens)
 u32 = st.integers(0, 2**32 - 1)
 some = st.one_of(
     st.builds(m.Ask, nodes, u64, u64, u32, st.lists(
         st.builds(m.Item, identities, tokens), max_size=m.ITEMS_MAX).map(tuple)),
     st.builds(m.Release, nodes, u64, u64, st.lists(identities, max_size=9).map(tuple)),
-    st.just(m.Query()),
+    st.just(m.EpochQuery()),
     st.builds(m.Learn, epochs),
     st.builds(m.Prepare, u32, ballots),
     st.builds(m.Accept, u32, ballots, epochs),
@@ -79,14 +79,14 @@ some = st.one_of(
     st.builds(m.Known, st.one_of(epochs, st.just(NONE))),
     st.builds(m.Promise, u32, ballots, ballots, epochs),
     st.builds(m.Accepted, u32, ballots),
-    st.builds(m.Refused, u32, ballots, ballots, durations),
+    st.builds(m.BallotRefused, u32, ballots, ballots, durations),
 )  # fmt: skip
 
 
 @given(durations)
 @example(520.383)
 def test_whole_milliseconds_stay_what_they_are(seconds: float):
-    message = m.Answer(1, 2, 3, (m.Reply(Verdict.GRANTED, seconds, 0),))
+    message = m.Answer(1, 2, 3, (m.Reply(Ruling.GRANTED, seconds, 0),))
     assert opened(wire.encode(CLUSTER, message)) == message
 
 
@@ -97,15 +97,17 @@ def opened(frame: bytes) -> m.Message:
 
 
 @given(some)
-@example(m.Refused(1, BALLOT, BALLOT, 32.185))  # as milliseconds a hair more than a whole number
+@example(
+    m.BallotRefused(1, BALLOT, BALLOT, 32.185)
+)  # as milliseconds a hair more than a whole number
 def test_what_is_said_is_heard(message: m.Message):
     assert opened(wire.encode(CLUSTER, message)) == message
 
 
 @given(st.floats(0, 1e6))
 def test_whoever_is_told_to_wait_never_waits_too_little(wait_s: float):
-    heard = opened(wire.encode(CLUSTER, m.Refused(1, BALLOT, BALLOT, wait_s)))
-    assert isinstance(heard, m.Refused)
+    heard = opened(wire.encode(CLUSTER, m.BallotRefused(1, BALLOT, BALLOT, wait_s)))
+    assert isinstance(heard, m.BallotRefused)
     assert wait_s - 1e-6 <= heard.wait_s <= wait_s + 0.0011
 
 
@@ -154,13 +156,13 @@ def test_records_of_version_1_are_read_for_ever(name: str):
 
 
 def test_another_cluster_and_a_future_version_are_named():
-    body = wire.encode(CLUSTER, m.Query())[wire.LENGTH.size :]
+    body = wire.encode(CLUSTER, m.EpochQuery())[wire.LENGTH.size :]
     with pytest.raises(BadRequest, match="another cluster"):
         wire.decode("0" * 32, body)
     with pytest.raises(BadRequest, match="format 2"):
         wire.decode(CLUSTER, b"\x02" + body[1:])
     with pytest.raises(BadRequest, match="format 9"):
-        wire.decode_record(b"\x09" + wire.encode_record(Record())[1:])
+        wire.decode_record(b"\x09" + wire.encode_record(VoterRecord())[1:])
 
 
 def test_every_limit_is_reached_and_held():
@@ -191,4 +193,4 @@ def test_a_promise_accepts_under_a_ballot_or_not_at_all():
 def test_nothing_of_no_epoch_is_taken_for_one():
     with pytest.raises(BadRequest):
         opened(wire.encode(CLUSTER, m.Learn(NONE)))
-    assert wire.decode_record(wire.encode_record(Record())).choice == UNDECIDED
+    assert wire.decode_record(wire.encode_record(VoterRecord())).choice == UNDECIDED

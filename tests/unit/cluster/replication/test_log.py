@@ -6,12 +6,19 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from edgek.cluster.replication.log import GENESIS, Broken, Entry, append, decode_entry, verify
+from edgek.cluster.replication.log import (
+    GENESIS,
+    Broken,
+    ReplicatedEntry,
+    append,
+    decode_entry,
+    verify,
+)
 
 contents = st.lists(st.tuples(st.binary(max_size=20), st.binary(max_size=50)), max_size=8)
 
 
-def build(rows: list[tuple[bytes, bytes]]) -> list[tuple[int, Entry]]:
+def build(rows: list[tuple[bytes, bytes]]) -> list[tuple[int, ReplicatedEntry]]:
     head, out = GENESIS, []
     for seq, (key, delta) in enumerate(rows, 1):
         head, data = append(head, seq, key, delta)
@@ -34,9 +41,9 @@ def test_a_changed_or_missing_entry_breaks_it(rows, data):
     i = data.draw(st.integers(0, len(entries) - 1))
     seq, entry = entries[i]
     for forged in (
-        Entry(entry.hash, entry.key, entry.delta + b"!"),
-        Entry(entry.hash, entry.key + b"!", entry.delta),
-        Entry(bytes(32), entry.key, entry.delta),
+        ReplicatedEntry(entry.hash, entry.key, entry.delta + b"!"),
+        ReplicatedEntry(entry.hash, entry.key + b"!", entry.delta),
+        ReplicatedEntry(bytes(32), entry.key, entry.delta),
     ):
         with pytest.raises(Broken):
             verify([*entries[:i], (seq, forged), *entries[i + 1 :]], 0, GENESIS)

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from edgek.api.workload import GOOD_IMAGES
 from edgek.cluster.replication.merge import covers, join, merge, prune, suspect
 from edgek.cluster.replication.registers import (
-    Record,
+    ObjectRecord,
     Register,
     State,
     Tombstone,
@@ -45,10 +45,10 @@ class Replica:
         stamp = self.next_stamp(wall_ms)
         registers = {"spec": Register({"by": self.node}, stamp)}
         born = f"2026-01-{wall_ms % 28 + 1:02}"
-        self.state = Record(f"uid-{n}", n, born, {stamp.origin: 1}, registers)
+        self.state = ObjectRecord(f"uid-{n}", n, born, {stamp.origin: 1}, registers)
 
     def write(self, names: tuple[str, ...], value: int, wall_ms: int) -> None:
-        assert isinstance(self.state, Record)
+        assert isinstance(self.state, ObjectRecord)
         values = {}
         for name in names:
             old = self.state.value("deletion")
@@ -61,7 +61,7 @@ class Replica:
         self.state, _ = write(self.state, values, stamp, raise_generation="spec" in names)
 
     def delete(self, wall_ms: int) -> None:
-        assert isinstance(self.state, Record)
+        assert isinstance(self.state, ObjectRecord)
         self.state = Tombstone(self.state.uid, self.state.n, self.next_stamp(wall_ms), wall_ms)
 
 
@@ -116,7 +116,7 @@ def test_bytes_carry_everything(states):
         assert decode(encode(state)) == state
         assert uid_of(encode(state)) == state.uid.encode()
         assert not is_whole(encode(state))
-        if isinstance(state, Record):
+        if isinstance(state, ObjectRecord):
             assert decode(encode_whole(state)) == state
             assert is_whole(encode_whole(state))
 
@@ -157,12 +157,12 @@ def test_the_highest_incarnation_wins_whole_and_death_is_final(states):
     assert isinstance(out, Tombstone) == any(isinstance(s, Tombstone) and s.n == n for s in states)
 
 
-def fresh() -> Record:
+def fresh() -> ObjectRecord:
     stamp = WriteStamp(1, 0, "a", 1, 1)
-    return Record("u", 0, "2026-01-01", {"a.1": 1}, {"spec": Register(1, stamp)})
+    return ObjectRecord("u", 0, "2026-01-01", {"a.1": 1}, {"spec": Register(1, stamp)})
 
 
-def put(record: Record, name: str, value: object, stamp: WriteStamp) -> Record:
+def put(record: ObjectRecord, name: str, value: object, stamp: WriteStamp) -> ObjectRecord:
     return write(record, {name: value}, stamp, raise_generation=name == "spec")[0]
 
 
@@ -227,7 +227,7 @@ def test_generations_of_two_sides_add_up():
 def test_two_creations_of_one_name_are_one_object():
     a = fresh()
     stamp = WriteStamp(2, 0, "b", 1, 1)
-    b = Record("u", 0, "2025-12-31", {"b.1": 1}, {"spec": Register(2, stamp)})
+    b = ObjectRecord("u", 0, "2025-12-31", {"b.1": 1}, {"spec": Register(2, stamp)})
     both = merge(a, b)
     assert (both.born, both.value("spec")) == ("2025-12-31", 2)
 
@@ -281,7 +281,7 @@ def test_flags_of_dead_versions_are_forgotten():
 def test_values_that_replaced_each_other_through_a_forked_log_leave_the_later_one():
     def side(node, other, wall_ms):
         register = Register(node, WriteStamp(wall_ms, 0, node, 1, 1), {f"{other}.1": 2})
-        return Record("u", 0, "", {}, {"spec": register})
+        return ObjectRecord("u", 0, "", {}, {"spec": register})
 
     a, b = side("a", "b", 2), side("b", "a", 1)
     assert merge(a, b) == merge(b, a) == merge(merge(a, b), b)

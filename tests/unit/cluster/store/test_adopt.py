@@ -21,7 +21,7 @@ from edgek.cluster.replication.foreign import (
     ShowStatus,
 )
 from edgek.cluster.replication.merge import merge
-from edgek.cluster.replication.registers import Record, Register, WriteStamp
+from edgek.cluster.replication.registers import ObjectRecord, Register, WriteStamp
 from edgek.cluster.store import history
 from edgek.cluster.store.api import (
     Adopted,
@@ -1108,7 +1108,7 @@ def test_two_creations_that_each_know_of_the_others_deletion_merge_in_any_order(
     def creation(node, other):
         stamp = WriteStamp(1, 0, node, 1, 1)
         registers = {"spec": Register({}, stamp), CREATED: created(stamp, {f"{other}.1": 2})}
-        return Record("u", 1, "", {}, registers)
+        return ObjectRecord("u", 1, "", {}, registers)
 
     states = creation("a", "b"), creation("b", "a"), creation("c", "a")
     assert not is_seen(merge(*states[:2]), {"a.1": 9}), "no older deletion may remove it"

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.cluster.replication.registers import Record, Register, WriteStamp, encode
+from edgek.cluster.replication.registers import ObjectRecord, Register, WriteStamp, encode
 from edgek.cluster.store import layout
 from edgek.cluster.store.documents import lay, lift, materialise, shape_of, split, timestamp
 from edgek.errors import BadRequest, StoreUnavailable
@@ -56,7 +56,7 @@ def test_what_goes_in_comes_out(doc):
     registers |= {f"finalizers/{f}": True for f in parts.finalizers}
     registers |= {f"allocation/{p}": v for p, v in parts.allocation.items()}
     stamped = {n: Register(v, stamp) for n, v in registers.items()}
-    record = Record("u", 0, "2026-01-01T00:00:00Z", {"a.1": 1}, stamped)
+    record = ObjectRecord("u", 0, "2026-01-01T00:00:00Z", {"a.1": 1}, stamped)
     out = materialise(ObjectKey(doc["kind"], "", "x"), record, 7)
     assert out["spec"] == doc["spec"]
     assert out["extra"] == doc["extra"]
@@ -84,7 +84,7 @@ def test_lift_takes_out_what_lay_puts_back(root, path):
 
 def test_a_kind_of_a_newer_edgek_is_shown_as_it_stands():
     stamp = WriteStamp(1, 0, "a", 1, 1)
-    record = Record("u", 0, "t", {}, {"spec": Register({"spec": {"replicas": 1}}, stamp)})
+    record = ObjectRecord("u", 0, "t", {}, {"spec": Register({"spec": {"replicas": 1}}, stamp)})
     doc = materialise(ObjectKey("Martian", "default", "x"), record, 7)
     assert doc["spec"] == {"replicas": 1}
 
@@ -146,7 +146,7 @@ def test_times_are_written_as_kubernetes_writes_them():
 
 
 def test_an_encoded_record_holds_no_more_memory_than_it_is_long():
-    record = Record(
+    record = ObjectRecord(
         "u", 0, "", {}, {"spec": Register({"a": "b" * 200}, WriteStamp(1, 0, "n", 1, 1))}
     )
     tracemalloc.start()

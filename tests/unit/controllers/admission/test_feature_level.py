@@ -11,7 +11,7 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.store.api import Create
 from edgek.config import Config
 from edgek.controllers.admission import feature_level
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 from tests.fakes.store import MemoryStore
 from tests.support.storefixture import highest_level
 
@@ -26,7 +26,7 @@ def member(name, level=None, **meta):
 def check(kind, spec, *members, old=None, joined=False, **meta):
     doc = {"kind": kind, "metadata": {"name": "x", "namespace": "default", **meta}, "spec": spec}
     view = SimpleNamespace(list=lambda _: members)
-    feature_level.check(Request(doc, old, view, Config(node_name="me", joined=joined)))
+    feature_level.check(AdmissionRequest(doc, old, view, Config(node_name="me", joined=joined)))
 
 
 @pytest.mark.parametrize(

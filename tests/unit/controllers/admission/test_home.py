@@ -9,7 +9,7 @@ from edgek.api.stored.home import HOME, HOME_PINNED
 from edgek.cluster.cache.index import Index
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.admission.home import choose, record
-from edgek.controllers.admission.request import Denied, Request
+from edgek.controllers.admission.request import AdmissionRequest, Denied
 
 STORED = {HOME: "n1", HOME_PINNED: "n1"}
 
@@ -21,7 +21,7 @@ def admitted(stated, stored=None, kind="PersistentVolumeClaim", **how):
     view.put(Member(metadata=ObjectMeta(name="pi"), spec=MemberSpec(witness=True)))
     doc = {"kind": kind, "metadata": {"name": "data", "annotations": stated}}
     old = None if stored is None else {"metadata": {"annotations": stored}}
-    request = Request(doc, old, view, home=lambda: {HOME: "me"}, **how)
+    request = AdmissionRequest(doc, old, view, home=lambda: {HOME: "me"}, **how)
     return record(request).doc["metadata"]["annotations"]
 
 

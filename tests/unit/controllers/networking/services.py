@@ -5,7 +5,7 @@ from __future__ import annotations
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from tests.support.benches.controllerkit import Bench, config
 
 
@@ -29,7 +29,7 @@ def put(b, name, *, port=53, protocol="TCP", namespace="default", notes=None, **
         "metadata": {"name": name, "namespace": namespace, "annotations": notes or {}},
         "spec": {"type": "LoadBalancer", "selector": {"app": name}, "ports": ports, **spec},
     }
-    request = Request(doc, b.store.get(key), b.snapshot, b.config, apply=True)
+    request = AdmissionRequest(doc, b.store.get(key), b.snapshot, b.config, apply=True)
     b.commit(Apply(key, chain.run(request, chain.STEPS).doc))
     return key
 

@@ -10,7 +10,7 @@ from edgek.api.kinds.service import MOVE_ADDRESS
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain, settled
 from tests.unit.controllers.networking.services import FIRST, KEY, POOL, bench, held, put
@@ -31,7 +31,9 @@ def document(name, *addresses, **spec):
 
 def pool(b, name, *addresses, **spec):
     key = ObjectKey("IPAddressPool", "", name)
-    request = Request(document(name, *addresses, **spec), b.store.get(key), b.snapshot, b.config)
+    request = AdmissionRequest(
+        document(name, *addresses, **spec), b.store.get(key), b.snapshot, b.config
+    )
     b.commit(Apply(key, chain.run(request, chain.STEPS).doc))
 
 

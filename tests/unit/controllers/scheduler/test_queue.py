@@ -12,7 +12,7 @@ from edgek.api.stored.home import HOME
 from edgek.cluster.cache.node_liveness import Away
 from edgek.cluster.store.api import Apply
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request, Tally
+from edgek.controllers.admission.request import AdmissionRequest, Tally
 from edgek.controllers.scheduler import placement
 from edgek.controllers.scheduler.queue import Queue
 from edgek.status.behaviours import registry
@@ -46,7 +46,7 @@ def submit(bench, *docs):
     for doc in docs:
         key = ObjectKey("Job", "default", doc["metadata"]["name"])
         how = {"apply": True, "home": lambda: {HOME: "n1"}, "tally": tally}
-        request = Request(doc, bench.store.get(key), bench.snapshot, **how)
+        request = AdmissionRequest(doc, bench.store.get(key), bench.snapshot, **how)
         writes.append(Apply(key, chain.run(request, chain.STEPS).doc))
     bench.commit(*reversed(writes))
     bench.run_all()

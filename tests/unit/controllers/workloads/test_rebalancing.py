@@ -47,7 +47,9 @@ def why(cluster):
 
 
 def planned(cluster):
-    plan = rebalancing.Plan(rebalancing.workloads(cluster.snapshot), cluster.snapshot, cluster.now)
+    plan = rebalancing.RebalancePlan(
+        rebalancing.workloads(cluster.snapshot), cluster.snapshot, cluster.now
+    )
     return [move.node for _, move, _ in plan.moves()]
 
 

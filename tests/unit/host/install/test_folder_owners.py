@@ -26,7 +26,7 @@ from edgek.host.install.system import InstallError
 from edgek.host.mounts.folders import Folder
 from edgek.procedures.doctor import checks, facts
 from edgek.procedures.hosts import grants_lock
-from edgek.util.mountinfo import Entry
+from edgek.util.mountinfo import MountEntry
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="files of several owners need root")
 
@@ -37,7 +37,7 @@ LOGIN, KEEP, TRUST = 1000, "--keep-owners", "--trust-edgek"
 def top(tmp_path, monkeypatch):
     """A directory that every user can reach, on a host whose user edgek has the uid 999."""
     agent = pwd.struct_passwd(("edgek", "x", 999, 998, "", "/", "/bin/false"))
-    disk = Entry("1", "0", "8:1", Path("/"), Path("/"), "rw")
+    disk = MountEntry("1", "0", "8:1", Path("/"), Path("/"), "rw")
     kind = evolve(folder.TYPE, apply=lambda *_: None, revoke=lambda _: None)
     for module, values in {
         folder: {
@@ -239,7 +239,7 @@ def test_an_upgrade_renews_the_units_of_a_folder_whose_disk_is_away(
     units = [tmp_path / f"{file_name(grant)}.service", tmp_path / "edgek-folders.service"]
     for unit in units:
         unit.write_text("ExecStart=python -I -m edgek.install.grants.folder")
-    grant_file.write(ledger.FILE, [grant_file.Entry(grant, tuple(map(str, units)))])
+    grant_file.write(ledger.FILE, [grant_file.GrantEntry(grant, tuple(map(str, units)))])
     is_dir = Path.is_dir
 
     def is_dir_unless_failed(path):

@@ -288,6 +288,6 @@ def test_help_and_usage_errors_do_not_wait(other_command, monkeypatch, option, c
 def test_the_steps_for_a_projects_home_do_not_wait(other_command, monkeypatch):
     monkeypatch.setattr(grants_lock, "WAIT_S", 0)
     monkeypatch.setattr(as_root, "carry_out", lambda step, request: {"step": step})
-    request = json.dumps({**dict.fromkeys(as_root.Request._fields), "files": {}})
+    request = json.dumps({**dict.fromkeys(as_root.HomeRequest._fields), "files": {}})
     done = CliRunner().invoke(group.host, ["home", "survey"], request, catch_exceptions=False)
     assert json.loads(done.output) == {"step": "survey"}

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.host.install import independence, packages
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.host.runtime import oci_runtimes
 
 STANZA = "Package: {}\nStatus: install ok installed\nArchitecture: all\nVersion: 1\n\n"
@@ -31,7 +31,7 @@ def test_apt_does_not_autoremove_what_edgek_uses(tmp_path):
         return {line.split()[1] for line in said.splitlines() if line.startswith("Remv")}
 
     assert removed() == {*names}
-    independence.protect_packages(Record(tmp_path))
+    independence.protect_packages(InstallRecord(tmp_path))
     assert removed() == {"git-lfs"}
 
 
@@ -40,7 +40,7 @@ def test_apt_does_not_autoremove_what_edgek_uses(tmp_path):
     [(False, "", True), (True, "runc", True), (True, "crun", False), (True, "", False)],
 )
 def test_runc_is_kept_only_while_it_is_needed(tmp_path, monkeypatch, has_crun, in_use, is_kept):
-    record = Record(tmp_path)
+    record = InstallRecord(tmp_path)
     runc, spare = tmp_path / "runc", record.at(independence.SPARE_RUNC)
     runc.write_text("Docker's")
     monkeypatch.setattr(independence.pwd, "getpwnam", lambda _: SimpleNamespace(pw_uid=990))

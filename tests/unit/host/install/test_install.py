@@ -15,7 +15,7 @@ from edgek.api.grant import Grant
 from edgek.host.install import acceptance, environment, host, packages, record, units
 from edgek.host.install.grants import ledger
 from edgek.host.install.grants.base import GrantType
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.host.install.system import PREVIOUS_VENV, VENV, InstallError
 from tests.support import privileges
 from tests.support.paths import FIXTURES, ROOT
@@ -43,14 +43,14 @@ def test_root_writes_a_working_program_and_removal_leaves_other_files(tmp_path):
     assert (venv / "share/hello.yaml").read_text() == (FIXTURES / "hello/hello.yaml").read_text()
     assert len(units.files()) == sum(path.is_file() for path in (ROOT / "systemd").rglob("*"))
     for path, content in units.files().items():
-        assert Record(tmp_path).at(path).read_bytes() == content
+        assert InstallRecord(tmp_path).at(path).read_bytes() == content
 
     inode = venv.stat().st_ino
     assert "up to date" in subprocess.check_output(command, text=True)
     assert venv.stat().st_ino == inode
 
     (tmp_path / "etc/systemd/system/other.service").write_text("mine")
-    Record(tmp_path).remove_all()
+    InstallRecord(tmp_path).remove_all()
     left = [name for name in listing(tmp_path) if (tmp_path / name).is_file()]
     data = [name for name in left if name.startswith("var/lib/edgek/")]
     assert set(left) - set(data) == {*theirs, "etc/systemd/system/other.service"}
@@ -68,12 +68,12 @@ def test_a_dns_providers_library_is_copied_if_it_is_installed(tmp_path, monkeypa
 def test_an_environment_that_somebody_else_made_is_not_replaced(tmp_path):
     (tmp_path / "opt/edgek/venv").mkdir(parents=True)
     with pytest.raises(InstallError, match="edgek did not install it"):
-        environment.ensure(Record(tmp_path))
+        environment.ensure(InstallRecord(tmp_path))
     assert listing(tmp_path) == ["opt", "opt/edgek", "opt/edgek/venv"]
 
 
 def test_a_failed_build_leaves_the_installed_program(tmp_path, monkeypatch):
-    venv = Record(tmp_path).at(VENV)
+    venv = InstallRecord(tmp_path).at(VENV)
     venv.mkdir(parents=True)
     (venv / environment.STAMP).write_text("older")
 
@@ -83,9 +83,9 @@ def test_a_failed_build_leaves_the_installed_program(tmp_path, monkeypatch):
 
     monkeypatch.setattr(environment, "_build", disk_full)
     with pytest.raises(OSError, match="No space"):
-        environment.ensure(Record(tmp_path))
+        environment.ensure(InstallRecord(tmp_path))
     assert listing(venv.parent) == ["venv", f"venv/{environment.STAMP}"]
-    assert not Record(tmp_path).restart_needed
+    assert not InstallRecord(tmp_path).restart_needed
 
 
 OLD, NEW = {"agent": "old"}, {"agent": "new", "added": "new"}  # units
@@ -95,7 +95,7 @@ class Machine:
     """Builds that hold only a name, and agents that work unless that name is in `broken`."""
 
     def __init__(self, root, monkeypatch):
-        self.record, self.broken, self.starts = Record(root), {}, []
+        self.record, self.broken, self.starts = InstallRecord(root), {}, []
         self.withdrawn = []
         monkeypatch.setattr(environment, "_interpreter", lambda: (Path("python"), "3"))
         monkeypatch.setattr(environment, "_build", self.fill)
@@ -281,16 +281,16 @@ def test_the_package_adds_no_link_in_usr_local_and_keeps_an_earlier_one(
     root = tmp_path / "root"
     (root / "usr/bin").mkdir(parents=True)
     if is_upgrade:
-        host._install_program(Record(root), print)
+        host._install_program(InstallRecord(root), print)
         assert (root / "usr/bin/edgek").readlink() == host.COMMAND
     (tmp_path / "file").write_text("version=1\narch=amd64\n")
     builder = {"PATH": os.defpath, "DEBFULLNAME": "Ann", "DEBEMAIL": "ann@example.org"}
     argv = [ROOT / "scripts/lib/deb.sh", tmp_path / "file"]
     package = subprocess.check_output(argv, text=True, env=builder).strip()
     subprocess.run(["dpkg-deb", "--extract", package, root], check=True)
-    host._install_program(Record(root), print)
+    host._install_program(InstallRecord(root), print)
     assert (root / "usr/local/bin/edgek").is_symlink() == is_upgrade
-    Record(root).remove_all()
+    InstallRecord(root).remove_all()
     assert not (root / "usr/local").exists()
     assert (root / "usr/bin/edgek").readlink() == VENV / "bin/edgek"
     field = subprocess.check_output(["dpkg-deb", "--field", package, "Maintainer"], text=True)

@@ -1,7 +1,7 @@
 """The installation raises the limits that are too low for a full host, and lowers none."""
 
 from edgek.host.install import limits
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 
 
 def test_only_low_limits_are_raised_and_they_stay_in_the_file(tmp_path):
@@ -11,7 +11,7 @@ def test_only_low_limits_are_raised_and_they_stay_in_the_file(tmp_path):
     for path, value in ((inotify, "128"), (pipes, "0"), (neighbours, "99999")):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(value)
-    record = Record(tmp_path)
+    record = InstallRecord(tmp_path)
     for _ in range(2):
         limits.raise_all(record)
         assert [path.read_text() for path in (inotify, pipes, neighbours)] == ["1024", "0", "99999"]

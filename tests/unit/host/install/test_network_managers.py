@@ -6,7 +6,7 @@ from fnmatch import fnmatch
 import pytest
 
 from edgek.host.install import network_managers
-from edgek.host.install.record import Record
+from edgek.host.install.record import InstallRecord
 from edgek.network.links.announce import device_of
 from edgek.network.links.host import NODE_DEVICE, host_end
 from edgek.network.links.peers import TUNNEL_DEVICE
@@ -26,7 +26,7 @@ def test_every_device_of_edgek_is_excluded_and_no_other():
 
 def test_the_files_are_written_once_and_removed_with_their_directories(tmp_path):
     (tmp_path / "etc").mkdir()
-    record = Record(tmp_path)
+    record = InstallRecord(tmp_path)
     assert network_managers.write(record) == list(network_managers.FILES)
     assert network_managers.write(record) == []
     record.remove_all()

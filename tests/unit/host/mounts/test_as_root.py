@@ -6,7 +6,7 @@ import stat
 import pytest
 
 from edgek.host.mounts import as_root
-from edgek.host.mounts.as_root import Refused
+from edgek.host.mounts.as_root import OperationRefused
 
 
 @pytest.fixture
@@ -46,9 +46,9 @@ def test_links_inside_are_followed(volume):
 def test_links_that_lead_out_are_refused(volume, link, path):
     root, place = volume
     (place / "x").symlink_to(link)
-    with pytest.raises(Refused, match="leads out of the volume"):
+    with pytest.raises(OperationRefused, match="leads out of the volume"):
         as_root._beneath(root, path)
-    with pytest.raises(Refused):
+    with pytest.raises(OperationRefused):
         as_root._make_dirs(root, f"{path}/new")
     assert not list(place.parent.glob("new"))
 
@@ -57,7 +57,7 @@ def test_a_circle_and_a_link_to_nowhere_end(volume):
     root, place = volume
     (place / "a").symlink_to("b")
     (place / "b").symlink_to("a")
-    with pytest.raises(Refused):
+    with pytest.raises(OperationRefused):
         as_root._beneath(root, "a")
     (place / "x").symlink_to("nothing")
     as_root._make_dirs(root, "x")  # what could be made has been

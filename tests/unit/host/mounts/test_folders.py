@@ -112,7 +112,7 @@ def test_every_user_gets_the_one_view_that_keeps_owners(keeping, user, puid):
 
 
 def test_an_older_agent_does_not_take_a_grant_that_keeps_owners_for_a_logins(keeping, tmp_path):
-    entries = [grant_file.Entry(keeping.grant())]
+    entries = [grant_file.GrantEntry(keeping.grant())]
     grant_file.write(file := tmp_path / "grants.json", entries)
     assert json.loads(file.read_text())["grants"][0]["type"] != folders.FOLDER
     assert grant_file.read(file) == entries

@@ -96,7 +96,7 @@ def test_a_path_that_becomes_a_link_after_the_check_is_not_mounted(tmp_path):
     assert protected.needs_pin(protected.guard(mount(data)), data)
     data.rmdir()
     data.symlink_to(tmp_path / "state")
-    with pytest.raises(as_root.Refused, match="has become a link"):
+    with pytest.raises(as_root.OperationRefused, match="has become a link"):
         as_root.bind(str(data), "", str(tmp_path / "pin"), make=False, exact=True)
 
 

@@ -86,14 +86,14 @@ def test_the_least_recently_used_goes_first(monkeypatch):
 
 
 def test_edns_dnssec_and_checking_are_questions_of_their_own():
-    base = m.Query(1, m.RD, b"\1a\0", 1, 1, 20, None)
+    base = m.DnsQuery(1, m.RD, b"\1a\0", 1, 1, 20, None)
     keys = {
-        question_key(m.Query(1, flags, b"\1a\0", 1, 1, 20, edns))
+        question_key(m.DnsQuery(1, flags, b"\1a\0", 1, 1, 20, edns))
         for flags in (m.RD, m.RD | m.CD)
         for edns in (None, m.Edns(512, 0, False), m.Edns(512, 0, True))
     }
     assert len(keys) == 6
-    assert question_key(base) == question_key(m.Query(9, m.RD, b"\1A\0", 1, 1, 20, None))
+    assert question_key(base) == question_key(m.DnsQuery(9, m.RD, b"\1A\0", 1, 1, 20, None))
 
 
 def test_a_response_is_readdressed_to_who_asks():

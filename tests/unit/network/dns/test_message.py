@@ -125,7 +125,7 @@ def test_pointer_chains_end():
 def test_soa_minimum_is_its_last_field():
     rdata = m.soa(m.encode_name("ns.x"), m.encode_name("admin.x"), 1, 42)
     wire = b"\0" * 12 + m.record(b"\0", m.SOA, 5, rdata)
-    found = m.Record(2, 12, m.SOA, 1, 5, 17, 23, len(wire))
+    found = m.ResourceRecord(2, 12, m.SOA, 1, 5, 17, 23, len(wire))
     assert m.soa_minimum(wire, found) == 42
     with pytest.raises(m.Malformed):
-        m.soa_minimum(wire, m.Record(2, 12, m.SOA, 1, 5, 17, len(wire) - 4, len(wire)))
+        m.soa_minimum(wire, m.ResourceRecord(2, 12, m.SOA, 1, 5, 17, len(wire) - 4, len(wire)))

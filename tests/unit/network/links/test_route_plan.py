@@ -14,7 +14,16 @@ from edgek.api.core import Node, NodeAddress
 from edgek.api.meta import ObjectMeta
 from edgek.cluster.membership import Peer, State, View
 from edgek.network import route_plan
-from edgek.network.route_plan import Entry, How, Interface, Neighbour, Plan, Route, neighbours, plan
+from edgek.network.route_plan import (
+    ForwardingEntry,
+    How,
+    Interface,
+    Neighbour,
+    Route,
+    RoutePlan,
+    neighbours,
+    plan,
+)
 
 CLUSTER = "10.42.0.0/16"
 LAN = Interface(2, "192.0.2.1/24")
@@ -42,7 +51,7 @@ def around(*nodes: Node, view: View | None = None, owned: str = CLUSTER) -> list
 
 def planned(
     *known: Neighbour, links: tuple[Interface, ...] = (LAN,), address="192.0.2.1", ipv6=False
-) -> Plan:
+) -> RoutePlan:
     return plan(
         known,
         own_block="10.42.1.0/24",
@@ -54,7 +63,7 @@ def planned(
 
 
 def test_a_lone_node_plans_nothing() -> None:
-    assert planned() == Plan()
+    assert planned() == RoutePlan()
 
 
 def test_a_peer_on_our_segment_is_reached_directly() -> None:
@@ -65,14 +74,14 @@ def test_a_peer_on_our_segment_is_reached_directly() -> None:
     }
     assert found.entries == frozenset()
     assert found.ends == {"192.0.2.1", "192.0.2.2"}
-    assert found.device == Entry("10.42.1.0", "02:ee:0a:2a:01:00", "192.0.2.1")
+    assert found.device == ForwardingEntry("10.42.1.0", "02:ee:0a:2a:01:00", "192.0.2.1")
     assert found.problems == ()
 
 
 def test_a_peer_beyond_a_router_is_reached_through_the_tunnel() -> None:
     found = planned(Neighbour("n2", "10.42.2.0/24", "198.51.100.2", True))
     assert Route("10.42.2.0/24", How.TUNNEL, "10.42.2.0") in found.routes
-    assert found.entries == {Entry("10.42.2.0", "02:ee:0a:2a:02:00", "198.51.100.2")}
+    assert found.entries == {ForwardingEntry("10.42.2.0", "02:ee:0a:2a:02:00", "198.51.100.2")}
 
 
 def test_the_narrowest_network_decides_the_device() -> None:

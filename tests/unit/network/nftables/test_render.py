@@ -25,7 +25,7 @@ from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.expressions import NODE_PORT_ADDRESS, TCP, UDP
 from edgek.network.nftables.render import (
     ENDPOINTS_MAX,
-    Place,
+    NodeLocation,
     Port,
     changes,
     dns_ports,
@@ -145,11 +145,11 @@ def test_a_service_of_ipv6_alone_stands_under_the_address_beside_it():
     there, strange = ipv6_of(prefix, "10.42.0.2"), "2001:db8::a2a:3"
     six = attrs.evolve(slice_([(there, READY), (strange, READY)]), address_type="IPv6")
     alone = service(vip=ipv6_of(prefix, "10.43.0.7"))
-    (port,) = ports_of(alone, [six], here=Place(ipv6_prefix=prefix))
+    (port,) = ports_of(alone, [six], here=NodeLocation(ipv6_prefix=prefix))
     assert (port.key, port.targets) == (port_key(VIP, TCP, 80), to("10.42.0.2"))
     assert ports_of(alone, [six]) == (), "without a prefix nobody is beside it"
     both = [six, slice_([("10.42.0.4", READY)])]
-    (port,) = ports_of(service(), both, here=Place(ipv6_prefix=prefix))
+    (port,) = ports_of(service(), both, here=NodeLocation(ipv6_prefix=prefix))
     assert port.targets == to("10.42.0.4"), "one family says it all"
 
 
@@ -338,7 +338,7 @@ def sent_to(node: str, slices, **spec) -> list[tuple[str, list[int]]]:
     balancer = LoadBalancerStatus(ingress=(LoadBalancerIngress(ip="192.0.2.200"),))
     svc = Service(metadata=ObjectMeta(name="s", namespace="d"), spec=said,
                   status=ServiceStatus(load_balancer=balancer))  # fmt: skip
-    here = Place(node, lambda name: ZONES.get(name, ""))
+    here = NodeLocation(node, lambda name: ZONES.get(name, ""))
     return [
         (str(IPv4Address(p.key[:4])), [t[2] for t in sorted(split(p.targets))])
         for p in ports_of(svc, slices, None, here)

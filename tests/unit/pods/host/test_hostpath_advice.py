@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from edgek.host.mounts.prepare import Source
+from edgek.host.mounts.prepare import MountSource
 from edgek.host.runtime.ids import IdMap, Ids
 from edgek.host.runtime.model import Image
 from edgek.host.runtime.podman.security_context import user_of
@@ -74,4 +74,4 @@ def test_a_share_is_not_looked_at(data):
     (container,) = pod.spec.containers
     asked = pod, container, user_of(pod, container, Image("id")), Ids(*[id_map(0, None)] * 2)
     assert list(warnings(*asked))
-    assert not list(warnings(*asked, {"v": Source(data, False, host_path=True, remote=True)}))
+    assert not list(warnings(*asked, {"v": MountSource(data, False, host_path=True, remote=True)}))

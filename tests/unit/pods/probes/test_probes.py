@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from edgek.api.container import Container, ExecAction, Probe
-from edgek.pods.probes.schedule import SPREAD, Kind, Probes, Result
+from edgek.pods.probes.schedule import SPREAD, Kind, ProbeResult, Probes
 
-OK, BAD, UNKNOWN = Result.SUCCESS, Result.FAILURE, Result.UNKNOWN
+OK, BAD, UNKNOWN = ProbeResult.SUCCESS, ProbeResult.FAILURE, ProbeResult.UNKNOWN
 S, R, L = Kind.STARTUP, Kind.READINESS, Kind.LIVENESS
 
 
@@ -311,7 +311,7 @@ def reports(c, answer, until_s=600):
 
 
 EACH_SECOND = container(readiness=probe(period_seconds=1))
-NOT_FOUND = (Result.REJECTED, "404")
+NOT_FOUND = (ProbeResult.REJECTED, "404")
 
 
 def test_a_rejection_is_named_and_then_believed_until_the_probe_passes():

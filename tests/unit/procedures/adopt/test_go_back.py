@@ -11,9 +11,9 @@ from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.adopt import run, undo
 from edgek.procedures.adopt.checks.visitor import Visitor
-from edgek.procedures.adopt.choosing import Options
+from edgek.procedures.adopt.choosing import AdoptOptions
 from edgek.procedures.adopt.common import cluster
-from edgek.procedures.adopt.plan import Plan
+from edgek.procedures.adopt.plan import AdoptionPlan
 from edgek.procedures.adopt.steps import go_back, take_over
 from edgek.procedures.docker import docker, record
 from tests.unit.procedures.adopt.docker_project import site  # noqa: F401
@@ -163,8 +163,8 @@ def test_a_resumed_adoption_goes_back_unasked_only_without_doubts(project, monke
     monkeypatch.setattr(cluster, "was_applied", lambda _: True)
     monkeypatch.setattr(take_over, "await_ready", never_ready)
     monkeypatch.setattr(go_back, "doubts", lambda _: iter(doubts))
-    options = Options(["shop"], timeout_s=1)
-    plan = Plan(project.host.containers, {"shop": saved}, options, groups=[["shop"]])
+    options = AdoptOptions(["shop"], timeout_s=1)
+    plan = AdoptionPlan(project.host.containers, {"shop": saved}, options, groups=[["shop"]])
     with pytest.raises(Failure) as failed:
         run.run(plan, Terminal())
     assert failed.value.message == "not adopted: shop"

@@ -18,7 +18,7 @@ from edgek.procedures.adopt import run as adopting
 from edgek.procedures.adopt import shared_networks
 from edgek.procedures.adopt import undo as returning
 from edgek.procedures.adopt.checks import visitor
-from edgek.procedures.adopt.choosing import Options, choose_projects
+from edgek.procedures.adopt.choosing import AdoptOptions, choose_projects
 from edgek.procedures.adopt.needs import firewall, trial
 from edgek.procedures.adopt.steps import go_back, take_over
 from edgek.procedures.docker import docker, record
@@ -70,12 +70,12 @@ class GroupedProjects:
         return 0.0, []
 
     def adopt(self, *projects, alone=False):
-        options = Options(projects, alone=alone, timeout_s=1)
+        options = AdoptOptions(projects, alone=alone, timeout_s=1)
         plan = overall_plan.plan(self.site.containers, record.read_all(), options, Terminal())
         return failed_in(adopting.run, plan)
 
     def undo(self, *projects, alone=False, timeout_s=1):
-        options = Options(projects, alone=alone, timeout_s=timeout_s)
+        options = AdoptOptions(projects, alone=alone, timeout_s=timeout_s)
         plan = returning.plan(self.site.containers, record.read_all(), options, Terminal())
         return failed_in(returning.run, plan)
 
@@ -229,7 +229,7 @@ class PowerCut(BaseException):
 def test_a_take_over_that_is_cut_at_any_record_is_finished_or_undone(
     host, monkeypatch, saves, finish
 ):
-    state = SimpleNamespace(left=saves, save=record.Record.save)
+    state = SimpleNamespace(left=saves, save=record.AdoptionRecord.save)
 
     def save(saved, new):
         if not state.left:
@@ -238,7 +238,7 @@ def test_a_take_over_that_is_cut_at_any_record_is_finished_or_undone(
         state.save(saved, new)
 
     with monkeypatch.context() as cut:
-        cut.setattr(record.Record, "save", save)
+        cut.setattr(record.AdoptionRecord, "save", save)
         cut.setattr(adopting._Adoption, "_go_back", lambda *_: None)
         with pytest.raises(PowerCut):
             host.adopt("blog")
@@ -255,7 +255,7 @@ def test_a_move_goes_on_when_its_terminal_is_gone(host, monkeypatch):
         raise OSError(errno.EIO, "Input/output error")
 
     console = command._LosableTerminal()
-    plan = overall_plan.plan(host.site.containers, {}, Options(["blog"]), console)
+    plan = overall_plan.plan(host.site.containers, {}, AdoptOptions(["blog"]), console)
     monkeypatch.setattr("click.echo", gone)
     adopting.run(plan, console)
     assert host.adopted() == {"blog", "proxy"}

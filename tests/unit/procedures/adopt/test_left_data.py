@@ -41,7 +41,7 @@ class Machine:
             (self.root / "volumes" / name / "_data").mkdir(parents=True)
 
     def translate(self, host, **how):
-        options = objects.Options(survey=lambda _: host, **how)
+        options = objects.ComposeOptions(survey=lambda _: host, **how)
         project = objects.load([str(self.folder / "compose.yaml")], Tree(), options, "")
         objects.translated(project, Tree(), [], options)
         return project

@@ -11,7 +11,7 @@ from edgek.client.failure import Failure
 from edgek.host.facts.old_containers import FILE_NAME
 from edgek.procedures.adopt import plan as overall_plan
 from edgek.procedures.adopt import run as adopting
-from edgek.procedures.adopt.choosing import Options
+from edgek.procedures.adopt.choosing import AdoptOptions
 from edgek.procedures.adopt.common import cluster
 from edgek.procedures.adopt.steps import go_back
 from edgek.procedures.docker import docker, record, watch
@@ -55,7 +55,7 @@ class Docker:
         return "\n".join((*self.names(), *self.others))
 
     def adopt(self):
-        options = Options(["shop"], alone=True, timeout_s=1)
+        options = AdoptOptions(["shop"], alone=True, timeout_s=1)
         plan = overall_plan.plan(self.containers(), record.read_all(), options, Terminal())
         adopting.run(plan, Terminal())
 
@@ -73,7 +73,7 @@ def host(tmp_path, monkeypatch):
     monkeypatch.setattr(cluster, "show_state", lambda *_: None)
     for step in ("_stop_pods", "_writers", "_bring_data", "release", "_close_firewall"):
         monkeypatch.setattr(go_back, step, lambda *_: None)
-    record.Record("shop", "shop", "/srv/shop", running=["db", "web"]).save(record.ADOPTED)
+    record.AdoptionRecord("shop", "shop", "/srv/shop", running=["db", "web"]).save(record.ADOPTED)
     return host
 
 
@@ -127,7 +127,7 @@ def test_the_agent_is_told_only_while_edgek_has_the_data(
 ):
     rows = [["shop", "False", "db"], ["shop", "True", "run"], ["blog", "False", "web"]]
     monkeypatch.setattr(docker, "run", lambda *_: "\n".join(map(json.dumps, rows)))
-    record.Record("shop", "shop", "/srv/shop", started=started).save(state)
+    record.AdoptionRecord("shop", "shop", "/srv/shop", started=started).save(state)
     file = tmp_path / "run" / FILE_NAME
     file.parent.mkdir()
     assert watch.look(file.parent)

@@ -10,14 +10,14 @@ import yaml
 
 from edgek.api import manifest
 from edgek.api.files.documents import Written
-from edgek.api.machinery.places import Place
+from edgek.api.machinery.places import TextPosition
 from edgek.client.failure import Failure
 from edgek.procedures.adopt import shared_networks
 from edgek.procedures.adopt.checks.visitor import Check, Route
 from edgek.procedures.adopt.project.plan import Carried
 from edgek.procedures.adopt.traefik import certificates, configuration, replacement
 from edgek.procedures.docker.docker import LABEL, Container
-from edgek.procedures.docker.record import Record
+from edgek.procedures.docker.record import AdoptionRecord
 from edgek.projects.compose.project import Project
 
 ANN = "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="
@@ -71,12 +71,16 @@ class TraefikProjects:
         kept = [each for each in found if not replacement.services([each])]
         labels = written or found[0].doc["Config"]["Labels"]
         doc = {"services": {project: {"image": "app", "labels": labels}}}
-        source = SimpleNamespace(containers=kept, project=Project("", "", "", doc, Place((1, 1))))
-        made = SimpleNamespace(record=Record(project, project, ""), found=found, source=source)
+        source = SimpleNamespace(
+            containers=kept, project=Project("", "", "", doc, TextPosition((1, 1)))
+        )
+        made = SimpleNamespace(
+            record=AdoptionRecord(project, project, ""), found=found, source=source
+        )
         made.notes, made.doubts, made.carried = [], [], Carried()
         group = group or [each.project for each in self.every]
         replacement.add_to(made, self.every, {}, group, ())
-        manifest.load_written([Written(d, Place((1, 1))) for d in made.carried.docs], "plan")
+        manifest.load_written([Written(d, TextPosition((1, 1))) for d in made.carried.docs], "plan")
         made.docs = {doc["metadata"]["name"]: doc for doc in made.carried.docs}
         return made
 

@@ -102,9 +102,9 @@ def test_a_restore_names_the_places_that_it_leaves_empty(capsys):
     pods = [writer("/srv/a", "/srv/b", nodeName="n"), writer("/srv/c", namespace="shop")]
     header = {"created": "T", "paths": [{"node": "n", "path": "/srv/b", "snapshot": "5ce1e573"}]}
     plan = {"volumes": {}, "images": [], "kept": [], "warnings": [], "created": 1, "node": "n"}
-    options = restore.Options(None, namespace="default")
+    options = restore.BackupRestoreOptions(None, namespace="default")
     found = Backup(header, {}, pods, [], [], [])
-    restore.show(restore.Plan(options, None, found, plan), Terminal())
+    restore.show(restore.BackupRestorePlan(options, None, found, plan), Terminal())
     out, err = capsys.readouterr()
     assert "without the data of 2 places" in out
     assert "restic restore 5ce1e573" in out

@@ -14,7 +14,7 @@ from edgek.procedures.backups.archive import Backup
 from edgek.procedures.homes import home
 from tests.support.storage.offsitekit import writer
 
-HERE = home.Target("attic", None)
+HERE = home.HomeHost("attic", None)
 OWNERS = {"compose.yaml": b"services: {web: {image: blog}}\n"}
 EDITORS = {"compose.yaml": b"services: {web: {image: toy}}\n", "compose.override.yaml": b"{}\n"}
 

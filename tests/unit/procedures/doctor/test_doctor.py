@@ -19,7 +19,7 @@ from click.testing import CliRunner
 from edgek.agent import daemon
 from edgek.agent.host_checks import rootless, start
 from edgek.agent.host_checks.rootless import Cgroups, Rootless
-from edgek.agent.report import Report
+from edgek.agent.report import StatusReport
 from edgek.cli.host.agent import agent
 from edgek.cli.host.doctor import doctor
 from edgek.cli.output.status_page import lines
@@ -298,7 +298,7 @@ def test_without_findings_the_exit_code_is_0_even_if_something_was_not_checked(m
 def test_status_is_not_all_well_while_the_host_cannot_run_pods(changes, well, monkeypatch):
     board = HealthRegistry()
     board.report("runtime", ok=True)
-    report = Report(None, SimpleNamespace(presence=SimpleNamespace(behind=None)), board)
+    report = StatusReport(None, SimpleNamespace(presence=SimpleNamespace(behind=None)), board)
 
     def all_well(found):
         monkeypatch.setattr(rootless, "read", lambda *_: found)

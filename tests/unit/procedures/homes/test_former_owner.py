@@ -19,7 +19,7 @@ from edgek.sources.tree import Tree
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
-HERE = home.Target("attic", None)
+HERE = home.HomeHost("attic", None)
 FILES = {"compose.yaml": b"services: {web: {image: web}}", ".env": b"A=1"}
 LOGINS = [
     pwd.struct_passwd((name, "x", uid, uid + 1, "", f"/home/{name}", "/bin/sh"))

@@ -15,7 +15,7 @@ import pytest
 
 from edgek.api.stored import project_record
 from edgek.cli import naming
-from edgek.cli.compose.context import Context
+from edgek.cli.compose.context import ComposeContext
 from edgek.client.failure import Failure
 from edgek.procedures.backups import homes
 from edgek.procedures.homes import portability
@@ -256,7 +256,7 @@ def test_an_unset_variable_of_an_inactive_profile_hides_no_other_mount(tmp_path,
 def test_an_env_file_in_utf_16_names_the_project(tmp_path, monkeypatch):
     monkeypatch.chdir(project_with(tmp_path / "wiki", "./data"))
     Path(".env").write_text("COMPOSE_PROJECT_NAME=notes\r\n", "utf-16")
-    assert Context({}).name == "notes"
+    assert ComposeContext({}).name == "notes"
     assert naming.of_folder(Path.cwd(), []) == "notes"
 
 

@@ -18,7 +18,7 @@ from edgek.projects.compose.reading import loading
 from edgek.sources.tree import Tree
 from edgek.storage.layout import on_disk
 
-HERE = home.Target("attic", None)
+HERE = home.HomeHost("attic", None)
 COMPOSE = b"services:\n  web: {image: 'web:${TAG}'}\n  tool: {image: tool, profiles: [tools]}\n"
 RECORD = ProjectRecord(
     project="blog",
@@ -209,7 +209,7 @@ def test_the_directories_above_the_data_get_the_owner_of_the_folder(tmp_path, mo
     (path / "link").symlink_to(outside)
     os.chown(path, 1234, 1235)
     data = ["data/db/16", "data/www", "old/a", "all", "all/in/it", "link/a/b", f"{outside}/a/b"]
-    project_home.write(project_home.Request(str(path), {}, data))
+    project_home.write(project_home.HomeRequest(str(path), {}, data))
     owners = {str(p.relative_to(path)): (p.stat().st_uid, p.stat().st_gid) for p in path.rglob("*")}
     assert owners == {"data": (1234, 1235), "data/db": (1234, 1235), "old": (0, 0), "link": (0, 0)}
     assert list(outside.iterdir()) == []

@@ -116,7 +116,7 @@ def site(tmp_path, monkeypatch):
     monkeypatch.setattr(builds, "VENV", tmp_path)
     monkeypatch.setattr(record, "FILE", tmp_path / "record.json")
     monkeypatch.setattr(cluster, "get", lambda *_: {"members": []})
-    monkeypatch.setattr(ssh.Cluster, "run", lambda _, *argv: site.answer(*argv))
+    monkeypatch.setattr(ssh.ClusterQueries, "run", lambda _, *argv: site.answer(*argv))
     monkeypatch.setattr(node_upgrade, "POLL_S", 0.001)
     monkeypatch.setattr(node_upgrade, "BEGIN_S", 0.001)
     site.build()
@@ -188,7 +188,7 @@ def test_a_neighbour_that_others_can_write_must_be_named(site, node, monkeypatch
         file.symlink_to(file.rename(site.folder / "elsewhere"))
     elif way == "grant":
         grant = Grant(type="folder", name=str(file.parent), options={})
-        grant_file.write(site.folder / "grants.json", [grant_file.Entry(grant)])
+        grant_file.write(site.folder / "grants.json", [grant_file.GrantEntry(grant)])
     else:
         {"file": file, "folder": file.parent, "above": site.folder}[way].chmod(0o777)
     monkeypatch.setitem(sys._xoptions, "edgek_file", str(named))
@@ -291,7 +291,7 @@ def test_sudo_stands_in_for_the_group(monkeypatch, tmp_path):
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setattr(cluster, "get", refuse)
     monkeypatch.setenv("EDGEK_SOCKET", str(tmp_path / "none.sock"))
-    done = ssh.Cluster(Client(), Terminal()).run("init")
+    done = ssh.ClusterQueries(Client(), Terminal()).run("init")
     assert done.stdout.endswith(f"{tmp_path}/none.sock init\n".encode())
 
 

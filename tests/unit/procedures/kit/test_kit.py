@@ -10,7 +10,7 @@ from edgek.client.failure import Failure
 from edgek.controllers.storage import losses
 from edgek.procedures.backups import survivors
 from edgek.procedures.kit import kit_plan, kits, restore, site
-from edgek.procedures.kit.kit_point import Choice
+from edgek.procedures.kit.kit_point import PointChoice
 from edgek.projects.compose.placement import _near
 from edgek.storage.backup import new_host
 from edgek.storage.backup import plan as planning
@@ -204,6 +204,6 @@ def test_the_plan_has_the_size_of_the_snapshot_if_the_last_measurement_was_lower
     names = "grown", "small-files", "of-release"
     data = [Data(name, "blog", name, "old", 4096, False, "", "", "", "") for name in names]
     backup = SimpleNamespace(volumes=[{"name": name, "snapshot": name} for name in names])
-    choice = Choice({"sizes": {"grown": "9000000:5000000", "small-files": "7:7"}}, backup, [])
+    choice = PointChoice({"sizes": {"grown": "9000000:5000000", "small-files": "7:7"}}, backup, [])
     sized = kit_plan.with_saved_sizes(data, choice)
     assert [each.size_bytes for each in sized] == [5_000_000, 4096, 4096]

@@ -188,7 +188,9 @@ def test_a_script_is_refused_if_two_clusters_have_run_at_the_same_time(monkeypat
     monkeypatch.setattr(unfinished, "is_marked", lambda _: False)
 
     with pytest.raises(Undecided, match="2 clusters of this site") as refused:
-        restore.plan(None, restore.Options("kit.txt", KIT), Terminal(), yes=True, dry_run=False)
+        restore.plan(
+            None, restore.KitRestoreOptions("kit.txt", KIT), Terminal(), yes=True, dry_run=False
+        )
 
     for cluster in ("old", "new"):
         assert f"host-of-{cluster}" in refused.value.hint

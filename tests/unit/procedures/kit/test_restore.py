@@ -4,7 +4,7 @@ import io
 from types import SimpleNamespace
 
 from edgek.cli.console import Terminal
-from edgek.client.backups import Access
+from edgek.client.backups import RepositoryAccess
 from edgek.client.failure import Failure
 from edgek.procedures.backups import writing
 from edgek.procedures.backups.archive import Backup, BackupFile
@@ -30,14 +30,14 @@ def test_the_wait_for_the_services_goes_on_after_a_restart():
 def test_no_password_is_in_the_text_of_options_or_plans():
     secret = {PASSWORD: "hunter2"}
     backup = Backup({}, {"key": "hunter2"}, [{"data": secret}], [], [], [])
-    options = restore.Options("kit.txt", Kit("/mnt/usb", "offsite", "5f", secret))
+    options = restore.KitRestoreOptions("kit.txt", Kit("/mnt/usb", "offsite", "5f", secret))
     steps = kit_plan.Steps(backup, {}, [secret], [], [])
     values = (
-        restore.Plan(options, None, None, backup, False, steps),
+        restore.KitRestorePlan(options, None, None, backup, False, steps),
         options.kit,
         site.Slot("/mnt/usb", "offsite", None, "offsite", secret),
-        Access(address="/mnt/usb", secret=secret),
+        RepositoryAccess(address="/mnt/usb", secret=secret),
         BackupFile(io.BytesIO(), "shelf.age", b"hunter2"),
-        writing.Options("shelf.age", b"hunter2"),
+        writing.BackupFileOptions("shelf.age", b"hunter2"),
     )
     assert "hunter2" not in repr(values)

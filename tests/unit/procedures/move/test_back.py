@@ -15,7 +15,7 @@ def run(monkeypatch, failure, tried):
 
     monkeypatch.setattr(back.running, "run", move)
     moves = [SimpleNamespace(answer={"project": name}) for name in ("blog", "shop")]
-    return back.run(None, back.Plan("cellar", moves, {}), SimpleNamespace(say=print), None)
+    return back.run(None, back.MoveBackPlan("cellar", moves, {}), SimpleNamespace(say=print), None)
 
 
 def test_a_failure_holds_up_no_other_project_and_fails_the_command(monkeypatch):

@@ -34,7 +34,7 @@ def plan(monkeypatch, tmp_path):
         monkeypatch.setattr(moves, "call", lambda *_, **__: answer)
         monkeypatch.setattr(home, "objects", lambda *_: [claim])
         options = planning.MoveOptions("blog", "attic", str(tmp_path))
-        return planning.plan_on(None, options, home.Target("attic", None))
+        return planning.plan_on(None, options, home.HomeHost("attic", None))
 
     monkeypatch.setattr(project_home, "gives_grants", lambda: False)
     monkeypatch.setattr(projects, "recorded_files", lambda *_: RECORD)

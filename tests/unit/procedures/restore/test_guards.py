@@ -22,7 +22,7 @@ def begun(monkeypatch):
 
 def begin(answer, **options):
     usual = {"project": "shop", "point": POINT, "claims": [], "replaces": None}
-    plan = rewind.Plan(usual | answer, RestoreOptions("shop", yes=True, **options))
+    plan = rewind.PlannedRewind(usual | answer, RestoreOptions("shop", yes=True, **options))
     rewind._begin(None, plan, None)
 
 
@@ -45,7 +45,7 @@ def test_the_present_is_not_discarded_if_the_plan_has_promised_an_undo(begun):
 
 def test_a_backup_does_not_replace_data_whose_host_has_returned(begun, monkeypatch):
     monkeypatch.setattr(bring_back.projects, "plan_restore", lambda *_, **__: {"doneRequest": ""})
-    plan = bring_back.Plan({"project": "shop", "point": POINT, "node": "attic"}, None)
+    plan = bring_back.PlannedBringBack({"project": "shop", "point": POINT, "node": "attic"}, None)
 
     with pytest.raises(Failure, match="is within reach"):
         bring_back._replace_lost_data(None, plan, None)

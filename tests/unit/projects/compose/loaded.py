@@ -70,5 +70,7 @@ volumes: {own: {}}
 def read(folder, text=PROJECT % "containrrr/watchtower", warnings=None, **options):
     (folder / "compose.yaml").write_text(text)
     warnings = [] if warnings is None else warnings
-    found = objects.read(str(folder), Tree(), warnings, objects.Options(name="app", **options))
+    found = objects.read(
+        str(folder), Tree(), warnings, objects.ComposeOptions(name="app", **options)
+    )
     return {f"{it.value['kind']}/{it.value['metadata']['name']}": it.value for it in found}

@@ -13,13 +13,13 @@ from edgek.api.kinds.persistentvolume import NODE
 from edgek.errors import Invalid
 from edgek.projects.compose import survey
 from edgek.sources import objects, process
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 from edgek.sources.tree import Tree
 
 SOURCES = {
-    "apply": objects.Options(host_paths=True, node="pi"),
-    "folder": objects.Options(node="pi"),
-    "git": objects.Options(),
+    "apply": objects.ComposeOptions(host_paths=True, node="pi"),
+    "folder": objects.ComposeOptions(node="pi"),
+    "git": objects.ComposeOptions(),
 }
 CHANGES = list(permutations(SOURCES, 2))
 
@@ -78,7 +78,7 @@ def test_the_claim_is_found_after_the_old_source_was_pruned(tmp_path, first, sec
     project = Project(tmp_path, "./data:/data")
     pod = project.deliver(first)
     project.stored["PersistentVolumeClaim", claims(pod)[0]]["spec"]["volumeName"] = "v"
-    cluster = pruning.Cluster(project.docs, is_empty=lambda _: False)
+    cluster = pruning.PruningView(project.docs, is_empty=lambda _: False)
     for key, doc in list(project.stored.items()):
         if key[0] != "Node" and not pruning.why_kept(doc, cluster):
             del project.stored[key]
@@ -181,7 +181,7 @@ async def test_the_agent_reads_the_cluster_and_the_images(tmp_path):
 
     project = Project(tmp_path, "./data:/data")
     project.deliver("apply")
-    assert await built_claims(Cluster(project, images)) == ["folder-data", "app-db"]
+    assert await built_claims(SourceCluster(project, images)) == ["folder-data", "app-db"]
     assert await built_claims(None) == ["bind-data"]
 
 
@@ -205,7 +205,7 @@ async def test_the_agent_takes_a_routers_port_from_the_image_once_it_is_pulled(t
             tmp_path, name="x", bytes_max=1 << 20, cluster=cluster, pulls=pulls
         )
 
-    cluster = Cluster(Project(tmp_path, "./data:/data"), images)
+    cluster = SourceCluster(Project(tmp_path, "./data:/data"), images)
     label = "traefik.http.routers.a.rule=Host(`a.test`)"
     (tmp_path / "compose.yaml").write_text(
         f"services: {{app: {{image: app, labels: ['{label}']}}}}"

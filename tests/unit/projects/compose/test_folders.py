@@ -142,7 +142,7 @@ def test_a_link_is_followed_where_the_agent_or_a_backup_would_not(root, monkeypa
         "/c": path((real if is_private else root) / "cert"),
         "/o": path(real if is_private else root.parent / "outside"),
     }
-    options = objects.Options(node="pi")  # as the manifests folder and git apply it
+    options = objects.ComposeOptions(node="pi")  # as the manifests folder and git apply it
     Applied(root, Host(), web=[f"{root}/data:/d"])
     written = objects.compose([str(root / "compose.yaml")], Tree(), [], options)
     assert f"'hostPath': {{'path': '{root}/data'}}" in str([it.value for it in written])

@@ -7,7 +7,7 @@ import pytest
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
 from edgek.projects.compose.host import SOURCE, Held
-from edgek.projects.compose.mounts import Disk, Mount, Place, State, compare, paths_to_inspect
+from edgek.projects.compose.mounts import Disk, Mount, MountPlace, State, compare, paths_to_inspect
 
 SAME, MISSING, LINKED, MOVED, LEFT = State
 HOME, DATA, SSD = "/srv/blog", "/srv/blog/data", "/ssd/data"
@@ -18,15 +18,15 @@ FAILED_OVER = HELD._replace(node="attic", path="/var/volumes/1")
 
 
 def volume(name, part="", **more):
-    return Mount("db", "/data", Place(name, part), **more)
+    return Mount("db", "/data", MountPlace(name, part), **more)
 
 
 def path(name, node="pi", **more):
-    return Mount("db", "/data", Place(path=name, node=node), **more)
+    return Mount("db", "/data", MountPlace(path=name, node=node), **more)
 
 
 def folder(part="", held=HELD, source=DATA, **more):
-    place = Place(held.name, part, f"{held.path}/{part}".rstrip("/"), held.node)
+    place = MountPlace(held.name, part, f"{held.path}/{part}".rstrip("/"), held.node)
     return Mount("db", "/data", place, source=f"{source}/{part}".rstrip("/"), **more)
 
 
@@ -111,16 +111,16 @@ def test_a_mount_that_the_file_drops_is_no_question():
 @pytest.mark.parametrize(
     ("new", "left"),
     [
-        ([Mount("db", "/data/18", Place("new"))], ["old=new"]),
-        ([Mount("pg", "/data", Place("new"), image="lab/postgres:18")], ["old=new"]),
-        ([Mount("pg", "/data/18", Place("new"), image="postgres")], ["old=new"]),
-        ([Mount("db", "/data/18", Place("old"))], []),
-        ([Mount("pg", "/data", Place("old"), image="postgres")], []),
-        ([Mount("cache", "/data", Place("new"), image="redis")], []),
-        ([volume("old"), Mount("db", "/more", Place("new"))], []),
-        ([volume("old"), Mount("pg", "/data", Place("new"), image="postgres")], []),
-        ([Mount("db", "/was", Place("old")), Mount("db", "/data/18", Place("new"))], []),
-        ([Mount("db", "/etc/db", Place("new"), is_writable=False)], []),
+        ([Mount("db", "/data/18", MountPlace("new"))], ["old=new"]),
+        ([Mount("pg", "/data", MountPlace("new"), image="lab/postgres:18")], ["old=new"]),
+        ([Mount("pg", "/data/18", MountPlace("new"), image="postgres")], ["old=new"]),
+        ([Mount("db", "/data/18", MountPlace("old"))], []),
+        ([Mount("pg", "/data", MountPlace("old"), image="postgres")], []),
+        ([Mount("cache", "/data", MountPlace("new"), image="redis")], []),
+        ([volume("old"), Mount("db", "/more", MountPlace("new"))], []),
+        ([volume("old"), Mount("pg", "/data", MountPlace("new"), image="postgres")], []),
+        ([Mount("db", "/was", MountPlace("old")), Mount("db", "/data/18", MountPlace("new"))], []),
+        ([Mount("db", "/etc/db", MountPlace("new"), is_writable=False)], []),
     ],
 )
 def test_one_edit_may_also_change_the_service_or_the_target(new, left):

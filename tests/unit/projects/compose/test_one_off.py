@@ -28,7 +28,7 @@ volumes: {data: {}}
 
 
 def make(service="web", **changes):
-    request = one_off.Request(service=service, name="once", id="1f", **changes)
+    request = one_off.OneOffRequest(service=service, name="once", id="1f", **changes)
     made = one_off.make(request, list(Result(FILE).docs.values()))
     for doc in (made.pod, *made.owned):
         manifest.load(json.dumps(doc).encode(), "run.json")

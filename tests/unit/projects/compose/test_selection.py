@@ -89,7 +89,7 @@ def test_a_project_needs_no_file_of_a_usual_name(folder):
 def test_a_variable_that_is_not_followed_is_named(folder, line):
     write(folder, {".env": f"A=a\n{line}"})
     warnings = []
-    found = objects.read(f"{folder}/compose.yaml", Tree(), warnings, objects.Options())
+    found = objects.read(f"{folder}/compose.yaml", Tree(), warnings, objects.ComposeOptions())
     assert summary([it.value for it in found]) == "p base=xa"
     assert [(w.path, w.line) for w in warnings] == [(line.partition("=")[0], 2)]
 
@@ -97,7 +97,7 @@ def test_a_variable_that_is_not_followed_is_named(folder, line):
 def test_a_project_lists_the_files_that_were_read(folder, monkeypatch):
     monkeypatch.chdir(folder)
     write(folder, {".env": BOTH, "prod.yaml": "services: {base: {env_file: two.env}}"})
-    project = objects.load([], Tree(), objects.Options(), ".")
+    project = objects.load([], Tree(), objects.ComposeOptions(), ".")
     assert project.inputs == (".env", "compose.yaml", "prod.yaml", "two.env")
 
 

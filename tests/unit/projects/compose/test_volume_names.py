@@ -6,7 +6,7 @@ from edgek.errors import Invalid
 from edgek.projects.compose import volume_names
 from edgek.projects.compose.host import Host
 from edgek.sources import process
-from edgek.sources.cluster import Cluster
+from edgek.sources.cluster import SourceCluster
 from tests.fakes.store import MemoryStore
 from tests.support.objects.compose import Result
 from tests.support.objects.files import write
@@ -69,6 +69,6 @@ def test_a_project_that_has_its_claim_keeps_it_as_it_is(make):
 async def test_two_new_projects_of_one_commit_are_compared_too(tmp_path):
     text = "services: {app: {image: a, volumes: ['v:/v']}}\nvolumes: {v: {name: both}}"
     write(tmp_path, {"a/compose.yaml": text, "b/compose.yaml": text})
-    cluster = Cluster(MemoryStore())
+    cluster = SourceCluster(MemoryStore())
     built = await process.build(tmp_path, name="x", bytes_max=1 << 20, cluster=cluster)
     assert [error.file for error in built.errors] == ["b/compose.yaml"]

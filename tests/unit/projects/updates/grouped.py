@@ -14,7 +14,7 @@ from edgek.api.stored.update_record import update_of
 from edgek.cluster.cache.update_marks import Taken
 from edgek.cluster.store.api import Replace
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses
 from edgek.projects.updates import history
@@ -53,7 +53,7 @@ def taken(bench, name):
 def undo(bench, name="web", *, rights=None, change=lambda new: new):
     old = bench.deployment(name)
     new = change(with_annotations(old, {RESTORE_DATA: str(update_of(old).number)}))
-    request = Request(unstructure(new), unstructure(old), bench.snapshot, rights=rights)
+    request = AdmissionRequest(unstructure(new), unstructure(old), bench.snapshot, rights=rights)
     bench.commit(Replace(old.key, chain.run(request, [chain.undo_with_data]).doc, base=request.old))
     bench.work()
     return bench.deployment(name).metadata.annotations[UNDO].partition(" ")[2]

@@ -12,7 +12,7 @@ from edgek.cluster.cache import update_marks
 from edgek.controllers.access.authorizer import Rights
 from edgek.controllers.access.principal import Principal
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Forbidden
 from tests.support.benches.groupkit import Project, database, group_policy, member
@@ -120,5 +120,5 @@ def test_a_plain_undo_warns_also_if_the_group_has_never_updated(has_claim):
     bench = Project(*database()[: 2 * has_claim], member("web"), policy=group_policy(ruled=False))
     old = bench.deployment("web")
     new = unstructure(with_annotations(old, {RESTORE_IMAGES: ""}))
-    said = chain.undo_images(Request(new, unstructure(old), bench.snapshot)).warnings
+    said = chain.undo_images(AdmissionRequest(new, unstructure(old), bench.snapshot)).warnings
     assert ("on the new version's data" in "".join(said)) == has_claim

@@ -9,7 +9,7 @@ from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.stored import digests
 from edgek.api.stored.update_record import PASSED, ROLLED_BACK, wanted
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.policies import SAFE_UPDATE, rollback_of
 from edgek.controllers.runtime.writes import edit
 from edgek.controllers.workloads import next_images
@@ -100,7 +100,7 @@ def test_a_passed_digest_outlasts_an_edit_and_an_undo_brings_back_the_first():
     assert not revisions.is_wanted(doc, first, last)
     notes = doc["metadata"]["annotations"] | revisions.undo_patch(doc, first)[1]["value"]
     asked = doc | {"metadata": doc["metadata"] | {"annotations": notes}}
-    undone = chain.undo_images(Request(asked, doc, bench.snapshot, bench.config)).doc
+    undone = chain.undo_images(AdmissionRequest(asked, doc, bench.snapshot, bench.config)).doc
     assert revisions.RESTORE_IMAGES not in undone["metadata"]["annotations"]
     assert digests.of(structure_lenient(undone)) == {"img:1": ONE}
     assert wanted(structure_lenient(undone)) == bench.web.template()

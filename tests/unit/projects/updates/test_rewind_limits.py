@@ -13,7 +13,7 @@ from edgek.cluster.store.api import Replace
 from edgek.controllers.access.authorizer import Rights
 from edgek.controllers.access.principal import Principal
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.runtime.writes import delete, edit, with_annotations
 from edgek.errors import Forbidden
 from edgek.projects.updates.attempts import project_attempts
@@ -38,7 +38,7 @@ RESTORE = "edgek project restore default --before-update"
 def decide(bench, name, annotation, value="{}", rights=None):
     old = bench.deployment(name)
     new = with_annotations(old, {annotation: value.format(update_of(old).number)})
-    request = Request(unstructure(new), unstructure(old), bench.snapshot, rights=rights)
+    request = AdmissionRequest(unstructure(new), unstructure(old), bench.snapshot, rights=rights)
     bench.commit(Replace(old.key, chain.run(request, chain.STEPS).doc, base=request.old))
     bench.settle()
 

@@ -13,7 +13,7 @@ from edgek.api.stored import digests, offers
 from edgek.api.stored.update_record import PASSED, PROBATION, ROLLED_BACK, update_of
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.request import Request
+from edgek.controllers.admission.request import AdmissionRequest
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.runtime.podman import responses
 from edgek.network.backends import Sockets
@@ -76,7 +76,7 @@ class StartBench(HistoryBench):
 def undo(site):
     doc = unstructure(web := site.deployment())
     asked = unstructure(with_annotations(web, {RESTORE_IMAGES: ""}))
-    undone = chain.undo_images(Request(asked, doc, site.snapshot, site.config)).doc
+    undone = chain.undo_images(AdmissionRequest(asked, doc, site.snapshot, site.config)).doc
     site.commit(*edit(web, structure_lenient(undone)))
 
 

@@ -16,7 +16,7 @@ from edgek.procedures import chooser, points
 from edgek.procedures.restore import choice
 from edgek.projects.project import Project
 from edgek.projects.recovery import fetched_points
-from edgek.projects.recovery.fetched_points import Contents, OtherPoint, Part
+from edgek.projects.recovery.fetched_points import Contents, FetchedClaim, OtherPoint
 from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import versions
 from edgek.status.reports import project_reports
@@ -36,7 +36,7 @@ class Site(WithHistory):
 
     def copy(self, store="backup", size=100):
         self.work()
-        parts = {"tables": Part(time=self.now, size_bytes=size)}
+        parts = {"tables": FetchedClaim(time=self.now, size_bytes=size)}
         id = str(len(self.others))
         other = OtherPoint(project="default", store=store, id=id, taken_at=self.now, parts=parts)
         self.others[other.name] = other, tuple(versions.present("default", self.snapshot).values())
@@ -230,10 +230,10 @@ def test_a_size_is_compared_with_the_last_full_one_of_the_same_store(before, siz
     last_full = int(site.now)
     site.commit(*emptied.report(site.claim(), last_full, last_full + 100))
     entries = [
-        timeline.Entry(store, last_full - age, {"tables": full})
+        timeline.TimelineEntry(store, last_full - age, {"tables": full})
         for age, (store, full) in enumerate(reversed(before))
     ]
-    entries.append(timeline.Entry("backup", last_full + 50, {"tables": size, "other": 0}))
+    entries.append(timeline.TimelineEntry("backup", last_full + 50, {"tables": size, "other": 0}))
     found = timeline.standings("default", entries, site.snapshot, last_full + 200)
     assert list(found) == [*["Good"] * len(before), standing]
 

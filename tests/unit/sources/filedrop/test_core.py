@@ -15,8 +15,8 @@ from edgek.sources.filedrop.core import (
     Apply,
     Complain,
     Delete,
+    FileOrigin,
     ManifestFile,
-    Origin,
     outlasting,
     plan,
 )
@@ -191,15 +191,15 @@ def test_a_file_found_in_another_directory_is_adopted_there():
 @pytest.mark.parametrize(
     ("then", "now", "is_deleted"),
     [
-        (Origin("one", (5,)), Origin("one", (5,)), True),
-        (Origin("one", (5,)), Origin("two", (5,)), False),
-        (Origin("one", (5,)), Origin("one", (6,)), False),
-        (Origin("one", (0,)), Origin("one", (6,)), True),
-        (Origin("one", (5,)), Origin("one", (0,)), True),
-        (Origin("one", (5, 7)), Origin("one", (5, 8)), False),
-        (Origin("one", written_s=9.5), Origin("one", (9 * 10**9,)), True),
-        (Origin("one", written_s=9.5), Origin("one", (10 * 10**9,)), False),
-        (Origin("one", written_s=9.5), Origin("two", (9 * 10**9,)), False),
+        (FileOrigin("one", (5,)), FileOrigin("one", (5,)), True),
+        (FileOrigin("one", (5,)), FileOrigin("two", (5,)), False),
+        (FileOrigin("one", (5,)), FileOrigin("one", (6,)), False),
+        (FileOrigin("one", (0,)), FileOrigin("one", (6,)), True),
+        (FileOrigin("one", (5,)), FileOrigin("one", (0,)), True),
+        (FileOrigin("one", (5, 7)), FileOrigin("one", (5, 8)), False),
+        (FileOrigin("one", written_s=9.5), FileOrigin("one", (9 * 10**9,)), True),
+        (FileOrigin("one", written_s=9.5), FileOrigin("one", (10 * 10**9,)), False),
+        (FileOrigin("one", written_s=9.5), FileOrigin("two", (9 * 10**9,)), False),
     ],
 )
 def test_only_what_this_installation_saw_in_this_directory_is_deleted(then, now, is_deleted):

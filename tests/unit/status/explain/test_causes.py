@@ -16,7 +16,7 @@ from edgek.controllers.settled import (
     UNSETTLED,
     WARNING,
     Caution,
-    Settled,
+    Verdict,
 )
 from edgek.status.behaviours import registry
 from edgek.status.explain.causes import summary_of
@@ -138,7 +138,7 @@ def test_an_autoscaler_and_its_target_oscillate_as_one(bench):
     ("of_node", "expected"), [(SETTLING, SETTLING), (UNSETTLED, UNSETTLED), (SETTLED, UNSETTLED)]
 )
 def test_a_consequence_of_what_is_settling_is_settling(bench, monkeypatch, of_node, expected):
-    verdicts = {"Pod": Settled(UNSETTLED, "it waits", causes=(NODE,)), "Node": Settled(of_node)}
+    verdicts = {"Pod": Verdict(UNSETTLED, "it waits", causes=(NODE,)), "Node": Verdict(of_node)}
     load = registry._load
 
     def replaced(kind):
@@ -149,7 +149,7 @@ def test_a_consequence_of_what_is_settling_is_settling(bench, monkeypatch, of_no
     for obj in (bench.pods()[0], bench.sets()[0], bench.deployment(), bench.service()):
         assert bench.verdict(obj).state == expected
     assert told(bench) == [(expected, WEB if of_node == SETTLED else NODE)]
-    verdicts["Node"] = Settled(UNSETTLED, "a ring", causes=(bench.pods()[0].key,))
+    verdicts["Node"] = Verdict(UNSETTLED, "a ring", causes=(bench.pods()[0].key,))
     assert [state for state, _ in told(bench)] == [UNSETTLED]
 
 
@@ -157,22 +157,22 @@ def test_an_owner_passes_on_the_pod_that_it_quotes_whatever_it_says(bench):
     pod = bench.pods()[0].key
 
     def sources(of_owner):
-        answers = [(WEB, of_owner), (pod, Settled(UNSETTLED, "it fails"))]
+        answers = [(WEB, of_owner), (pod, Verdict(UNSETTLED, "it fails"))]
         return [cause.source for cause in summary_of(answers, bench.snapshot).causes]
 
-    assert sources(Settled(UNSETTLED, "other words", quotes=(pod,))) == [pod]
-    assert sources(Settled(UNSETTLED, f"unlike {pod}, it fails by itself")) == [WEB, pod]
+    assert sources(Verdict(UNSETTLED, "other words", quotes=(pod,))) == [pod]
+    assert sources(Verdict(UNSETTLED, f"unlike {pod}, it fails by itself")) == [WEB, pod]
 
 
 def test_verdicts_that_explain_each_other_are_one_cause():
-    ring = [(a, Settled(UNSETTLED, "x", causes=(b,))) for a, b in ((WEB, CLAIM), (CLAIM, WEB))]
+    ring = [(a, Verdict(UNSETTLED, "x", causes=(b,))) for a, b in ((WEB, CLAIM), (CLAIM, WEB))]
     (cause,) = causes(*ring)
     assert {cause.key, *cause.affects} == {WEB, CLAIM}
 
 
 def test_another_problem_of_one_object_has_another_id():
     def id_of(reason):
-        return causes((NODE, Settled(UNSETTLED, reason)))[0].id
+        return causes((NODE, Verdict(UNSETTLED, reason)))[0].id
 
     assert id_of("a manifest file is refused: a.yaml") != id_of("node n1 is away since 10:00")
     assert id_of("1 pod is late: web-a1") == id_of("12 pods are late: web-b2")
@@ -181,7 +181,7 @@ def test_another_problem_of_one_object_has_another_id():
 def test_warnings_change_no_state_and_keep_their_ids_as_time_passes():
     def summary(left):
         warnings = [Caution(f"its certificate expires in {left}", f"renew {n}") for n in "ab"]
-        return summary_of([(ROUTE, Settled(SETTLED, warnings=tuple(warnings)))], Index())
+        return summary_of([(ROUTE, Verdict(SETTLED, warnings=tuple(warnings)))], Index())
 
     early, late = summary("13 days"), summary("5 hours")
     assert (early.state, early.objects) == (SETTLED, ())

@@ -6,7 +6,7 @@ from edgek.api.core import Node
 from edgek.api.kinds.node import AGENT_REACHES_PEERS, PART_TIME, PODS_REACH_PEERS
 from edgek.cluster.cache import node_liveness, port_reports
 from edgek.cluster.cache.node_liveness import NodeLiveness, Suspect
-from edgek.cluster.cache.port_reports import Report
+from edgek.cluster.cache.port_reports import PortReport
 from edgek.cluster.membership import BadLink, LinkFault
 from edgek.cluster.port_probe import FAULTS, Finding
 from edgek.network.path_probe import NAT, Path
@@ -23,7 +23,7 @@ def fails(cluster, by, type_, facts):
 
 
 def finds(cluster, by, fault, *, is_confirmed=True):
-    fact = Report(by, fault, is_confirmed, 7373, 7946).fact()
+    fact = PortReport(by, fault, is_confirmed, 7373, 7946).fact()
     fails(cluster, by, AGENT_REACHES_PEERS, {"n3": fact})
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from edgek.api.core import Node
 from edgek.api.kinds.node import PODS_REACH_PEERS
-from edgek.network.encryption import Report
+from edgek.network.encryption import EncryptionReport
 from edgek.network.path_probe import NO_PATH, Path
 from edgek.procedures.hosts.rolling import Rolling
 from edgek.status.behaviours.registry import summary
@@ -15,11 +15,11 @@ from tests.support.objects.storagekit import report, three_nodes
 
 N2, N3 = frozenset({"n2"}), frozenset({"n3"})
 OFF = 'set network_encryption = "off" in agent.toml on n2 and n3'
-IN_CLEAR = Report(public=N3, kept=N3, in_clear=N3, port="51871")
-CUT_OFF = Report(public=N3, cut_off=N3, port="51871")
+IN_CLEAR = EncryptionReport(public=N3, kept=N3, in_clear=N3, port="51871")
+CUT_OFF = EncryptionReport(public=N3, cut_off=N3, port="51871")
 
 
-def cluster_with(n2: Report, n3: Report, *more: dict):
+def cluster_with(n2: EncryptionReport, n3: EncryptionReport, *more: dict):
     cluster = three_nodes()
     for name, said in (("n2", n2), ("n3", n3)):
         network = {"type": "NetworkUnavailable", "status": "False", "facts": said.facts()}
@@ -36,13 +36,27 @@ def causes(cluster):
 @pytest.mark.parametrize(
     ("own", "theirs", "words", "step", "stops_upgrade"),
     [
-        (IN_CLEAR, Report(""), "talk unencrypted", "edgek node upgrade", False),
-        (IN_CLEAR, Report(in_clear=N2, port="51871"), "no handshake", "let UDP 51871 pass", True),
-        (CUT_OFF, Report(""), "have no tunnel", "edgek node upgrade", True),
-        (CUT_OFF, Report("off"), "n3 has turned it off", "remove network_encryption", True),
+        (IN_CLEAR, EncryptionReport(""), "talk unencrypted", "edgek node upgrade", False),
         (
-            Report(public=N3, cut_off=N3, port="51871", failure="this kernel has no WireGuard"),
-            Report(),
+            IN_CLEAR,
+            EncryptionReport(in_clear=N2, port="51871"),
+            "no handshake",
+            "let UDP 51871 pass",
+            True,
+        ),
+        (CUT_OFF, EncryptionReport(""), "have no tunnel", "edgek node upgrade", True),
+        (
+            CUT_OFF,
+            EncryptionReport("off"),
+            "n3 has turned it off",
+            "remove network_encryption",
+            True,
+        ),
+        (
+            EncryptionReport(
+                public=N3, cut_off=N3, port="51871", failure="this kernel has no WireGuard"
+            ),
+            EncryptionReport(),
             "host n2 cannot use it: this kernel has no WireGuard",
             "correct that on host n2",
             True,
@@ -62,7 +76,7 @@ def test_a_pair_is_one_cause_that_names_the_port_and_off(own, theirs, words, ste
 
 
 def test_a_join_learns_why_there_is_no_path_to_probe():
-    snapshot = cluster_with(CUT_OFF, Report("off")).snapshot
+    snapshot = cluster_with(CUT_OFF, EncryptionReport("off")).snapshot
     for me, peer in (("n2", "n3"), ("n3", "n2")):
         found = document(me, peer, None, snapshot, 7.0)
         assert found["state"] == NO_PATH
@@ -72,6 +86,6 @@ def test_a_join_learns_why_there_is_no_path_to_probe():
 def test_a_closed_port_of_a_public_pair_names_off_too():
     path = Path("10.42.3.0/24", "10.1.0.5", "11.2.0.7", "51871", NO_PATH, "10.42.3.2")
     failed = {"type": PODS_REACH_PEERS, "status": "False", "facts": {"n3": path.fact()}}
-    (cause,) = causes(cluster_with(Report(), Report(public=N2), failed))
+    (cause,) = causes(cluster_with(EncryptionReport(), EncryptionReport(public=N2), failed))
     assert cause.remedy.startswith("open UDP 51871")
     assert OFF in cause.remedy

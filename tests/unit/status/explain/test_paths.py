@@ -4,7 +4,7 @@ import pytest
 
 from edgek.api.core import Node
 from edgek.api.kinds.node import PODS_REACH_PEERS
-from edgek.network.path_probe import NAT, NO_PATH, Path, Record
+from edgek.network.path_probe import NAT, NO_PATH, Path, PathProbeRecord
 from edgek.status.behaviours.registry import summary
 from edgek.status.explain.paths import document
 from tests.support.objects.storagekit import manifest, on, report, three_nodes, workload_yaml
@@ -23,7 +23,7 @@ def causes(cluster):
 
 
 def told(cluster, path):
-    return document("n1", "n2", Record(path, path), cluster.snapshot, 7.0)["message"]
+    return document("n1", "n2", PathProbeRecord(path, path), cluster.snapshot, 7.0)["message"]
 
 
 def test_it_names_the_services_with_pods_on_the_two_hosts():

@@ -26,7 +26,7 @@ from edgek.status.notifications.decision import (
     Moment,
 )
 from edgek.status.notifications.messages import text_of
-from edgek.status.notifications.record import Record
+from edgek.status.notifications.record import NotifierRecord
 from tests.simulation.seeds import seeds
 from tests.support import release
 from tests.support.services.webhook import cause
@@ -245,7 +245,7 @@ def test_a_dead_receiver_costs_few_attempts_and_no_further_writes():
 
 def test_a_pause_that_the_receiver_asks_for_is_obeyed_within_bounds():
     node = Decider("a", "uid", 0.0)
-    node.see(NotifierSpec(), Record(), BAD, Moment(0.0, 0.0), True)
+    node.see(NotifierSpec(), NotifierRecord(), BAD, Moment(0.0, 0.0), True)
     node.begin()
     for asked_s, due in ((90, 90), (10**9, 3600)):
         node.failed("429", 0.0, random.Random(0), asked_s)

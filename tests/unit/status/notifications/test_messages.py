@@ -13,7 +13,7 @@ from edgek.errors import Invalid
 from edgek.status.behaviours.notifier import CHECK_S
 from edgek.status.behaviours.registry import settled
 from edgek.status.notifications.messages import Message, render, text_of
-from edgek.status.notifications.record import Told
+from edgek.status.notifications.record import NotifiedCause
 from tests.support.benches.controllerkit import Bench
 from tests.support.services.webhook import cause, email, key, notifier, secret
 
@@ -62,7 +62,7 @@ def test_the_news_comes_first_and_only_it_has_details():
         cause("db", **advised("wait")),
         cause("tls", "it expires", "Warning", affects=(WEB,) * 5),
     )
-    resolved = {"w": Told(key=WEB, reason="it\ncrashed"), "undescribed": Told()}
+    resolved = {"w": NotifiedCause(key=WEB, reason="it\ncrashed"), "undescribed": NotifiedCause()}
     spec = structure_lenient(notifier(spec={"namespaces": ["shop"]})).spec
     sent = json.loads(render(spec, message([known, new], new={new.id}, resolved=resolved)).body)
     assert sent["title"] == "The edgek cluster has a warning in namespace shop"
@@ -179,6 +179,6 @@ def test_an_unusable_secret_makes_it_unsettled_until_it_is_fixed(values, problem
 def test_a_sentence_is_resolved_once_and_not_while_it_is_open():
     words = advised("wait")["message"] | {"projects": ["shop"], "happened": "It is full."}
     sentences = {"a": "It failed.", "b": "It failed.", "c": "It is full."}
-    resolved = {name: Told(key=WEB, happened=text) for name, text in sentences.items()}
+    resolved = {name: NotifiedCause(key=WEB, happened=text) for name, text in sentences.items()}
     text = text_of(message([cause("web", message=words)], resolved=resolved))
     assert text.startswith("Resolved:\n- It failed.\nStill open:\n- It is full.\nSent by")

@@ -38,7 +38,7 @@ def sent(cluster):
     assert PRINTED in str([(it.reason, message_of(it, snapshot, now)) for it in causes])
     decider = Decider("n1", "uid", 0.0)
     outgoing = [for_sending(it, snapshot, now) for it in causes]
-    decider.see(SPEC, record.Record(), outgoing, Moment(0, 0), True)
+    decider.see(SPEC, record.NotifierRecord(), outgoing, Moment(0, 0), True)
     body = render(SPEC, decider.begin()).body.decode()
     assert PRINTED not in body + record.encode(decider.record)
     document = json.loads(body)
@@ -131,8 +131,8 @@ def test_the_rollback_of_a_service_is_reported_from_its_names_and_numbers(is_stu
 
 
 def test_the_end_of_a_problem_does_not_repeat_what_an_earlier_release_stored():
-    told = record.Told(key=("Pod", "default", "web"), reason=PRINTED, happened=PRINTED)
-    doc = json.loads(record.encode(record.Record(causes={"a": told}).written_by("n2")))
+    told = record.NotifiedCause(key=("Pod", "default", "web"), reason=PRINTED, happened=PRINTED)
+    doc = json.loads(record.encode(record.NotifierRecord(causes={"a": told}).written_by("n2")))
     del doc["unquoted"]
     stored, decider = record.decode(json.dumps(doc)), Decider("n1", "uid", 0.0)
     for at in (1000, 2000):

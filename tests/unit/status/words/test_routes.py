@@ -121,7 +121,7 @@ def test_a_notification_gives_manifests_three_parts_and_its_released_keys():
     wish = cases_routes.service_yaml(extra="  type: LoadBalancer\n  loadBalancerIP: 192.0.2.7\n")
     cause, advice = told(after(applied(cases_routes.WEB, wish)))
     spec, decider = structure_lenient(webhook.notifier()).spec, Decider("n1", "uid", 0.0)
-    decider.see(spec, record.Record(), [evolve(cause, message=advice)], Moment(0, 0), True)
+    decider.see(spec, record.NotifierRecord(), [evolve(cause, message=advice)], Moment(0, 0), True)
     sent = json.loads(render(spec, decider.begin()).body)
     _, happened, now, step, *_ = sent["text"].splitlines()
     assert happened == f"- Service default/web: {cause.reason}"

@@ -319,7 +319,7 @@ def test_a_notification_has_the_message_and_so_has_its_end():
     message = told(cluster) | {"log": []}
     cause = for_sending(*causes(cluster), cluster.snapshot, cluster.now)
     spec, decider = structure_lenient(notifier()).spec, Decider("n1", "uid", 0.0)
-    decider.see(spec, record.Record(), [cause], Moment(0, 0), True)
+    decider.see(spec, record.NotifierRecord(), [cause], Moment(0, 0), True)
     sent = json.loads(render(spec, decider.begin()).body)
     assert sent["text"].startswith(f"New:\n- {message['happened']}\n  {message['now']}\n")
     del message["steps"]

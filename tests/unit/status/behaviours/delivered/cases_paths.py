@@ -1,7 +1,7 @@
 """The pods' path between two hosts."""
 
 from edgek.host.facts.health import NETWORK, PATHS
-from edgek.network.encryption import Report
+from edgek.network.encryption import EncryptionReport
 from edgek.network.path_probe import LOSES_LARGE, NAT, NO_PATH, Path
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied
 from tests.unit.status.behaviours.delivered.cases_hosts import health
@@ -16,7 +16,9 @@ def finds(**fields):
 NODE = {"kind": "Node", "name": "n1", "field": "networks", "healthy": applied()}
 BROKEN = {"when": "Its pods do not reach a pod of another host, or large packets to it are lost."}
 MENDED = health(PATHS, ok=True)
-CUT_OFF = Report(cut_off=frozenset({"n2"}), port="51871", failure="this kernel has no WireGuard")
+CUT_OFF = EncryptionReport(
+    cut_off=frozenset({"n2"}), port="51871", failure="this kernel has no WireGuard"
+)
 CASES = (
     Case(
         **NODE, **BROKEN, broken=finds(), mended=MENDED, words="n1 cannot reach pods on n2",
