@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 from edgek.util.classes import field, frozen
 
 if TYPE_CHECKING:
-    from edgek.util.outbound import Proxy
+    from edgek.util.net.outbound import Proxy
 
 T = TypeVar("T")
 
@@ -375,7 +375,7 @@ class Config:
         """Return `http_proxy`, with the exceptions that follow from the settings alone."""
         if not self.http_proxy:
             return None
-        from edgek.util import outbound
+        from edgek.util.net import outbound
 
         names = self.node_name, self.cluster_domain, "svc"
         addresses = self.node_ip, self.pod_cidr, self.service_cidr, self.ipv6_prefix

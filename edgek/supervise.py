@@ -34,7 +34,7 @@ BACKOFF_FIRST_S = 0.1  # RestartSec=100ms of the unit
 BACKOFF_MAX_S = 10.0  # a child that cannot start costs one attempt in ten seconds
 HEALTHY_S = 10.0  # a child that lived so long starts over at BACKOFF_FIRST_S
 STOP_TIMEOUT_S = 30.0  # then SIGKILL; an agent stops in well under a second
-WATCHDOG_S = 120.0  # WatchdogSec= of the unit; `util/watchdog.py` ends most hangs far sooner
+WATCHDOG_S = 120.0  # WatchdogSec= of the unit; `util/tasks/watchdog.py` ends most hangs far sooner
 STOPPED_S = 8.0  # A child that a signal has stopped is not slow, and cannot end itself.
 ABORT_TIMEOUT_S = 1.0  # TimeoutAbortSec= of the unit: its stack is written, or it never will be
 EXIT_CONFIG = 78  # EX_CONFIG of sysexits.h; RestartPreventExitStatus= of the unit

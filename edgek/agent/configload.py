@@ -233,7 +233,7 @@ def _check_entries(values: Mapping[str, Any]) -> list[FieldError]:
 def _check_proxy(values: Mapping[str, Any]) -> list[FieldError]:
     if not values.get("http_proxy"):
         return []
-    from edgek.util import outbound
+    from edgek.util.net import outbound
 
     errors = []
     try:
@@ -417,7 +417,7 @@ def _check_prefix(values: Mapping[str, Any]) -> list[FieldError]:
 
 
 def _check_pool(values: Mapping[str, Any]) -> list[FieldError]:
-    from edgek.network.blocks import address_spans, clip
+    from edgek.network.addresses.blocks import address_spans, clip
 
     try:
         pool = address_spans(values.get("lb_pool", ()))

@@ -86,7 +86,7 @@ from edgek.pods.files import log_end
 from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
 from edgek.pods.probes.runner import Prober
-from edgek.pods.stale_status import correct_stale_statuses
+from edgek.pods.reporting.stale_status import correct_stale_statuses
 from edgek.server import task as server
 from edgek.server.context import Context
 from edgek.server.http.messages import Peer as Client
@@ -96,15 +96,15 @@ from edgek.sources.filedrop import upgrade
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.settledness.monitor import Monitor
 from edgek.util import memory
-from edgek.util.on_demand import OnDemand
 from edgek.util.systemd import (
     FdStore,
     Notifier,
     host_is_stopping,
     watchdog_interval_s,
 )
-from edgek.util.timeslice import in_turns
-from edgek.util.watchdog import run_watchdog
+from edgek.util.tasks.on_demand import OnDemand
+from edgek.util.tasks.timeslice import in_turns
+from edgek.util.tasks.watchdog import run_watchdog
 
 if TYPE_CHECKING:
     from edgek.agent.path_probes import PathProber

@@ -12,7 +12,7 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.config import Config
 from edgek.host.runtime.podman import registry_config
-from edgek.util import outbound
+from edgek.util.net import outbound
 
 
 async def run(

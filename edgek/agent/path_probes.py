@@ -14,7 +14,7 @@ from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.path_probe import FAULTS, OK, RETRYING, Path, PathProbeRecord
 from edgek.network.path_trial import try_path
 from edgek.network.route_plan import TUNNEL_PORT, How
-from edgek.status.explain.paths import document, faults_of
+from edgek.status.explain.hosts.paths import document, faults_of
 
 ROUTE_S = 10.0  # After a join or a start, a peer's route may take this long.
 POLL_S = 0.05

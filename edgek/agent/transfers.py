@@ -14,8 +14,8 @@ from edgek.cluster.membership import Membership
 from edgek.config import Config
 from edgek.errors import PeerUnavailable
 from edgek.host.runtime.interface import Runtime
-from edgek.util.on_demand import OnDemand
-from edgek.util.sockets import allow_slow_reader
+from edgek.util.net.sockets import allow_slow_reader
+from edgek.util.tasks.on_demand import OnDemand
 
 if TYPE_CHECKING:
     from edgek.images.peers.transfers import Transfers

@@ -12,9 +12,10 @@ import click
 
 from edgek.api.answers.projects import ListedProject
 from edgek.cli.options import F
-from edgek.client import destination, projects
+from edgek.client import destination
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.procedures.manifests import locating
 from edgek.projects.compose.names import dns_name, project_name
 

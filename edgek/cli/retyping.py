@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 import click
 
-from edgek.api.steps import Command, Expanded
+from edgek.api.remedies.steps import Command, Expanded
 from edgek.client import destination
 from edgek.client.caller import ARGUMENTS
 

@@ -11,7 +11,7 @@ from functools import lru_cache
 
 from edgek.client.failure import Failure
 from edgek.client.kubeconfig import Remote
-from edgek.util.keypair import load_key_pair
+from edgek.util.net.keypair import load_key_pair
 
 CONNECT_TIMEOUT_S = 10.0
 READ_BYTES = 65_536  # This is more than a TLS record, so a read leaves nothing decrypted behind.

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import command
 from edgek.api.workload import Workload
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.cache.snapshot import Snapshot, workload_of

@@ -23,7 +23,7 @@ from edgek.api.core import Namespace
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, get_condition
 from edgek.api.pod import Pod
-from edgek.api.steps import Steps, remedy_of, steps_of
+from edgek.api.remedies.steps import Steps, remedy_of, steps_of
 from edgek.cluster.cache.history import Finding
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims.protection import why_protected

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 from edgek.api.pod import ContainerStateTerminated, ContainerStateWaiting, ContainerStatus
-from edgek.api.steps import Command, Step
+from edgek.api.remedies.steps import Command, Step
 
 
 class _Limit(NamedTuple):

@@ -16,7 +16,7 @@ from edgek.api.kinds.replicaset import ReplicaSet
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.meta import Object
 from edgek.api.pod import Pod, PodTemplateSpec
-from edgek.api.revisions import REVISION
+from edgek.api.relations.revisions import REVISION
 from edgek.api.stored import digests
 from edgek.api.stored.update_record import update_of, wanted
 from edgek.api.workload import WORKLOADS, Workload

@@ -42,7 +42,7 @@ from edgek.images.gc_task import ImageCollector
 from edgek.images.manager import COPYING, EmitEvent, Images, ImageUnavailable, Peers
 from edgek.images.spares import Copy, Holdings
 from edgek.util.humanize import binary_size
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 log = logging.getLogger(__name__)
 

@@ -124,7 +124,7 @@ class ImageStore:
         """Import an archive; `name`, unless empty, replaces the names in it. Returns an entry for
         each name."""
         from edgek.images import archive  # tarfile and the decompressors: only when needed
-        from edgek.util.nursery import tasks
+        from edgek.util.tasks.nursery import tasks
 
         name = name and archive.checked(name)
         names: list[str] = []

@@ -19,9 +19,9 @@ from edgek.api.pod import Pod
 from edgek.api.selectors import matches
 from edgek.api.workload import WORKLOADS, OnNodeLost, Workload
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.network.ipam import gateway
-from edgek.network.listeners import TCP
+from edgek.network.addresses.ipam import gateway
 from edgek.network.policy.ranges import holds, named_ports, port_span, resolved
+from edgek.network.ports.listeners import TCP
 from edgek.util.classes import frozen
 
 SIMILAR = 0.6  # "wbe" and "web" have 0.67

@@ -33,7 +33,7 @@ from edgek.cluster.accounts import API_SERVICE_PORT, api_needed
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import View
 from edgek.config import Config
-from edgek.network.ipam import gateway
+from edgek.network.addresses.ipam import gateway
 from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.nftables.balancing import Hold
 from edgek.network.nftables.desired_state import DesiredState
@@ -54,11 +54,11 @@ from edgek.network.nftables.render import (
     relay_port,
 )
 from edgek.network.policy.compiler import Guard
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 if TYPE_CHECKING:
     from edgek.network.ipv6_relay import Target
-    from edgek.network.port_keeper import PortKeeper
+    from edgek.network.ports.port_keeper import PortKeeper
     from edgek.network.wakeup import Wakeup
 
 KINDS: tuple[type[Object], ...] = (
@@ -223,7 +223,7 @@ class ChangeTracker:
         return self._keeper().foresee({pod.key: published(pod)}) if waits else ""
 
     def _keeper(self, inherited: Iterable[HostPort] = ()) -> PortKeeper:
-        from edgek.network.port_keeper import PortKeeper  # Many hosts never need it.
+        from edgek.network.ports.port_keeper import PortKeeper  # Many hosts never need it.
 
         usual = [port for port in inherited if port.port in _USUAL]
         self.keeper = self.keeper or PortKeeper(self._config, {INGRESS_OWNER: usual})

@@ -20,7 +20,7 @@ from attrs import evolve
 
 from edgek.config import Config
 from edgek.host.facts.ranges import DEFAULTS
-from edgek.network.blocks import address_spans, clip
+from edgek.network.addresses.blocks import address_spans, clip
 from edgek.network.nftables.expressions import Compare, Masquerade, Meta, Program, Rule, Step
 from edgek.network.nftables.headers import families
 

@@ -13,7 +13,7 @@ from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
 from edgek.host.facts.address import mtu
 from edgek.network import multicast
-from edgek.network.ipam import gateway
+from edgek.network.addresses.ipam import gateway
 from edgek.network.links.host import host_end
 from edgek.network.links.peers import TUNNEL_DEVICE
 from edgek.network.nftables.kernel import KernelTable

@@ -14,7 +14,7 @@ from functools import partial
 import trio
 
 from edgek.cluster.membership import Peer
-from edgek.network import ipam
+from edgek.network.addresses import ipam
 from edgek.network.path_probe import LOSES_LARGE, NAT, NO_PATH, OK, Path
 
 Target = tuple[str, int]  # an address and a port

@@ -30,7 +30,7 @@ from edgek.api.machinery import dualstack
 from edgek.cluster.membership import View
 from edgek.config import Encryption
 from edgek.errors import Invalid
-from edgek.network.blocks import contains
+from edgek.network.addresses.blocks import contains
 from edgek.network.lan import covers
 from edgek.util.classes import define, field, frozen
 

@@ -36,10 +36,9 @@ from edgek.config import Config, Encryption
 from edgek.errors import NetworkUnavailable
 from edgek.host.facts.health import HIDES_LAN, MULTICAST, HealthRegistry
 from edgek.network import lan
+from edgek.network.addresses.external import unannounced_facts
 from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker
-from edgek.network.external import unannounced_facts
-from edgek.network.foreign import FORWARD, filter_chains, has_legacy_docker
-from edgek.network.host_ports import HostPorts
+from edgek.network.firewalls.foreign import FORWARD, filter_chains, has_legacy_docker
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.announce import RENEWALS
 from edgek.network.links.events import LinkEvents
@@ -47,7 +46,6 @@ from edgek.network.links.host import Interrupted, Links
 from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.links.thread import LinkThread
 from edgek.network.links.wireguard import WireGuardConfig
-from edgek.network.listeners import TCP, listening
 from edgek.network.multicast_table import MulticastTable
 from edgek.network.nftables.conntrack import Conntrack
 from edgek.network.nftables.dataplane import Dataplane
@@ -57,6 +55,8 @@ from edgek.network.nftables.kernel import Events, KernelTable
 from edgek.network.nftables.nfnl import Drifted, Netfilter
 from edgek.network.nftables.render import Stale, split
 from edgek.network.nftables.rules import program
+from edgek.network.ports.host_ports import HostPorts
+from edgek.network.ports.listeners import TCP, listening
 from edgek.util import memory
 from edgek.util.backoff import next_backoff_s
 
@@ -496,7 +496,7 @@ class _Reconciler:
         chains = filter_chains(self._foreign)
         if not chains and not has_legacy_docker(self._foreign):
             return (), ()
-        from edgek.network import firewall  # A host without a firewall never loads it.
+        from edgek.network.firewalls import firewall  # A host without a firewall never loads it.
 
         flows = firewall.flows(
             self._config,

@@ -48,11 +48,11 @@ from edgek.errors import (
 )
 from edgek.host.mounts.cleanup import pause_pid
 from edgek.host.mounts.contents import Sources
-from edgek.host.mounts.env import resolve_env
 from edgek.host.mounts.model import Mount, PathRefused
 from edgek.host.mounts.prepare import MountSource, Prepared, Root, prepare, write_token
 from edgek.host.mounts.rootwork import RootWork
 from edgek.host.mounts.subpaths import bind_sub_paths
+from edgek.host.mounts.variables.env import resolve_env
 from edgek.host.runtime.credentials import Credentials, credentials_for
 from edgek.host.runtime.ids import Ids, ids_of
 from edgek.host.runtime.model import (
@@ -85,8 +85,8 @@ from edgek.pods.dependencies import Dependencies
 from edgek.pods.host import hostpath_advice
 from edgek.pods.host.devices import DeviceWatch, closed_devices
 from edgek.pods.lifecycle import ContainerLifecycle
+from edgek.pods.reporting.status import MESSAGE_CHARS_MAX
 from edgek.pods.state import PodState, WorkerContext
-from edgek.pods.status import MESSAGE_CHARS_MAX
 from edgek.util.backoff import backoff_s
 from edgek.util.classes import evolve, frozen
 
@@ -736,7 +736,7 @@ class ActionRunner:
         everything = pod.spec.enable_service_links
         if not everything and not accounts.has_token(pod, accounts.account_of(pod, snapshot)):
             return {}
-        from edgek.host.mounts.service_links import link_variables
+        from edgek.host.mounts.variables.service_links import link_variables
 
         services = snapshot.list(Service, pod.key.namespace) if everything else ()
         return link_variables((*services, accounts.api_service(config.dns_address)))

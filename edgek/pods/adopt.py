@@ -21,7 +21,7 @@ from edgek.api.results import recorded_end
 from edgek.host.runtime.interface import Listed
 from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
 from edgek.host.runtime.podman import payload
-from edgek.pods.status import UNKNOWN_EXIT, end_reason
+from edgek.pods.reporting.status import UNKNOWN_EXIT, end_reason
 
 # Labels can be edited by hand, so counts read from them are capped.
 COUNT_MAX = 1_000_000

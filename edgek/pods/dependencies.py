@@ -34,7 +34,7 @@ from edgek.host.mounts.rootwork import RootWork
 from edgek.host.runtime.interface import Info, Runtime
 from edgek.host.runtime.model import ProbeFacts
 from edgek.images.manager import Images
-from edgek.network.ipam import allocate, contains
+from edgek.network.addresses.ipam import allocate, contains
 from edgek.pods.hooks import HookRunner
 from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper

@@ -19,8 +19,8 @@ from edgek.host.runtime.model import ContainerKind, Hook, Phase
 from edgek.host.runtime.podman.oom import OomKills, cgroup_of
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.probes.state import ProbeTasks
+from edgek.pods.reporting.status import UNKNOWN_EXIT, end_reason
 from edgek.pods.state import PodState, WorkerContext
-from edgek.pods.status import UNKNOWN_EXIT, end_reason
 from edgek.pods.termination import grace_s, why_stopping
 
 log = logging.getLogger(__name__)

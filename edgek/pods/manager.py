@@ -88,8 +88,8 @@ from edgek.pods.interface import Pods
 from edgek.pods.kept_addresses import KeptAddresses
 from edgek.pods.logs.rotation import LogKeeper
 from edgek.pods.plan import RestartBackoff
+from edgek.pods.reporting.usage import Gauge
 from edgek.pods.state import PodState
-from edgek.pods.usage import Gauge
 from edgek.pods.volume_users import VolumeUsers
 from edgek.pods.worker import PodWorker
 from edgek.storage.context import Connect, Context
@@ -97,7 +97,7 @@ from edgek.storage.obstacles import may_conflict
 from edgek.storage.task import Storage
 from edgek.util import inotify
 from edgek.util.classes import field, frozen
-from edgek.util.on_demand import OnDemand
+from edgek.util.tasks.on_demand import OnDemand
 
 if TYPE_CHECKING:
     from edgek.images.sharing import Sharing

@@ -34,7 +34,7 @@ from edgek.controllers.access import tokens
 from edgek.errors import ObjectMissing
 from edgek.host.mounts.contents import Sources
 from edgek.pods.dependencies import Dependencies
-from edgek.util import clock_jump
+from edgek.util.tasks import clock_jump
 
 log = logging.getLogger(__name__)
 C = TypeVar("C", bound=Container)

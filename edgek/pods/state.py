@@ -24,10 +24,10 @@ from edgek.host.runtime.model import (
     Stopping,
     WaitingReason,
 )
-from edgek.pods import quoting
 from edgek.pods.exec.attach import FirstClient
 from edgek.pods.files import PodFiles
 from edgek.pods.plan import finished
+from edgek.pods.reporting import quoting
 from edgek.util.classes import define, evolve, field, frozen
 
 

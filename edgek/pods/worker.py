@@ -100,15 +100,15 @@ from edgek.pods.options import vpn
 from edgek.pods.plan import awaits_its_turn, finished, plan
 from edgek.pods.probes.listening import PortWatch
 from edgek.pods.probes.state import ProbeTasks
-from edgek.pods.state import PodState, WorkerContext
-from edgek.pods.status import (
+from edgek.pods.reporting.status import (
     StatusInputs,
     health_condition,
     limits_condition,
     probes_condition,
     status,
 )
-from edgek.pods.status_writer import StatusWriter
+from edgek.pods.reporting.status_writer import StatusWriter
+from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.termination import STOP_MARGIN_S, grace_s
 from edgek.storage.obstacles import Obstacle
 

@@ -10,10 +10,11 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from edgek.api.answers.projects import Lack, LargeFolder, NextPoint
-from edgek.client import caller, left_out, projects
+from edgek.client import caller
 from edgek.client.console import Choice, Console, Question, decide
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.routes import left_out, projects
 from edgek.util.humanize import binary_size
 
 LARGE_BYTES = 256 << 20  # The size of a point that writes this much is told beforehand.

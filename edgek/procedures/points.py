@@ -7,10 +7,10 @@ from datetime import datetime
 from typing import NamedTuple
 
 from edgek.api.answers.projects import Change, History, Image, Point, Unready
-from edgek.client import projects
 from edgek.client.console import Console
 from edgek.client.failure import Failure, one_line
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.procedures import local_time
 
 _REASONS = {

@@ -6,10 +6,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from edgek.api.answers.projects import Unready
-from edgek.client import following, projects
+from edgek.client import following
 from edgek.client.console import Console
 from edgek.client.failure import Failure, one_line
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.client.watching import Deadline
 from edgek.procedures.points import workload_title
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from edgek.api.document import Document
-from edgek.api.pruning import PROJECT
+from edgek.api.relations.pruning import PROJECT
 
 SERVICE = "edgek.dev/compose-service"  # as in `api/podspec/options.py`
 ONE_OFF = "edgek.dev/compose-run"  # a label of the pods of `compose run`, with their service

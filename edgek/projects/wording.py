@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from edgek.api.advice import RETRY_UP, UP, command, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.kinds.job import Job
@@ -12,7 +11,8 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT, COMPOSE_SERVICE, listed
-from edgek.api.steps import Command, Step, edgek
+from edgek.api.remedies.advice import RETRY_UP, UP, command, namespace_words
+from edgek.api.remedies.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot, workload_of
 
 if TYPE_CHECKING:

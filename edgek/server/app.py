@@ -13,7 +13,7 @@ from functools import partial
 
 from attrs import evolve
 
-from edgek.cluster.store.authors import WRITER
+from edgek.cluster.store.edits.authors import WRITER
 from edgek.controllers.access.principal import AUTHENTICATED, PRINCIPAL_HEADER
 from edgek.errors import EdgekError, Forbidden
 from edgek.server import audit, edits, routes, statuses
@@ -187,15 +187,15 @@ def _occasional(verb: str) -> Verb:
         case "updates":
             from edgek.server.native.image_updates import serve
         case "project-move":
-            from edgek.server.native.project_move import serve
+            from edgek.server.native.recovery.project_move import serve
         case "project":
-            from edgek.server.native.projects import serve
+            from edgek.server.native.recovery.projects import serve
         case "failovers":
-            from edgek.server.native.failovers import serve
+            from edgek.server.native.recovery.failovers import serve
         case "devices":
             from edgek.server.native.devices import serve
         case "data":
-            from edgek.server.native.data import serve
+            from edgek.server.native.recovery.data import serve
         case "autoscaling":
             from edgek.server.autoscaling import serve
         case "loops":
@@ -274,13 +274,13 @@ def _converting(version: str) -> Verb:
     serve: Callable[[answers.VerbOf, Context, Route, Request], Awaitable[Answer]]
     match version:
         case "hpa_v1":
-            from edgek.server.rest.hpa_v1 import serve
+            from edgek.server.rest.views.hpa_v1 import serve
         case "gateway_v1beta1":
-            from edgek.server.rest.gateway_v1beta1 import serve
+            from edgek.server.rest.views.gateway_v1beta1 import serve
         case "events_v1":
             from edgek.server.rest.events.events_v1 import serve
         case "node_lease":
-            from edgek.server.rest.node_lease import serve
+            from edgek.server.rest.views.node_lease import serve
         case _:
             raise AssertionError(f"the version {version} has no handler")
     return partial(serve, _verb)

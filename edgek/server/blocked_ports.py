@@ -10,8 +10,8 @@ import trio
 from edgek.api.document import Doc
 from edgek.config import Config
 from edgek.errors import EdgekError
-from edgek.network import firewall
-from edgek.network.foreign import filter_chains
+from edgek.network.firewalls import firewall
+from edgek.network.firewalls.foreign import filter_chains
 from edgek.network.nftables.nfnl import Netfilter
 
 

@@ -25,7 +25,7 @@ from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request, Stream
 from edgek.server.routes import Route
 from edgek.util import progress
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 R = TypeVar("R")
 T = TypeVar("T")

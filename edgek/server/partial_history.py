@@ -11,7 +11,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
-from edgek.api.advice import command
 from edgek.api.cluster import Member
 from edgek.api.codec import unstructure
 from edgek.api.document import Doc
@@ -21,6 +20,7 @@ from edgek.api.kinds.pod import Pod
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import Object
 from edgek.api.podspec.spec import PodSpec
+from edgek.api.remedies.advice import command
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.cache.hosts import members
 from edgek.cluster.cache.snapshot import Snapshot

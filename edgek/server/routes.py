@@ -60,9 +60,12 @@ REVIEWS = {  # resource -> group
 }
 METRICS = ("metrics.k8s.io", "v1beta1")  # group and version; its objects are made when asked for
 
-AUTOSCALING_V1 = ("autoscaling", "v1")  # `rest/hpa_v1.py` converts it to and from the stored v2
+AUTOSCALING_V1 = (
+    "autoscaling",
+    "v1",
+)  # `rest/views/hpa_v1.py` converts it to and from the stored v2
 EVENTS_V1 = ("events.k8s.io", "v1")  # see `rest/events/events_v1.py`
-GATEWAY_V1BETA1 = ("gateway.networking.k8s.io", "v1beta1")  # see `rest/gateway_v1beta1.py`
+GATEWAY_V1BETA1 = ("gateway.networking.k8s.io", "v1beta1")  # see `rest/views/gateway_v1beta1.py`
 _NODE_LEASES = ("coordination.k8s.io", "v1", "namespaces", "kube-node-lease", "leases")
 
 _COLLECTION = {"GET": "list", "HEAD": "list", "POST": "create", "DELETE": "deletecollection"}

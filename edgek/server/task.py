@@ -20,7 +20,7 @@ from edgek.server import app
 from edgek.server.context import Context
 from edgek.server.listener import Server, limits_of, listening
 from edgek.server.port import Port
-from edgek.util.sockets import bind
+from edgek.util.net.sockets import bind
 
 log = logging.getLogger(__name__)
 

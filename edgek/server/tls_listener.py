@@ -27,8 +27,8 @@ from edgek.server.authentication import authenticate
 from edgek.server.context import Context, Remote
 from edgek.server.http.messages import Peer, Request
 from edgek.server.listener import DESCRIPTORS_RETRY_S, Server, limits_of
-from edgek.util.keypair import load_key_pair
-from edgek.util.sockets import allow_slow_reader, enable_keepalive, plain_address
+from edgek.util.net.keypair import load_key_pair
+from edgek.util.net.sockets import allow_slow_reader, enable_keepalive, plain_address
 
 log = logging.getLogger(__name__)
 

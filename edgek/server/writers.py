@@ -6,7 +6,7 @@ import pwd
 import re
 from functools import lru_cache
 
-from edgek.cluster.store.authors import CLIENT
+from edgek.cluster.store.edits.authors import CLIENT
 from edgek.controllers.access.principal import ADMINISTRATOR
 from edgek.server.http.messages import Request
 

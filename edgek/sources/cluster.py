@@ -29,7 +29,8 @@ class SourceCluster(NamedTuple):
         """Return the state of every namespace, since a project's name is not known beforehand.
 
         The key "" has that of a project without a namespace."""
-        from edgek.projects.compose import survey, volume_names
+        from edgek.projects.compose import survey
+        from edgek.projects.compose.data import volume_names
         from edgek.projects.compose.host import Host
 
         def docs(kind: str, namespace: str) -> Sequence[Document]:

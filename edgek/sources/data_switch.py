@@ -21,8 +21,9 @@ from edgek.api.stored import data_switch, project_record
 from edgek.cluster.store.api import Store, Write
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError
-from edgek.projects.compose import mount_lists, mounts, survey
-from edgek.projects.compose.mounts import Finding
+from edgek.projects.compose import survey
+from edgek.projects.compose.data import mount_lists, mounts
+from edgek.projects.compose.data.mounts import Finding
 
 log = logging.getLogger(__name__)
 

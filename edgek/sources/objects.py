@@ -122,7 +122,7 @@ def translated(
     ungranted: dict[str, Ungranted] | None = None,
 ) -> list[Written]:
     """Return a loaded project's objects. `ungranted` gets an entry for its namespace."""
-    from edgek.projects.compose import in_docker, volume_names
+    from edgek.projects.compose.data import in_docker, volume_names
     from edgek.projects.compose.draft import Site, dns_name
     from edgek.projects.compose.host import Host, Ungranted
     from edgek.projects.compose.translate import translate

@@ -16,11 +16,11 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import DISMISSED, Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
-from edgek.api.revisions import RESTORE_IMAGES
+from edgek.api.relations.revisions import RESTORE_IMAGES
 from edgek.api.stored.update_record import update_of
 from edgek.controllers.storage import losses
 from edgek.projects.updates.records import undone
-from edgek.status.explain.rewinds import is_by_hand
+from edgek.status.explain.updates.rewinds import is_by_hand
 
 READS: tuple[type[Object], ...] = (PersistentVolumeClaim, Deployment, Pod)
 

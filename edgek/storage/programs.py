@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import trio
 
 from edgek import LOCATION
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 PYTHON = (sys.executable, "-I", "-S", "-X", "utf8")
 STDOUT = 1

@@ -35,7 +35,7 @@ from edgek.storage.context import DIRECTORY, KINDS, REPLICAS_FILE, VOLUMES_FILE,
 from edgek.storage.layout import rounding
 from edgek.storage.obstacles import Obstacle
 from edgek.util.classes import evolve
-from edgek.util.on_demand import OnDemand
+from edgek.util.tasks.on_demand import OnDemand
 
 if TYPE_CHECKING:
     from edgek.host.mounts.protected import Protected

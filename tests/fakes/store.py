@@ -17,8 +17,8 @@ from attrs import define
 from edgek.cluster.replication.hlc import Hlc
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import AnyWrite, Written
-from edgek.cluster.store.authors import WRITER
 from edgek.cluster.store.core import Core, StoreLimits
+from edgek.cluster.store.edits.authors import WRITER
 from edgek.cluster.store.group import Group
 from edgek.cluster.store.history import open_meta
 from edgek.cluster.store.reading import ReadSide

@@ -9,9 +9,9 @@ from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
-from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import SOCKET_DEFAULT, Client
+from edgek.client.routes import cluster
 from edgek.client.settling import wait_settled
 from tests.installed.cache import RigError
 from tests.installed.rig import Rig

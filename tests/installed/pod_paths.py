@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from itertools import permutations
 
-from edgek.client import cluster
+from edgek.client.routes import cluster
 from edgek.host.install import sample
 from tests.installed import environments, releases
 from tests.installed.host import AS_EDGEK, PATIENCE_S, Host

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from edgek.util.watchdog import run_watchdog
+from edgek.util.tasks.watchdog import run_watchdog
 
 NO_DISK = 77
 AGENT = f"""

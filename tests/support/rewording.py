@@ -2,7 +2,7 @@
 
 from unittest.mock import patch
 
-from edgek.api.steps import Step
+from edgek.api.remedies.steps import Step
 from edgek.controllers.settled import WARNING, Explanation
 from edgek.status.behaviours.registry import summary
 from edgek.status.words.translate import message_of

@@ -19,8 +19,8 @@ from edgek.controllers.storage import losses
 from edgek.errors import EdgekError, UnknownRoute
 from edgek.host.mounts import staleness
 from edgek.host.runtime import pull_advice
+from edgek.network.addresses.external import Unannounced, unannounced_facts
 from edgek.network.backends import Sockets, sockets_of
-from edgek.network.external import Unannounced, unannounced_facts
 from edgek.server import statuses
 from edgek.status.explain import remedies
 from edgek.storage.offsite import layout

@@ -16,7 +16,7 @@ from edgek.status.behaviours.registry import summary
 from edgek.status.settledness.reads import Reads, marks_of
 from edgek.status.words.translate import message_of
 from edgek.storage import obstacles
-from edgek.util import timeslice
+from edgek.util.tasks import timeslice
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
 from tests.support.objects import storagekit
 from tests.support.objects.certificatekit import acme, ingress

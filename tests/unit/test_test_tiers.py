@@ -115,7 +115,7 @@ def project(tmp_path):
         ("edgek/network/new.py", "unit/network/test_a"),
         ("edgek/cluster/gossip/new.py", "unit/cluster/gossip/test_a"),
         ("edgek/cluster/store/core.py", "unit/cluster/gossip/test_a"),
-        ("edgek/util/outbound.py", "unit/network/links/test_a"),
+        ("edgek/util/net/outbound.py", "unit/network/links/test_a"),
         ("edgek/config.py", "unit/test_config"),
         ("edgek/procedures/move/planning.py", "simulation/commands/test_project_moves"),
         ("tests/unit/network/test_a.py tests/e2e/test_a.py", "unit/network/test_a"),

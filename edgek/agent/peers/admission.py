@@ -44,7 +44,7 @@ from edgek.errors import (
 )
 from edgek.host.facts.ranges import unusual
 from edgek.util.classes import Factory, define
-from edgek.util.sockets import plain_address
+from edgek.util.net.sockets import plain_address
 
 log = logging.getLogger(__name__)
 

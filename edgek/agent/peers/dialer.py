@@ -20,7 +20,7 @@ from edgek.cluster.security import certificates
 from edgek.cluster.security.tokens import join_address
 from edgek.errors import PeerRefused, PeerUnavailable, Removed
 from edgek.util.classes import define
-from edgek.util.sockets import allow_slow_reader, enable_keepalive
+from edgek.util.net.sockets import allow_slow_reader, enable_keepalive
 
 CONNECT_TIMEOUT_S = 5.0  # for TCP only; a dead host does not respond
 DIAL_TIMEOUT_S = 10.0  # with TLS and the other side's "ready"

@@ -30,7 +30,7 @@ from edgek.cluster.security import certificates, joining
 from edgek.errors import EdgekError, PeerRefused
 from edgek.server import statuses
 from edgek.util.classes import Factory, define, frozen
-from edgek.util.sockets import allow_slow_reader, bind, enable_keepalive, plain_address
+from edgek.util.net.sockets import allow_slow_reader, bind, enable_keepalive, plain_address
 
 log = logging.getLogger(__name__)
 

@@ -13,7 +13,7 @@ from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
 from edgek.cluster.cache.cache import Cache
 from edgek.controllers.runtime.task import Later
-from edgek.util.on_demand import OnDemand
+from edgek.util.tasks.on_demand import OnDemand
 
 
 def later(host: Host, cache: Cache) -> Iterator[Later]:

@@ -8,7 +8,6 @@ from datetime import datetime
 
 from edgek.api import parsed_texts
 from edgek.api import schedule as cron
-from edgek.api.advice import command
 from edgek.api.duration import Duration
 from edgek.api.kind import Kind, fill
 from edgek.api.kinds.cronjob import validate_schedule
@@ -17,8 +16,9 @@ from edgek.api.machinery import rules, times
 from edgek.api.meta import LabelSelector, Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import LocalObjectReference
 from edgek.api.quantity import Quantity
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Expanded
 from edgek.api.saved_path import SavedPath
-from edgek.api.steps import Expanded
 from edgek.util.classes import evolve, field, frozen
 
 RUN = "edgek.dev/run"  # A new value starts a run.

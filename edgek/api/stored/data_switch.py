@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.steps import Step, edgek
 from edgek.errors import FieldError
 
 REASON = "LeavesData"  # of the Node's or the GitSource's condition

@@ -12,7 +12,7 @@ import trio
 
 from edgek.api.container import SecretKeySelector
 from edgek.autoscaling.sensors.interface import Environment, Reading, SensorError
-from edgek.util.http_client import authority, close, reason
+from edgek.util.net.http_client import authority, close, reason
 
 TIMEOUT_S = 2.0  # It is shorter than the loop's deadline, so that the error can name the server.
 QUOTED_CHARS_MAX = 200

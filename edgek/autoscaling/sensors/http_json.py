@@ -12,7 +12,7 @@ import orjson
 from edgek.api.sensors import HTTPQueue
 from edgek.autoscaling.sensors.broker import TIMEOUT_S
 from edgek.autoscaling.sensors.interface import Environment, Reader, Reading, SensorError
-from edgek.util.http_client import Client, HTTPError, authority
+from edgek.util.net.http_client import Client, HTTPError, authority
 
 _DECIMAL = re.compile(r"-?[0-9]+(\.[0-9]+)?")
 _TYPES = {dict: "an object", list: "an array", str: "text", bool: "a boolean", type(None): "null"}

@@ -22,7 +22,7 @@ from edgek.api.workload import Workload
 from edgek.autoscaling.sensors.interface import Agent, Environment, Reader, Reading
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.host.facts.usage import Sample, between, read_container
-from edgek.pods.usage import Processes
+from edgek.pods.reporting.usage import Processes
 from edgek.util.classes import frozen
 
 INTERVAL_S = 5.0

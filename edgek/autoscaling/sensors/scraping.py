@@ -15,8 +15,8 @@ from edgek.autoscaling.sensors.broker import TIMEOUT_S
 from edgek.autoscaling.sensors.counters import Labels, Rates, Scrape, Series, Window
 from edgek.autoscaling.sensors.interface import Environment, Reading, SensorError
 from edgek.util.classes import Factory, define, frozen
-from edgek.util.http_client import Client, HTTPError
 from edgek.util.lazy_import import defer
+from edgek.util.net.http_client import Client, HTTPError
 
 defer("prometheus_client")  # Only its parser is used.
 

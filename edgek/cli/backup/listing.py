@@ -8,10 +8,10 @@ from edgek.api.answers.backups import RepositoryPoint
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster
-from edgek.client.backups import RepositoryAccess
 from edgek.client.failure import Failure, escaped, printable
 from edgek.client.http import Client
+from edgek.client.routes import cluster
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures.backups.repository import Repository
 from edgek.util.humanize import counted
 

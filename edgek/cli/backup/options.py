@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from edgek.cli import options
-from edgek.client.backups import RepositoryAccess
 from edgek.client.failure import Failure
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures.backups import age
 from edgek.procedures.backups.repository import address_of, given_credentials
 

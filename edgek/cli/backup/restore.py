@@ -14,9 +14,9 @@ from edgek.cli import options
 from edgek.cli.backup import consent
 from edgek.cli.backup import options as shared
 from edgek.cli.console import Terminal
-from edgek.client.backups import RepositoryAccess
 from edgek.client.console import require_consent, say_lines
 from edgek.client.http import Client
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures import chooser
 from edgek.procedures.backups import archive
 from edgek.procedures.backups import restore as restoring

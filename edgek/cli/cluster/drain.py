@@ -19,9 +19,10 @@ from edgek.cli import options
 from edgek.cli.cluster.cordon import node_names, nodes_argument, nodes_selector, set_cordoned
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
-from edgek.client import kinds, volume_moves
+from edgek.client import kinds
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
+from edgek.client.routes import volume_moves
 from edgek.client.watching import Deadline
 from edgek.controllers.nodes import draining
 from edgek.procedures.hosts import blocking_drain as blocking

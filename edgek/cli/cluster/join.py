@@ -17,10 +17,11 @@ from edgek.cli.cluster import stranded
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
-from edgek.client import caller, cluster
+from edgek.client import caller
 from edgek.client.console import say_lines
 from edgek.client.failure import UNREACHABLE, Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.client.watching import Deadline
 from edgek.procedures.hosts import lost_points
 from edgek.util.humanize import counted

@@ -7,8 +7,8 @@ import click
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 
 
 @click.group(

@@ -16,10 +16,10 @@ from edgek.cli.cluster import stranded
 from edgek.cli.cluster.join import discard_points_option
 from edgek.cli.console import Terminal
 from edgek.cli.output import reports
-from edgek.client import cluster
 from edgek.client.console import require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.client.watching import Deadline
 from edgek.util.humanize import counted
 

@@ -8,9 +8,9 @@ from pathlib import Path
 from urllib.parse import quote
 
 from edgek.api.document import Doc
-from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 
 _KINDS = {"bound": "volume", "released": "released volume"}
 

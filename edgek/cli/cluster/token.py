@@ -10,9 +10,9 @@ import click
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster
 from edgek.client.failure import one_line
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.util.humanize import ago
 
 

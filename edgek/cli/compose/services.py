@@ -12,7 +12,7 @@ from typing import NamedTuple
 import click
 
 from edgek.api.document import Doc
-from edgek.api.pruning import PROJECT
+from edgek.api.relations.pruning import PROJECT
 from edgek.cli.compose.context import ComposeContext
 from edgek.cli.options import F
 from edgek.client.failure import Failure

@@ -16,10 +16,11 @@ from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import logs
 from edgek.cli.output.formats import warn
-from edgek.client import kinds, problems, watching
+from edgek.client import kinds, watching
 from edgek.client.causes import message_lines
 from edgek.client.failure import Failure, printable, tolerating
 from edgek.client.http import MERGE_PATCH, Client
+from edgek.client.routes import problems
 from edgek.client.targets import Target
 from edgek.procedures import local_time
 from edgek.projects.compose.names import dns_name
@@ -27,7 +28,7 @@ from edgek.projects.start_report import Stage, Start, StartReport
 from edgek.projects.stopping import DEPENDS_ON
 
 if TYPE_CHECKING:
-    from edgek.cli.objects.probation_wait import ProbationWait
+    from edgek.cli.objects.versions.probation_wait import ProbationWait
 
 CONFIRM_S = 2.0  # A failure that the agent retries counts once it has lasted this long.
 STEADY_S = 0.5  # Without a health check, even a program that exits at once is healthy at first.
@@ -262,8 +263,8 @@ class StartWait:
 
     @cached_property
     def _probation(self) -> ProbationWait:
-        from edgek.cli.objects.probation_wait import ProbationWait
-        from edgek.cli.objects.rollout import undo_open
+        from edgek.cli.objects.versions.probation_wait import ProbationWait
+        from edgek.cli.objects.versions.rollout import undo_open
 
         context = self._context
         return ProbationWait(

@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 from edgek.cli.volumes.places import session
-from edgek.client.volumes import FilesAddress
+from edgek.client.routes.volumes import FilesAddress
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused

@@ -19,9 +19,10 @@ from edgek.cli import complete, options, pod_arguments
 from edgek.cli.containers import container_path
 from edgek.cli.containers.container_path import ContainerPath
 from edgek.cli.volumes.files import own_name
-from edgek.client import kinds, volumes
+from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import volumes
 from edgek.storage.file_access import Record
 
 

@@ -38,7 +38,7 @@ from edgek.server.dashboard.sessions import (
     Sessions,
     token_of,
 )
-from edgek.util.http_client import Connection, HTTPError
+from edgek.util.net.http_client import Connection, HTTPError
 
 HEAD_TIMEOUT_S = 10.0
 READ_BYTES = 65_536

@@ -25,9 +25,9 @@ from edgek.api.document import Doc
 from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
 from edgek.util.humanize import counted
 

@@ -16,10 +16,10 @@ from edgek.cli import options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
-from edgek.client import cluster
 from edgek.client.console import Bar
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.host.runtime.image_names import BY_DIGEST
 from edgek.util.humanize import binary_size
 

@@ -13,9 +13,9 @@ from edgek.api.document import Doc
 from edgek.cli import naming, options
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
-from edgek.client import cluster, left_out, projects
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.routes import cluster, left_out, projects
 
 POLICY = "unprotected"  # the WorkloadPolicy that --waive writes
 

@@ -155,14 +155,14 @@ def _is_whole_project(opts: dict[str, Any]) -> bool:
 def _of_project(client: Client, name: str) -> list[Doc]:
     """Return the workloads that stop and start with a project."""
     from edgek.api.codec import unstructure
-    from edgek.client import project_objects as projects
+    from edgek.client.routes import project_objects as projects
 
     return [unstructure(workload) for workload in projects.named(client, name).stoppable()]
 
 
 def _warn_of_rest(client: Client, name: str) -> None:
     """Name the workloads that still run in a stopped project, since they may write to its data."""
-    from edgek.client import project_objects as projects
+    from edgek.client.routes import project_objects as projects
     from edgek.projects import state
 
     project = projects.named(client, name)

@@ -49,7 +49,7 @@ def warn_of_discarding(client: Client, pods: Sequence[Doc]) -> None:
 def _written(pod: Doc, container: str) -> list[str]:
     """Ask as root, or else as the container's user. Nothing that fails here prevents a stop."""
     from edgek.cli.volumes.places import session
-    from edgek.client.volumes import FilesAddress
+    from edgek.client.routes.volumes import FilesAddress
 
     meta = pod["metadata"]
     for user in ("0", ""):

@@ -17,10 +17,10 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.projects import common
 from edgek.cli.volumes.places import size, warn_of_silent
-from edgek.client import cluster, projects
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.routes import cluster, projects
 from edgek.procedures import local_time, points
 from edgek.status.printers.ages import human
 

@@ -8,10 +8,11 @@ from edgek.api.answers.projects import History, Point
 from edgek.cli import naming, options
 from edgek.cli.output import reports
 from edgek.cli.projects import common
-from edgek.client import kinds, projects
+from edgek.client import kinds
 from edgek.client.console import require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.client.watching import Deadline
 from edgek.procedures import point_question, points
 from edgek.util.humanize import binary_size

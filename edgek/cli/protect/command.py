@@ -14,11 +14,11 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.projects import common
 from edgek.cli.protect import checking, report
-from edgek.client import cluster
 from edgek.client.causes import message_lines
 from edgek.client.console import say_lines
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.procedures.protect import kit_again, kit_file, survey
 from edgek.procedures.protect.proof import Proof
 

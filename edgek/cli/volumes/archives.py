@@ -17,11 +17,11 @@ from edgek.cli.output import formats as output
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places, snapshots
 from edgek.cli.volumes.files import parse_owner
-from edgek.client import file_sessions
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.records import Show
-from edgek.client.volumes import exported, url
+from edgek.client.routes import file_sessions
+from edgek.client.routes.volumes import exported, url
 from edgek.procedures.hosts import local_files
 from edgek.storage.file_access import CHUNK_BYTES, Owner, Record
 

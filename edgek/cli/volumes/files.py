@@ -20,9 +20,9 @@ from edgek.cli.pod_arguments import default_of_several
 from edgek.cli.volumes import places, status
 from edgek.cli.volumes.places import session
 from edgek.client.failure import Failure, escaped
-from edgek.client.file_sessions import is_local
 from edgek.client.http import Client
-from edgek.client.volumes import FilesAddress
+from edgek.client.routes.file_sessions import is_local
+from edgek.client.routes.volumes import FilesAddress
 from edgek.procedures.hosts import local_files
 from edgek.storage import file_access
 from edgek.storage.file_access import Owner, Record, Refused

@@ -10,7 +10,7 @@ from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.volume_moves import ask, dropped_lines, finish, follow, report
+from edgek.client.routes.volume_moves import ask, dropped_lines, finish, follow, report
 from edgek.client.watching import Deadline
 
 

@@ -11,7 +11,7 @@ import click
 from edgek.api.document import Doc
 from edgek.cli import complete
 from edgek.client.failure import Failure
-from edgek.client.volumes import BASE, FilesAddress
+from edgek.client.routes.volumes import BASE, FilesAddress
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ def parse(text: str, namespace: str) -> FilesAddress:
 
 def session(verb: str, place: FilesAddress, **arguments: Any) -> AbstractContextManager[Records]:
     """Start a verb, and yield the records of its input and output. Raises Failure."""
-    from edgek.client.file_sessions import session_at  # It is slow to import.
+    from edgek.client.routes.file_sessions import session_at  # It is slow to import.
 
     if place.kind == "pod" and verb not in ("chown", "rm"):
         pod = "/".join(quote(it, safe="", errors="replace") for it in (place.namespace, place.name))

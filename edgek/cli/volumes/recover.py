@@ -18,7 +18,7 @@ from edgek.client import caller
 from edgek.client.console import Choice, Question, decide, require_consent
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
-from edgek.client.volumes import FilesAddress, url
+from edgek.client.routes.volumes import FilesAddress, url
 from edgek.procedures.points import STANDINGS
 
 Item = dict[str, Any]

@@ -11,7 +11,7 @@ from edgek.cli.output import formats as output
 from edgek.cli.volumes import places
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.volumes import url
+from edgek.client.routes.volumes import url
 
 
 @click.command(epilog=options.examples("edgek volume resume data"))

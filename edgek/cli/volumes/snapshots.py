@@ -14,10 +14,10 @@ from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.output.bar import progress_bar
 from edgek.cli.volumes import places
-from edgek.client import damage
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
-from edgek.client.volumes import FilesAddress, records, url
+from edgek.client.routes import damage
+from edgek.client.routes.volumes import FilesAddress, records, url
 from edgek.storage.file_access import Record
 
 claim_argument = click.argument("claim", shell_complete=places.claims)

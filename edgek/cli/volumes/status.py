@@ -14,7 +14,7 @@ from edgek.cli.output import reports
 from edgek.cli.volumes import places
 from edgek.cli.volumes.places import size
 from edgek.client.http import Client
-from edgek.client.volumes import BASE
+from edgek.client.routes.volumes import BASE
 from edgek.status.printers.ages import human
 
 

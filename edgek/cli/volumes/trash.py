@@ -14,11 +14,12 @@ from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
 from edgek.cli.output import reports
 from edgek.cli.volumes import places, snapshots
-from edgek.client import caller, damage
+from edgek.client import caller
 from edgek.client.console import Choice, Question, decide
 from edgek.client.failure import Failure, escaped, tolerating
 from edgek.client.http import Client
-from edgek.client.volumes import BASE
+from edgek.client.routes import damage
+from edgek.client.routes.volumes import BASE
 from edgek.util.humanize import ago
 
 Entry = dict[str, Any]

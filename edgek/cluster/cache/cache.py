@@ -40,7 +40,7 @@ from edgek.cluster.store.api import Document, Event, EventType, Listing, Revisio
 from edgek.cluster.store.layout import REVISION_BITS
 from edgek.errors import Compacted
 from edgek.util.classes import evolve, frozen
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 log = logging.getLogger(__name__)
 

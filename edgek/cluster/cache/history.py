@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Steps, remedy_of, steps_of
+from edgek.api.remedies.steps import Steps, remedy_of, steps_of
 from edgek.util.classes import define, field, frozen
 
 CYCLES = 3  # This many cycles within a series' window are an oscillation.

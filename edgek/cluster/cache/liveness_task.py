@@ -17,7 +17,7 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.hosts import names_of
 from edgek.cluster.cache.node_liveness import LivenessTracker
 from edgek.cluster.membership import Membership
-from edgek.util import clock_jump
+from edgek.util.tasks import clock_jump
 
 
 async def run(

@@ -25,7 +25,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable
 
 from edgek.cluster.replication.backlog import Backlog, Behind
-from edgek.cluster.replication.comparisons import Comparisons
 from edgek.cluster.replication.feeds import Feeds
 from edgek.cluster.replication.foreign import (
     Absorb,
@@ -37,8 +36,9 @@ from edgek.cluster.replication.foreign import (
     ReplicationSource,
     ShowStatus,
 )
-from edgek.cluster.replication.forks import Forks
-from edgek.cluster.replication.ownlog import OwnLog
+from edgek.cluster.replication.repairs.comparisons import Comparisons
+from edgek.cluster.replication.repairs.forks import Forks
+from edgek.cluster.replication.repairs.ownlog import OwnLog
 from edgek.cluster.replication.session import Counters, Session
 from edgek.cluster.replication.snapshots import Snapshots
 from edgek.cluster.replication.statuses import Statuses

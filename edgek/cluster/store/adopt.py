@@ -35,7 +35,6 @@ from edgek.cluster.replication.foreign import (
 from edgek.cluster.replication.hlc import is_far_future
 from edgek.cluster.replication.log import Position, ReplicatedEntry
 from edgek.cluster.replication.merge import covers, join, suspect
-from edgek.cluster.replication.orphaned_writes import has_orphans
 from edgek.cluster.replication.registers import (
     ObjectRecord,
     Register,
@@ -52,10 +51,11 @@ from edgek.cluster.replication.registers import (
     replaced_stamp,
     seen,
 )
-from edgek.cluster.store import authors
+from edgek.cluster.replication.repairs.orphaned_writes import has_orphans
 from edgek.cluster.store.api import Adopted, Document, Event, EventType, Revision, Written
 from edgek.cluster.store.batch import Batch, Change, Live
 from edgek.cluster.store.documents import materialise
+from edgek.cluster.store.edits import authors
 from edgek.cluster.store.layout import REVISION_MAX, decode_key, encode_key, origin_prefix, u64
 from edgek.cluster.store.merging import (
     end,

@@ -32,13 +32,13 @@ from edgek.cluster.replication.registers import (
     replaced_stamp,
     write,
 )
-from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import Document, Event, EventType, Revision, Written
-from edgek.cluster.store.authors import EDITED, author_of, edit_marks, is_person, register_for
-from edgek.cluster.store.deleted_edits import Row, made_again
 from edgek.cluster.store.documents import Shape, is_user_object, materialise, shape_of, timestamp
+from edgek.cluster.store.edits import lost_edits
+from edgek.cluster.store.edits.authors import EDITED, author_of, edit_marks, is_person, register_for
+from edgek.cluster.store.edits.deleted_edits import Row, made_again
+from edgek.cluster.store.edits.lost_edits import LostEdit
 from edgek.cluster.store.layout import encode_key
-from edgek.cluster.store.lost_edits import LostEdit
 from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.util.classes import define, evolve, field, frozen
 

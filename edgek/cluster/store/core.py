@@ -41,8 +41,8 @@ from edgek.cluster.replication.registers import (
 )
 from edgek.cluster.store import layout, rows
 from edgek.cluster.store.batch import Batch, Live, WriterOrigin, merged_tombstone
-from edgek.cluster.store.deleted_edits import Row, undismissed
 from edgek.cluster.store.documents import materialise
+from edgek.cluster.store.edits.deleted_edits import Row, undismissed
 from edgek.cluster.store.group import CommitRequest, Group, Pending, note_pending
 from edgek.cluster.store.history import (
     REVISION_BLOCK,

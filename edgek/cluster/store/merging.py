@@ -27,7 +27,6 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.creations import CREATED, is_seen, known_dead, unseen
 from edgek.cluster.replication.hlc import ZERO
 from edgek.cluster.replication.merge import covers, merge
-from edgek.cluster.replication.orphaned_writes import overtaken
 from edgek.cluster.replication.registers import (
     LOST,
     NO_STAMP,
@@ -42,11 +41,12 @@ from edgek.cluster.replication.registers import (
     encode_whole,
     seen,
 )
-from edgek.cluster.store import lost_edits
+from edgek.cluster.replication.repairs.orphaned_writes import overtaken
 from edgek.cluster.store.api import Event, EventType, Revision
-from edgek.cluster.store.authors import author_of, is_by_person
 from edgek.cluster.store.batch import Batch, Change, Live, held, is_due
 from edgek.cluster.store.documents import materialise
+from edgek.cluster.store.edits import lost_edits
+from edgek.cluster.store.edits.authors import author_of, is_by_person
 from edgek.cluster.store.layout import decode_key
 
 OLD_MS = 60_000  # writes made before a deletion may still be in transit for this long

@@ -21,9 +21,9 @@ from edgek.api.patch import fieldsets, managers
 from edgek.api.patch.managers import NOTHING, Manager, Owners
 from edgek.cluster.replication.registers import NO_STAMP, ObjectRecord, Register
 from edgek.cluster.store.api import MANAGERS, Apply, Create, Document, Replace, Restore, Scale
-from edgek.cluster.store.authors import CLIENT, FILE
 from edgek.cluster.store.batch import Batch, Live
 from edgek.cluster.store.documents import applied_keys, materialise
+from edgek.cluster.store.edits.authors import CLIENT, FILE
 from edgek.cluster.store.managed_fields import checksum_of, digest_of, id_of, values_of, versions_of
 
 FORMER_MAX = 16  # managers that own nothing any more, and whose `changes` are remembered

@@ -32,7 +32,7 @@ from edgek.cluster.store.layout import Reader
 from edgek.cluster.store.replica import ReplicaSide
 from edgek.cluster.store.watch import Hub, Replay, Watch
 from edgek.errors import BadRequest
-from edgek.util.sliced import Sliced
+from edgek.util.tasks.sliced import Sliced
 
 DOCUMENTS_CACHED = 1024  # decoded documents; about 4 kB each
 EMPTY_LISTINGS_MAX = 1024

@@ -24,13 +24,14 @@ from edgek.cluster.replication.foreign import (
 )
 from edgek.cluster.replication.log import NOWHERE, Position
 from edgek.cluster.replication.registers import HAS_LOST, Conflict, ObjectRecord, decode_record
-from edgek.cluster.store import adopt, edit_stamps, layout, lost_edits
+from edgek.cluster.store import adopt, layout
 from edgek.cluster.store.api import Document, Write
 from edgek.cluster.store.batch import Live, shape_for
 from edgek.cluster.store.core import Core
-from edgek.cluster.store.deleted_edits import DeletedEdit, outstanding
 from edgek.cluster.store.documents import is_user_object, shape_of
-from edgek.cluster.store.edit_stamps import EditStamps
+from edgek.cluster.store.edits import edit_stamps, lost_edits
+from edgek.cluster.store.edits.deleted_edits import DeletedEdit, outstanding
+from edgek.cluster.store.edits.edit_stamps import EditStamps
 from edgek.cluster.store.group import Group
 from edgek.cluster.store.history import Meta
 from edgek.cluster.store.layout import Reader

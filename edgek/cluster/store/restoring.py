@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from edgek.cluster.replication.registers import LOST
-from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import DismissDropped, DismissEdit, Restore, Revision, Written
 from edgek.cluster.store.batch import Batch, Live
 from edgek.cluster.store.documents import has_managers
-from edgek.cluster.store.lost_edits import LostEdit
+from edgek.cluster.store.edits import lost_edits
+from edgek.cluster.store.edits.lost_edits import LostEdit
 from edgek.errors import Conflict, NotFound
 from edgek.util.classes import evolve
 

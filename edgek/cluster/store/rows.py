@@ -13,8 +13,9 @@ from attrs import evolve
 from edgek.cluster.replication import log as replication_log
 from edgek.cluster.replication.merge import join, merge
 from edgek.cluster.replication.registers import Register, decode, encode, seen
-from edgek.cluster.store import deleted_edits, layout
+from edgek.cluster.store import layout
 from edgek.cluster.store.batch import Change, Live, WriterOrigin
+from edgek.cluster.store.edits import deleted_edits
 from edgek.cluster.store.group import Group, Pending, note_pending
 from edgek.cluster.store.layout import Txn, encode_log_entry, u64
 

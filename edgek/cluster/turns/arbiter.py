@@ -18,7 +18,7 @@ from collections.abc import Mapping
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.log import NOWHERE, Position
-from edgek.cluster.store.edit_stamps import EditStamps
+from edgek.cluster.store.edits.edit_stamps import EditStamps
 from edgek.cluster.turns.wire import Answer, End, GiveBack, Question
 from edgek.util.classes import define
 

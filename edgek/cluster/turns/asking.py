@@ -8,7 +8,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.membership import View
 from edgek.cluster.ownership import weight
-from edgek.cluster.store.edit_stamps import EditStamps
+from edgek.cluster.store.edits.edit_stamps import EditStamps
 from edgek.cluster.turns.wire import LEVEL, Question
 from edgek.util.backoff import backoff_s
 

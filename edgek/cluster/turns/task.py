@@ -17,14 +17,14 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.membership import Membership, Peer, View
 from edgek.cluster.store.api import Write
-from edgek.cluster.store.edit_stamps import EditStamps
+from edgek.cluster.store.edits.edit_stamps import EditStamps
 from edgek.cluster.store.reading import ReadSide
 from edgek.cluster.turns import asking, wire
 from edgek.cluster.turns.arbiter import Arbiter
 from edgek.cluster.turns.link import Link
 from edgek.cluster.turns.wire import Answer, End, GiveBack, Question
 from edgek.errors import BadRequest, Compacted, Conflict, EdgekError, PeerUnavailable
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 Dial = Callable[[Peer, str], Awaitable[trio.abc.Stream]]  # peer, protocol; authenticates the peer
 Objects = Mapping[ObjectKey, EditStamps]

@@ -16,7 +16,7 @@ from typing import Any
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.security import joining
-from edgek.cluster.store.edit_stamps import EditStamps
+from edgek.cluster.store.edits.edit_stamps import EditStamps
 from edgek.errors import BadRequest
 from edgek.util.classes import frozen
 

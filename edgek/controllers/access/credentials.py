@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import config_references
 from edgek.api.codec import unstructure
 from edgek.api.core import Secret
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -16,6 +15,7 @@ from edgek.api.kinds.gitsource import SECRETS_NAMESPACE, GitSource
 from edgek.api.kinds.issuer import CLUSTER_NAMESPACE, ClusterIssuer, Issuer
 from edgek.api.kinds.notifier import Notifier
 from edgek.api.meta import Object, ObjectKey
+from edgek.api.relations import config_references
 from edgek.api.stored import project_record, saved_config
 from edgek.cluster.cache.snapshot import Snapshot
 

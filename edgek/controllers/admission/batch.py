@@ -22,10 +22,14 @@ from edgek.cluster.cache.index import Index
 from edgek.cluster.cache.node_liveness import EVERYBODY, NodeLiveness
 from edgek.cluster.store.api import Document, Store
 from edgek.config import Config
-from edgek.controllers.admission import chain, home
+from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import AdmissionRequest, T, Tally
-from edgek.controllers.admission.service_addresses import record_node_ports, requests_addresses
-from edgek.util.timeslice import offload
+from edgek.controllers.admission.steps import home
+from edgek.controllers.admission.steps.service_addresses import (
+    record_node_ports,
+    requests_addresses,
+)
+from edgek.util.tasks.timeslice import offload
 
 if TYPE_CHECKING:
     from edgek.controllers.access.authorizer import Rights

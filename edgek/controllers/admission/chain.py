@@ -22,11 +22,20 @@ from edgek.api.kinds.resourcequota import ResourceQuota
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
 from edgek.api.pod import Pod
-from edgek.api.revisions import RESTORE_DATA, RESTORE_IMAGES
+from edgek.api.relations.revisions import RESTORE_DATA, RESTORE_IMAGES
 from edgek.api.stored.decisions import ACCEPT, EXTEND
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.cluster.store.api import Create, Delete, Write
-from edgek.controllers.admission import (
+from edgek.controllers.admission.request import (
+    AdmissionRequest,
+    Denied,
+    NamespaceNotFound,
+    Tally,
+    View,
+    field_errors,
+)
+from edgek.controllers.admission.reserved import ENSURED
+from edgek.controllers.admission.steps import (
     autoscaled,
     backups,
     feature_level,
@@ -37,15 +46,6 @@ from edgek.controllers.admission import (
     service_addresses,
     storage,
 )
-from edgek.controllers.admission.request import (
-    AdmissionRequest,
-    Denied,
-    NamespaceNotFound,
-    Tally,
-    View,
-    field_errors,
-)
-from edgek.controllers.admission.reserved import ENSURED
 from edgek.errors import EdgekError, FieldError
 from edgek.util.classes import frozen
 
@@ -67,7 +67,7 @@ def validate(request: AdmissionRequest) -> AdmissionRequest:
     if request.apply and request.old is not None and "managedFields" in request.old["metadata"]:
         request = _keep_applied_fields(request, request.old)
     if request.old is not None and DEFAULTED in (request.old["metadata"].get("annotations") or ()):
-        from edgek.controllers.admission.limitrange import keep_defaults
+        from edgek.controllers.admission.steps.limitrange import keep_defaults
 
         request = evolve(request, doc=keep_defaults(request.doc, request.old), validated=None)
     doc = decode.admit(
@@ -106,7 +106,7 @@ def refuse_unhonoured(request: AdmissionRequest) -> AdmissionRequest:
 def limit_privileges(request: AdmissionRequest) -> AdmissionRequest:
     """Keeps a client that is no cluster administrator from gaining permissions."""
     if request.rights is not None:
-        from edgek.controllers.admission import privileges
+        from edgek.controllers.admission.steps import privileges
 
         privileges.check(request, request.rights)
     return request
@@ -168,7 +168,7 @@ def one_pod_on_lan(request: AdmissionRequest) -> AdmissionRequest:
     if key.kind in WORKLOADS or key.kind == WorkloadPolicy.KIND:
         found = request.tally.rules_of(WorkloadPolicy, request.view, key.namespace)
         if (policies := [p for p in found if p.spec.lan]) or "lan" in (spec or ()):
-            from edgek.controllers.admission import lan
+            from edgek.controllers.admission.steps import lan
 
             lan.check(request, policies)
     return request
@@ -178,7 +178,7 @@ def undo_with_data(request: AdmissionRequest) -> AdmissionRequest:
     """Turns a request to restore a workload's data into a record."""
     if request.delete or RESTORE_DATA not in (request.doc["metadata"].get("annotations") or ()):
         return request
-    from edgek.controllers.admission import undo
+    from edgek.controllers.admission.steps import undo
 
     return undo.record(request)
 
@@ -187,7 +187,7 @@ def undo_images(request: AdmissionRequest) -> AdmissionRequest:
     """Turns a request for an earlier revision's digests into a record."""
     if request.delete or RESTORE_IMAGES not in (request.doc["metadata"].get("annotations") or ()):
         return request
-    from edgek.controllers.admission import undo
+    from edgek.controllers.admission.steps import undo
 
     return undo.record_images(request)
 
@@ -197,7 +197,7 @@ def record_decision(request: AdmissionRequest) -> AdmissionRequest:
     stated = request.doc["metadata"].get("annotations") or ()
     if request.delete or request.by_controller or not (ACCEPT in stated or EXTEND in stated):
         return request
-    from edgek.controllers.admission import decisions
+    from edgek.controllers.admission.steps import decisions
 
     return decisions.record(request)
 
@@ -206,7 +206,7 @@ def number_job(request: AdmissionRequest) -> AdmissionRequest:
     """Records the order in which users create Jobs."""
     if request.key.kind != "Job" or request.by_controller or request.delete:
         return request
-    from edgek.controllers.admission import job_order
+    from edgek.controllers.admission.steps import job_order
 
     return job_order.record(request)
 
@@ -217,7 +217,7 @@ def limit_range(request: AdmissionRequest) -> AdmissionRequest:
     if key.kind not in ("Pod", "PersistentVolumeClaim") or request.delete or request.subresource:
         return request
     if ranges := request.tally.rules_of(LimitRange, request.view, key.namespace):
-        from edgek.controllers.admission import limitrange
+        from edgek.controllers.admission.steps import limitrange
 
         return limitrange.enforce(request, ranges)
     return request
@@ -229,7 +229,7 @@ def resource_quota(request: AdmissionRequest) -> AdmissionRequest:
     if not key.namespace or request.delete or request.subresource:
         return request
     if quotas := tally.rules_of(ResourceQuota, request.view, key.namespace):
-        from edgek.controllers.admission import quota
+        from edgek.controllers.admission.steps import quota
 
         quota.enforce(request, quotas, tally)
     tally.admitted[key] = request.doc

@@ -17,9 +17,9 @@ from typing import Any
 
 import orjson
 
-from edgek.api.advice import namespace_flag
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.records import PREFIX, records_in
+from edgek.api.remedies.advice import namespace_flag
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import Result, Wake

@@ -27,8 +27,8 @@ from edgek.api.kinds.issuer import DEFAULT, GROUP, AnyIssuer, ClusterIssuer, Iss
 from edgek.api.meta import Object, ObjectKey, ObjectMeta
 from edgek.api.stored.home import oldest
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.admission.certificates import hosts_by_secret
-from edgek.controllers.admission.home import choose
+from edgek.controllers.admission.steps.certificates import hosts_by_secret
+from edgek.controllers.admission.steps.home import choose
 from edgek.controllers.certificates import renewal
 from edgek.controllers.certificates.issuers import Unusable
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import math
 
-from edgek.api.advice import namespace_flag
 from edgek.api.codec import unstructure_part
 from edgek.api.core import Node, Secret
 from edgek.api.kinds.certificate import ISSUED_FOR, Certificate, CertificateSpec, IssuerReference
 from edgek.api.kinds.issuer import GROUP, AnyIssuer, ClusterIssuer
 from edgek.api.machinery.times import epoch_to_wire
+from edgek.api.remedies.advice import namespace_flag
 from edgek.api.stored.home import oldest
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.certificates import attempts, issuers

@@ -17,7 +17,7 @@ from edgek.api.pod import Pod
 from edgek.api.results import claim_key
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.admission.home import choose
+from edgek.controllers.admission.steps.home import choose
 from edgek.controllers.runtime.types import DONE, Controller, Result
 from edgek.controllers.runtime.writes import controller_of, create, with_annotations
 

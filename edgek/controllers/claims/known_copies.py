@@ -15,7 +15,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Command, edgek
+from edgek.api.remedies.steps import Command, edgek
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replicas

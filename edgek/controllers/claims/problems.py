@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import command
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import NODE, RESTORED_WITHOUT_DATA, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import BIND_COMPLETED, PersistentVolumeClaim
+from edgek.api.remedies.advice import command
 from edgek.api.stored.home import HOME
 from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot

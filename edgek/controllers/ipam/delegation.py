@@ -1,7 +1,7 @@
 """The rules for which member may allocate which addresses, as pure functions.
 
-`edgek/network/blocks.py` does the arithmetic, `member.py` applies the rules, and `grant.py` commits
-admissions.
+`edgek/network/addresses/blocks.py` does the arithmetic, `member.py` applies the rules, and
+`grant.py` commits admissions.
 
 Uniqueness: the admitting member writes a new member's first blocks, and shrinks its own in the same
 transaction. Afterwards only the member itself changes them. Within one process,
@@ -43,7 +43,7 @@ from edgek.controllers.partition import home
 from edgek.controllers.runtime.disruptions import disrupt
 from edgek.controllers.runtime.writes import create, edit, revision, with_annotations
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
-from edgek.network import blocks
+from edgek.network.addresses import blocks
 from edgek.util.classes import define, evolve, field, frozen
 
 BLOCKS_FINALIZER = "edgek.dev/blocks"  # holds a Member until its successor takes its blocks

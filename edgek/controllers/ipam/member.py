@@ -37,7 +37,7 @@ from edgek.controllers.ipam.rebalance import shared
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, Wake
 from edgek.controllers.runtime.writes import create, edit, with_finalizer
 from edgek.host.facts.advertised_key import AdvertisedKey
-from edgek.network import blocks
+from edgek.network.addresses import blocks
 
 
 def make(

@@ -20,7 +20,7 @@ from edgek.api.cluster import AddressBlocks, Gift, Member
 from edgek.api.codec import unstructure_part
 from edgek.cluster.store.api import Write
 from edgek.controllers.ipam.delegation import is_leaving, set_blocks
-from edgek.network import blocks
+from edgek.network.addresses import blocks
 
 TRANSFERS_MAX = 8  # unacknowledged transfers per donor; a receiver may be down for long
 

@@ -13,10 +13,10 @@ A user may specify any address in the range. If it is invalid or taken, the Serv
 a Warning Event says why. If two Services claim one address, as can happen in a partition, the older
 keeps it.
 
-External addresses come from pools (`network/pools.py`), which are too small to divide. The node
-responsible for a Service takes the first free one that no other Service asks for. Here too, the
-older Service wins a conflict. A Service that asks for an address gets no other in its place, and
-`shared_addresses.py` says when several may have the same one.
+External addresses come from pools (`network/addresses/pools.py`), which are too small to divide.
+The node responsible for a Service takes the first free one that no other Service asks for. Here
+too, the older Service wins a conflict. A Service that asks for an address gets no other in its
+place, and `shared_addresses.py` says when several may have the same one.
 
 Only IPv4 cluster IPs are allocated. A Service's IPv6 address is derived from the IPv4 one
 (`api/machinery/dualstack.py`), so one range serves both families. External addresses are not
@@ -44,7 +44,7 @@ from edgek.api.meta import Object, ObjectKey
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Allocate, Write
 from edgek.config import Config
-from edgek.controllers.admission.service_addresses import HEADLESS, service_range
+from edgek.controllers.admission.steps.service_addresses import HEADLESS, service_range
 from edgek.controllers.ipam.delegation import (
     RECOVERY_RETRY_S,
     InFlight,
@@ -62,8 +62,8 @@ from edgek.controllers.networking.shared_addresses import (
 )
 from edgek.controllers.runtime.naming import short_hash
 from edgek.controllers.runtime.types import DONE, Controller, MapToKeys, Notice, Result
-from edgek.network.blocks import Spans, address_spans, clip, port_spans, service_spans
-from edgek.network.pools import Pool, named_pool, pools_for
+from edgek.network.addresses.blocks import Spans, address_spans, clip, port_spans, service_spans
+from edgek.network.addresses.pools import Pool, named_pool, pools_for
 from edgek.util.classes import evolve, field, frozen
 
 EXHAUSTED_RETRY_S = 30.0  # polled, because a freed address does not requeue waiting Services

@@ -12,8 +12,8 @@ from edgek.api.machinery import times
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import closed_in, host_paths
+from edgek.api.remedies.steps import Command, Step, edgek, sudo_edgek
 from edgek.api.results import is_copying
-from edgek.api.steps import Command, Step, edgek, sudo_edgek
 from edgek.api.workload import OnNodeLost, on_node_lost
 from edgek.cluster.cache.claims import keeps_data_on_node
 from edgek.cluster.cache.snapshot import Snapshot

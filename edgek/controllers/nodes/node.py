@@ -79,7 +79,7 @@ from edgek.host.facts.health import (
     HealthRegistry,
     PartHealth,
 )
-from edgek.network import blocks
+from edgek.network.addresses import blocks
 
 PODS_FINALIZER = "edgek.dev/pods"
 

@@ -11,14 +11,14 @@ from edgek.api.kinds.runtimeclass import RuntimeClass
 from edgek.api.kinds.workloadpolicy import LAN_COMMAND
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import classes, host_paths
-from edgek.api.steps import Command, Expanded, Step
+from edgek.api.remedies.steps import Command, Expanded, Step
 from edgek.cluster.cache.claims import pinned_node
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import lan_policy
 from edgek.controllers.scheduling.affinity import admits
 from edgek.controllers.scheduling.filters import tolerated
 from edgek.controllers.scheduling.need import Need, granted
-from edgek.network.external import devices_near, networks_of
+from edgek.network.addresses.external import devices_near, networks_of
 from edgek.util.classes import evolve, frozen
 
 FIRST_HIGH_PORT = 1024

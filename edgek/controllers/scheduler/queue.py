@@ -42,7 +42,7 @@ from edgek.controllers.scheduler.priority import (
 )
 from edgek.controllers.scheduler.waiting import Waiting, WaitingPods, looking_at_each
 from edgek.controllers.scheduling.demand import NodeUsage, demand, room
-from edgek.util.sliced import Sliced
+from edgek.util.tasks.sliced import Sliced
 
 FIRST_POD_S = 30.0  # A new Job keeps its place for this long without a pod.
 

@@ -30,7 +30,7 @@ from edgek.controllers.scheduler.priority import (
     priority_in,
     rank,
 )
-from edgek.util.sliced import Sliced
+from edgek.util.tasks.sliced import Sliced
 
 _OWN_LABELS = frozenset((*NAME_LABELS, *UID_LABELS, COMPLETION_INDEX))
 _OF_CONTAINER = ("resources", "image", "ports", "securityContext", "volumeMounts")

@@ -13,7 +13,6 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 
 from edgek.api import selectors
-from edgek.api.advice import command
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.document import Document
@@ -30,6 +29,7 @@ from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.machinery import times
 from edgek.api.meta import Object, ObjectKey, StrMap
 from edgek.api.podspec.spec import PodSpec, PodTemplateSpec
+from edgek.api.remedies.advice import command
 from edgek.api.saved_path import SavedPath
 from edgek.api.share import nfs_path, normal_path
 from edgek.api.workload import WORKLOADS, Workload

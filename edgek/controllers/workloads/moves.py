@@ -20,9 +20,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Sequence
 
-from edgek.api.advice import namespace_flag
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import namespace_flag
 from edgek.api.workload import DRAINED, OnNodeLost, Workload
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot

@@ -9,8 +9,8 @@ from edgek.api.meta import ObjectKey
 from edgek.api.priority import PriorityClass
 from edgek.api.quantity import Resources
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.admission import quota as quotas
-from edgek.controllers.admission.amounts import canonical
+from edgek.controllers.admission.steps import quota as quotas
+from edgek.controllers.admission.steps.amounts import canonical
 from edgek.controllers.runtime.types import DONE, Controller, Notice, Result, in_namespace
 from edgek.controllers.runtime.writes import put_status
 

@@ -23,10 +23,10 @@ from itertools import compress
 
 from attrs import evolve
 
-from edgek.api.advice import namespace_flag
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import namespace_flag
 from edgek.api.selectors import matches
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import MOVED_FROM, Workload, scalable

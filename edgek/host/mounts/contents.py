@@ -22,9 +22,9 @@ from edgek.api.volume import (
     Volume,
 )
 from edgek.errors import ConfigError
-from edgek.host.mounts.downward import downward_files
-from edgek.host.mounts.env import ConfigMaps, Secrets, checked, decode_secret
 from edgek.host.mounts.projections import ProjectedFile, merge, project
+from edgek.host.mounts.variables.downward import downward_files
+from edgek.host.mounts.variables.env import ConfigMaps, Secrets, checked, decode_secret
 from edgek.util.classes import field, frozen
 
 Files = dict[str, ProjectedFile]  # relative path -> file

@@ -25,7 +25,7 @@ from edgek.api.kinds.persistentvolume import GRANT_AT, PersistentVolume
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, COMPOSE_UNGRANTED
-from edgek.api.steps import Step, sudo_edgek
+from edgek.api.remedies.steps import Step, sudo_edgek
 from edgek.host.mounts.model import Mount, PathRefused
 from edgek.host.mounts.table import Table
 from edgek.util.classes import evolve, frozen

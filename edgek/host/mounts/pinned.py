@@ -11,7 +11,7 @@ from typing import TypeVar, cast
 
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.meta import ObjectKey
-from edgek.host.mounts.env import ConfigMaps, Secrets
+from edgek.host.mounts.variables.env import ConfigMaps, Secrets
 
 T = TypeVar("T", ConfigMap, Secret)
 

@@ -29,10 +29,10 @@ from attrs import evolve
 
 from edgek.config import Config
 from edgek.errors import ConfigError
-from edgek.host.mounts.expansion import expand, missing
 from edgek.host.mounts.model import Mount, PathRefused
 from edgek.host.mounts.prepare import run_pod_dir
 from edgek.host.mounts.rootwork import Request, RootWork
+from edgek.host.mounts.variables.expansion import expand, missing
 
 if TYPE_CHECKING:
     from edgek.host.mounts.protected import Protected

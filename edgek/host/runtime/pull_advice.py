@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 
-from edgek.api.steps import Step, Steps, edgek, remedy_of
+from edgek.api.remedies.steps import Step, Steps, edgek, remedy_of
 from edgek.host.runtime import image_names
 from edgek.util.classes import evolve
 
@@ -147,7 +147,7 @@ def _without_registry(reference: str) -> Steps:
 
 
 def _uses_proxy(reference: str) -> bool:
-    from edgek.util.outbound import proxy_for  # An idle agent does not need it.
+    from edgek.util.net.outbound import proxy_for  # An idle agent does not need it.
 
     host = image_names.full(reference).partition("/")[0].partition(":")[0]
     return proxy_for(host) is not None

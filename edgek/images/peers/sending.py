@@ -12,7 +12,7 @@ from edgek.errors import BadRequest, EdgekError, NotFound, Unavailable
 from edgek.host.runtime.interface import Contents, Runtime
 from edgek.images.peers import wire
 from edgek.network.pacing import Pacer
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 IMAGE_ID = re.compile("[0-9a-f]{64}")
 # Podman copies a layer to a temporary file before it sends the first byte, which takes minutes for

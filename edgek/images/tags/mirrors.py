@@ -17,7 +17,7 @@ from pathlib import Path
 
 from edgek.errors import Forbidden
 from edgek.util.classes import frozen
-from edgek.util.http_client import unverified_tls, verified_tls
+from edgek.util.net.http_client import unverified_tls, verified_tls
 
 ETC, SHARE = Path("/etc"), Path("/usr/share")
 

@@ -32,7 +32,7 @@ from edgek.host.runtime import image_names
 from edgek.host.runtime.credentials import Credentials
 from edgek.images.tags import versions
 from edgek.images.tags.mirrors import TagLocation, places
-from edgek.util.http_client import HTTPError, Response, fetch
+from edgek.util.net.http_client import HTTPError, Response, fetch
 
 TIMEOUT_S = 15.0  # of one request
 BYTES_MAX = 4 << 20  # of one answer, as Podman allows for a manifest

@@ -32,7 +32,7 @@ from edgek.cluster.membership import Membership, View
 from edgek.config import Config
 from edgek.errors import Unavailable
 from edgek.host.facts.health import HealthRegistry
-from edgek.network import ipam
+from edgek.network.addresses import ipam
 from edgek.network.dns import message as m
 from edgek.network.dns import outage
 from edgek.network.dns.answers import Answers, Ask, failure

@@ -18,12 +18,12 @@ from edgek.api.kinds.autoscaler import Autoscaler
 from edgek.api.networkpolicy import NetworkPolicy
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.backends import blocked, selected_pods
-from edgek.network.host_ports import HostPorts
 from edgek.network.ingress.proxy import Proxy, write_private
 from edgek.network.ingress.servers import map_lines, name_of
 from edgek.network.ingress.text import ENDPOINTS
 from edgek.network.nftables.expressions import TCP
 from edgek.network.nftables.render import Port, packed, port_key, split
+from edgek.network.ports.host_ports import HostPorts
 from edgek.network.routes.model import Backend
 from edgek.util.backoff import next_backoff_s
 

@@ -34,10 +34,10 @@ from edgek.cluster.cache.index import Index
 from edgek.config import Config
 from edgek.errors import Unavailable
 from edgek.host.facts.health import INGRESS, HealthRegistry
-from edgek.network.host_ports import HostPorts
+from edgek.network.addresses.ipam import gateway
 from edgek.network.ingress.default_certificate import default_certificate
 from edgek.network.ingress.proxy import PROGRAMS, Missing, Proxy, program
-from edgek.network.ipam import gateway
+from edgek.network.ports.host_ports import HostPorts
 from edgek.util.backoff import next_backoff_s
 from edgek.util.inotify import IN_CREATE, IN_MOVED_TO, Inotify
 

@@ -18,8 +18,8 @@ from ipaddress import ip_address, ip_interface
 from typing import Any
 
 from edgek.errors import NetworkUnavailable
-from edgek.network.blocks import Spans, clip
-from edgek.network.external import Unannounced
+from edgek.network.addresses.blocks import Spans, clip
+from edgek.network.addresses.external import Unannounced
 from edgek.network.links.host import IFF_UP, Links
 from edgek.network.nftables.headers import surrogate
 from edgek.network.route_plan import Interface

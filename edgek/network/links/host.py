@@ -23,7 +23,7 @@ from typing import Any
 
 from edgek.api.machinery.dualstack import ipv6_block_of, ipv6_of
 from edgek.errors import NetworkUnavailable
-from edgek.network.ipam import gateway
+from edgek.network.addresses.ipam import gateway
 from edgek.network.lan import Lan, Overlap, covers
 from edgek.network.links import ipv6
 from edgek.util.classes import evolve, frozen

@@ -23,8 +23,8 @@ from edgek.config import Config, Encryption
 from edgek.errors import EdgekError
 from edgek.host.facts.address import DEVICES, is_held, is_wireless, node_address
 from edgek.network import encryption, route_plan
-from edgek.network.blocks import address_spans
-from edgek.network.external import (
+from edgek.network.addresses.blocks import address_spans
+from edgek.network.addresses.external import (
     Claims,
     Unannounced,
     announced,
@@ -34,14 +34,14 @@ from edgek.network.external import (
     heeds_claims,
     read_claims,
 )
-from edgek.network.ipam import gateway
+from edgek.network.addresses.ipam import gateway
+from edgek.network.addresses.pools import allowed_nodes, announceable
 from edgek.network.links.announce import Announcer, lifetime_s
 from edgek.network.links.host import Links
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.wireguard import WG_DEVICE, WireGuardConfig, WireGuardLink, read_handshakes
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.render import packed, raw
-from edgek.network.pools import allowed_nodes, announceable
 from edgek.network.route_plan import EncryptionNeed, How, Interface, Neighbour, Offer
 from edgek.util.classes import evolve
 

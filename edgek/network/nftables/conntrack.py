@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Set
 
 from edgek.errors import NetworkUnavailable
-from edgek.network.ipam import span
+from edgek.network.addresses.ipam import span
 from edgek.network.nftables.expressions import IPV4, IPV6, NODE_PORT_ADDRESS, TCP, UDP
 from edgek.network.nftables.headers import map_address
 from edgek.network.nftables.nfnl import CTNETLINK, NESTED, Netfilter, attr, attrs

@@ -24,7 +24,7 @@ from edgek.api.networkpolicy import IPBlock, NetworkPolicy, NetworkPolicyPeer, N
 from edgek.api.pod import Pod
 from edgek.api.selectors import matches, selector_text
 from edgek.errors import Invalid
-from edgek.network.ipam import contains, relay
+from edgek.network.addresses.ipam import contains, relay
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.expressions import (
     ALLOWED,

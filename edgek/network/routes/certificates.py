@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from edgek.api.core import Secret
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Command, Expanded, edgek
+from edgek.api.remedies.steps import Command, Expanded, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.routes.model import HTTPS, Problem
 from edgek.util.classes import frozen

@@ -21,7 +21,7 @@ from edgek.controllers.scheduler.priority import priorities
 from edgek.host.facts.health import MEMORY, PIDS, Shortage
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.eviction import ranking
-from edgek.pods.usage import Gauge
+from edgek.pods.reporting.usage import Gauge
 from edgek.pods.worker import PodWorker
 from edgek.util.humanize import binary_size
 

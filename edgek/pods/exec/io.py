@@ -28,7 +28,7 @@ from edgek.pods.exec.attach import Attached, attach, check_stdin
 from edgek.pods.exec.dialing import dial
 from edgek.pods.logs import reader as log_files
 from edgek.pods.logs.reader import LogFile, LogOptions, log_path, read_log, since_time
-from edgek.pods.usage import Gauge
+from edgek.pods.reporting.usage import Gauge
 
 if TYPE_CHECKING:
     from edgek.pods.exec.replay import Replayed

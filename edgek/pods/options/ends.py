@@ -20,8 +20,8 @@ from edgek.api.podspec.options import restart_rule
 from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.pods.adopt import interrupted
 from edgek.pods.plan import has_ended
+from edgek.pods.reporting.status import end_reason
 from edgek.pods.state import PodState
-from edgek.pods.status import end_reason
 
 OUTLIVE_S = 3.0
 SIGNAL_ACTS_S = 10.0  # A later exit is not the effect of a signal such as SIGHUP.

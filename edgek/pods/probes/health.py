@@ -13,7 +13,7 @@ from edgek.api.container import Container, ExecAction, Probe
 from edgek.api.meta import StrMap
 from edgek.api.podspec.options import HEALTHCHECK, entries
 from edgek.errors import RuntimeFailed
-from edgek.host.mounts.expansion import literal
+from edgek.host.mounts.variables.expansion import literal
 from edgek.host.runtime.interface import Runtime
 from edgek.host.runtime.model import Image
 from edgek.pods.probes.schedule import SPREAD

@@ -19,7 +19,7 @@ from edgek.api.core import Service
 from edgek.api.kinds.hostports import as_docker, host_ports
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.backends import Sockets, needs, target_port
-from edgek.network.listeners import tcp_ipv4_only, tcp_listeners
+from edgek.network.ports.listeners import tcp_ipv4_only, tcp_listeners
 from edgek.network.routes.usage import routed_ports
 from edgek.pods.dependencies import ServiceRouting
 from edgek.pods.state import PodState

@@ -27,7 +27,7 @@ from edgek.api.container import Container, GRPCAction, HTTPGetAction, Probe, TCP
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import PROBE_VARIABLES, listed
 from edgek.errors import EdgekError, NotFound
-from edgek.host.mounts.expansion import expand, written
+from edgek.host.mounts.variables.expansion import expand, written
 from edgek.host.runtime.exec.nsexec import Zygote
 from edgek.host.runtime.exec.oci import container_id
 from edgek.host.runtime.exec.overrides import NONE, Overrides
@@ -35,7 +35,7 @@ from edgek.host.runtime.model import ProbeFacts
 from edgek.pods.probes.grpc import NotServing, check_health
 from edgek.pods.probes.schedule import Due, ProbeResult, Probes
 from edgek.util.classes import define, field
-from edgek.util.sockets import connect
+from edgek.util.net.sockets import connect
 
 log = logging.getLogger(__name__)
 
@@ -289,7 +289,7 @@ async def _get_following(url: str, headers: Sequence[tuple[str, str]]) -> int:
 
 async def _get(url: SplitResult, headers: Sequence[tuple[str, str]]) -> tuple[int, str]:
     """(status, Location) of one request; the body is read up to its limit and dropped."""
-    from edgek.util import http_client  # An agent without HTTP probes does not need it.
+    from edgek.util.net import http_client  # An agent without HTTP probes does not need it.
 
     host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
     target = (url.path or "/") + (f"?{url.query}" if url.query else "")

@@ -25,7 +25,7 @@ from edgek.controllers.findings import top_workload
 from edgek.errors import EdgekError
 from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.network.backends import target_port
-from edgek.network.listeners import tcp_inodes
+from edgek.network.ports.listeners import tcp_inodes
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.probes import health
 from edgek.pods.probes.listening import PROC

@@ -13,12 +13,12 @@ from pathlib import Path
 
 from edgek.api.answers.backups import RepositoryPoint
 from edgek.api.document import Doc
-from edgek.client import backups
-from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Bar, Console
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.reading import content
+from edgek.client.routes import backups
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures.backups import omissions
 from edgek.procedures.backups.archive import Backup, SavedVolume
 from edgek.storage.offsite import layout

@@ -14,10 +14,10 @@ from functools import partial
 from edgek.api.answers.backups import Restoration
 from edgek.api.document import Doc
 from edgek.client import caller
-from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console, Noting, Undecided, decide, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures import chooser
 from edgek.procedures.backups import sending
 from edgek.procedures.backups.archive import Backup, BackupFile

@@ -11,11 +11,11 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from edgek.api.answers.backups import Restoration
-from edgek.client import backups, cluster
 from edgek.client.console import Console
 from edgek.client.failure import UNREACHABLE, Failure, tolerating
 from edgek.client.following import poll
 from edgek.client.http import Client
+from edgek.client.routes import backups, cluster
 from edgek.client.watching import Deadline
 from edgek.procedures.backups import age, archive, omissions
 from edgek.procedures.backups.archive import Backup, BackupFile

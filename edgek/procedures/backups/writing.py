@@ -16,11 +16,12 @@ from itertools import chain
 from typing import Any
 
 from edgek.api.document import Doc, annotations_of
-from edgek.client import backups, kinds
+from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.following import poll
 from edgek.client.http import Client
+from edgek.client.routes import backups
 from edgek.client.watching import Deadline
 from edgek.procedures.backups import age, archive, omissions
 from edgek.procedures.backups.archive import Backup, BackupFile

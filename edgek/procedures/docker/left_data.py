@@ -16,7 +16,7 @@ from edgek.client.console import Choice, Console, Question, Undecided, decide
 from edgek.client.failure import Failure
 from edgek.host.facts import docker_volumes
 from edgek.procedures.docker import docker
-from edgek.projects.compose import in_docker
+from edgek.projects.compose.data import in_docker
 from edgek.projects.compose.host import Host
 from edgek.projects.compose.project import Project
 

@@ -15,7 +15,8 @@ from edgek.config import Config
 from edgek.host.facts.disk import DiskShortage
 from edgek.host.facts.findings import CHECKS, ERROR, WARNING, Finding
 from edgek.host.install.packages import Package
-from edgek.network import firewall, lan
+from edgek.network import lan
+from edgek.network.firewalls import firewall
 from edgek.procedures.doctor import disks, fencer, image_store, platform
 from edgek.procedures.doctor.programs import broken_python
 from edgek.util.classes import frozen

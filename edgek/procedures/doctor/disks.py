@@ -9,8 +9,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from edgek.api.advice import largest_folders
 from edgek.api.kinds.node import LACKS_INODES
+from edgek.api.remedies.advice import largest_folders
 from edgek.config import Config
 from edgek.host.facts import grant_file
 from edgek.host.facts.disk import FOLDER_S, FULL, DiskShortage, Room, exhausted, read_room

@@ -35,12 +35,13 @@ from edgek.host.install.grants import ledger
 from edgek.host.install.grants.folder_files import survey
 from edgek.host.install.system import USER, InstallError, has_systemd
 from edgek.host.mounts.folders import FOLDER
-from edgek.network import firewall, lan
-from edgek.network.foreign import filter_chains
+from edgek.network import lan
+from edgek.network.firewalls import firewall
+from edgek.network.firewalls.foreign import filter_chains
 from edgek.network.links.host import Links
 from edgek.network.links.wireguard import WG_DEVICE
-from edgek.network.listeners import sockets
 from edgek.network.nftables.nfnl import Netfilter
+from edgek.network.ports.listeners import sockets
 from edgek.procedures.doctor import disks, fencer, image_store, platform
 from edgek.procedures.doctor.checks import Directory, Facts, Listener, PeerPort
 from edgek.procedures.doctor.programs import podman_version, read_python, run

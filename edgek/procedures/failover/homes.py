@@ -19,10 +19,10 @@ from typing import NamedTuple
 
 from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.document import Doc
-from edgek.client import projects
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.client.watching import Deadline
 from edgek.procedures.homes import home
 from edgek.procedures.move import planning as move

@@ -9,10 +9,11 @@ from typing import NamedTuple
 from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.answers.moves import AddressChange
 from edgek.api.answers.projects import History
-from edgek.client import caller, failovers, projects
+from edgek.client import caller
 from edgek.client.console import Choice, Console, Question, Undecided, decide, require_consent
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import failovers, projects
 from edgek.client.watching import Deadline
 from edgek.procedures import chooser
 from edgek.procedures.chooser import Copy

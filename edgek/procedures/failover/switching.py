@@ -6,9 +6,10 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from edgek.api.answers.failovers import Failover, ProjectFailover
-from edgek.client import failovers, following
+from edgek.client import following
 from edgek.client.console import Console
 from edgek.client.http import Client
+from edgek.client.routes import failovers
 from edgek.client.watching import Deadline
 from edgek.procedures.points import workload_title
 from edgek.procedures.readiness import FAILING_S

@@ -15,10 +15,11 @@ from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from edgek.api.document import Doc, annotations_of
-from edgek.client import cluster, following, kinds
+from edgek.client import following, kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.client.watching import Deadline
 from edgek.util.humanize import binary_size
 

@@ -13,9 +13,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.client import cluster, kinds
+from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.host.install.grants.refusals import settings
 from edgek.host.install.system import STATE
 from edgek.util.files import FILE_BYTES_MAX

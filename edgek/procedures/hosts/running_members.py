@@ -16,9 +16,9 @@ import trio
 
 from edgek.agent.peers import frames, tls
 from edgek.agent.peers.dialer import connect
-from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.cluster.security import certificates, joining, trust
 from edgek.errors import EdgekError
 from edgek.procedures.hosts.older_members import RUNNING_STATES

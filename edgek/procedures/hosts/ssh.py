@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
 from typing import IO, Any
 
-from edgek.client import cluster
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.host.install import packages
 from edgek.host.install.system import STATE, VENV
 from edgek.procedures.hosts import person

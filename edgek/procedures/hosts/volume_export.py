@@ -5,10 +5,11 @@ from __future__ import annotations
 from contextlib import closing
 from pathlib import Path
 
-from edgek.client import cluster, kinds
+from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.host.install.plain_volumes import Export
 from edgek.procedures.hosts import local_files
 from edgek.procedures.install_errors import as_failure

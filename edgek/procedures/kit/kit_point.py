@@ -7,11 +7,12 @@ from functools import cache, partial
 from typing import NamedTuple
 
 from edgek.api.answers.backups import RepositoryPoint
-from edgek.client import backups, caller
+from edgek.client import caller
 from edgek.client.console import Choice as Answer
 from edgek.client.console import Console, Question, Undecided, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import backups
 from edgek.cluster.security.authority import fingerprint
 from edgek.procedures import chooser, local_time
 from edgek.procedures.backups import doubts, saved_projects

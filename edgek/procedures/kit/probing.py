@@ -8,9 +8,9 @@ import subprocess
 from collections.abc import Callable, Iterable, Sequence
 
 from edgek.api.answers.backups import Disk, Probe
-from edgek.client import backups
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import backups
 from edgek.procedures.hosts import local_files
 from edgek.storage.offsite import states
 

@@ -21,12 +21,12 @@ from pathlib import Path
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import FOLDERS
 from edgek.api.stored import project_record
-from edgek.client import cluster, projects
-from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console, Undecided, decide, say_lines
 from edgek.client.failure import Failure
 from edgek.client.following import poll
 from edgek.client.http import Client
+from edgek.client.routes import cluster, projects
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.client.watching import Deadline
 from edgek.procedures import chooser
 from edgek.procedures.backups import homes, repository, saved_projects, sending, survivors

@@ -12,9 +12,10 @@ from dataclasses import dataclass, field
 from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.backupschedule import KIT_REPOSITORY
 from edgek.api.kinds.replicapolicy import PART_TIME_HOSTS
-from edgek.client import cluster, kinds
+from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.procedures import local_time
 from edgek.procedures.kit.kits import PASSWORD
 

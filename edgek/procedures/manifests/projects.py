@@ -15,7 +15,7 @@ from edgek.procedures.manifests.compose import local_node
 from edgek.procedures.manifests.loaded import Loaded
 from edgek.procedures.manifests.pruning import Leftover, key_of, listed
 from edgek.projects import stopping
-from edgek.projects.compose import changes
+from edgek.projects.compose.data import changes
 from edgek.projects.compose.draft import PROJECT
 from edgek.projects.membership import ONE_OFF, USED_BY_PODS, service_of
 

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.api.pruning import CLAIM, PruningView, why_kept
+from edgek.api.relations.pruning import CLAIM, PruningView, why_kept
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure, tolerating

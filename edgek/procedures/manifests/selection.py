@@ -45,7 +45,7 @@ def described(reader: Reader, namespace: str, deleter: Client | None = None) -> 
     """The objects in files, last first, because later objects may depend on earlier ones. Only
     their kinds and names have to be valid. With `deleter`, a Compose project is what it has in
     the cluster, without its data."""
-    from edgek.api.pruning import is_project_data
+    from edgek.api.relations.pruning import is_project_data
     from edgek.procedures.manifests import files
 
     found = []

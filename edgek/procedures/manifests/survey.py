@@ -11,14 +11,15 @@ from urllib.parse import urlencode
 
 from attrs import evolve
 
-from edgek.api import pruning
 from edgek.api.document import Doc
+from edgek.api.relations import pruning
 from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
 from edgek.host.mounts import folders
-from edgek.projects.compose import survey, volume_names
+from edgek.projects.compose import survey
+from edgek.projects.compose.data import volume_names
 from edgek.projects.compose.host import Host, Ungranted, unknown_volumes_warning
 
 

@@ -8,11 +8,12 @@ from typing import NamedTuple
 
 from edgek.api.document import annotations_of
 from edgek.api.kinds.persistentvolume import EPOCH, NODE
-from edgek.client import failovers, kinds, projects
+from edgek.client import kinds
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, one_line
 from edgek.client.http import Client
 from edgek.client.losses import lost_spans
+from edgek.client.routes import failovers, projects
 from edgek.client.watching import Deadline
 from edgek.procedures import readiness
 from edgek.procedures.homes import home

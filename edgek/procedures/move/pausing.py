@@ -27,7 +27,7 @@ def stopped(client: Client, project: str) -> Iterator[list[str]]:
 
     Yield the names of those that were stopped already."""
     from edgek.api.codec import unstructure
-    from edgek.client import project_objects
+    from edgek.client.routes import project_objects
 
     workloads = [unstructure(it) for it in project_objects.named(client, project).stoppable()]
     steps = list(stopping.plan_stop([it for it in workloads if not _has_exited(client, it)]))

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from edgek.api.answers.moves import Destination, MovePlan
 from edgek.api.document import Doc, annotations_of
-from edgek.client import moves, projects, volume_moves
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import moves, projects, volume_moves
 from edgek.procedures.homes import home
 from edgek.procedures.move import renaming, report
 from edgek.util.classes import evolve

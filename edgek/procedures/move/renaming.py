@@ -12,9 +12,9 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from edgek.api.answers.moves import MovePlan
-from edgek.client import moves, projects
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import moves, projects
 from edgek.procedures import local_time
 from edgek.procedures.homes import home
 from edgek.procedures.move import pausing

@@ -8,10 +8,11 @@ from functools import partial
 
 from edgek.api.answers.moves import Destination, MoveProgress
 from edgek.api.answers.projects import Unready
-from edgek.client import following, moves
+from edgek.client import following
 from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure, one_line
 from edgek.client.http import Client
+from edgek.client.routes import moves
 from edgek.client.watching import Deadline
 from edgek.procedures import readiness
 from edgek.procedures.homes import home

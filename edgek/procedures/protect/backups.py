@@ -11,10 +11,10 @@ import shlex
 from collections import ChainMap
 
 from edgek.api.answers.backups import Probe
-from edgek.client import backups
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import backups
 from edgek.procedures.backups import repository
 from edgek.procedures.hosts import person
 from edgek.procedures.kit import probing, site

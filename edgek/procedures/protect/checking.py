@@ -10,11 +10,11 @@ from edgek.api.answers.checks import checked
 from edgek.api.document import Doc
 from edgek.api.kinds.backupschedule import REHEARSE
 from edgek.api.stored.home import HOME
-from edgek.client import backups, cluster
 from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.following import follow
 from edgek.client.http import Client
+from edgek.client.routes import backups, cluster
 from edgek.client.watching import Deadline
 from edgek.procedures.kit import site
 from edgek.procedures.protect.progress import amount

@@ -14,10 +14,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from edgek.api.stored import project_record
-from edgek.client import cluster
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.procedures.hosts import person
 from edgek.procedures.kit import kits, site
 from edgek.procedures.kit.kits import PASSWORD, Kit

@@ -8,11 +8,11 @@ from typing import NamedTuple
 from edgek.api.answers.backups import outcome
 from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
-from edgek.client import cluster
 from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.following import poll
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.client.watching import Deadline
 from edgek.procedures.kit import site
 from edgek.procedures.protect import survey

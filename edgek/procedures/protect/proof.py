@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.client import backups, cluster
-from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import backups, cluster
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.kit import kits, site
 from edgek.procedures.kit.kits import Kit

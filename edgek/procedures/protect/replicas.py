@@ -13,9 +13,10 @@ from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.client import backups, kinds
+from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import backups
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.index import Index
 from edgek.controllers.claims import replicas

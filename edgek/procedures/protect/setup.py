@@ -7,10 +7,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from edgek.api.answers.data import DataPlace
-from edgek.client.backups import data_places
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes.backups import data_places
 from edgek.client.watching import Deadline
 from edgek.procedures.kit import site
 from edgek.procedures.kit.probing import Agree

@@ -8,8 +8,8 @@ from edgek.api.answers.data import DataPlace
 from edgek.api.document import Doc
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.stored import project_record
-from edgek.client import backups, cluster
 from edgek.client.http import Client
+from edgek.client.routes import backups, cluster
 from edgek.procedures.kit import site
 
 

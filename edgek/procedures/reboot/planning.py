@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from edgek.api.document import Doc
 from edgek.api.stored import reboots
-from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.controllers.nodes import draining
 from edgek.procedures.hosts import blocking_drain, rolling
 from edgek.procedures.reboot import nodes

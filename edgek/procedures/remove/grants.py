@@ -13,9 +13,9 @@ from typing import NamedTuple
 
 from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.client import projects
 from edgek.client.console import Console, say_lines
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.procedures.kit import site
 from edgek.procedures.manifests.compose import local_node
 from edgek.procedures.manifests.trust import granted_folders

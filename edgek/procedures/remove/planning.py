@@ -15,10 +15,11 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.stored import point_requests, project_record, saved_config
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.client import kinds, project_objects, projects
+from edgek.client import kinds
 from edgek.client.console import Console
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.routes import project_objects, projects
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE, is_ensured
 from edgek.controllers.claims.folder_claims import is_made_for_folder
 from edgek.controllers.lifecycle.namespace import content_kinds

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import ObjectKey
-from edgek.api.pruning import PROJECT
+from edgek.api.relations.pruning import PROJECT
 from edgek.api.stored import project_record
 from edgek.client import following, kinds
 from edgek.client.console import Console

@@ -7,9 +7,9 @@ from functools import partial
 
 from edgek.api.answers.failovers import Examined, LeftVolume, ProjectFailover
 from edgek.api.answers.projects import History
-from edgek.client import failovers
 from edgek.client.console import Choice, Console, decide
 from edgek.client.http import Client
+from edgek.client.routes import failovers
 from edgek.procedures import chooser
 from edgek.procedures.chooser import Copy
 from edgek.procedures.failover.procedure import replica_copy

@@ -10,10 +10,10 @@ from contextlib import ExitStack
 from typing import Literal, NamedTuple
 
 from edgek.api.document import Doc
-from edgek.client import cluster, failovers
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster, failovers
 from edgek.procedures.hosts import node_add
 from edgek.procedures.hosts.builds import Builds
 from edgek.procedures.hosts.ssh import ClusterQueries, Host, step

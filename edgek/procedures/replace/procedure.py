@@ -9,10 +9,11 @@ from __future__ import annotations
 from urllib.parse import quote
 
 from edgek.api.kinds.persistentvolume import LOST, RESTORED_WITHOUT_DATA
-from edgek.client import cluster, following, kinds
+from edgek.client import following, kinds
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.client.watching import Deadline
 from edgek.procedures.failover import report, switching
 from edgek.procedures.homes import home

@@ -6,10 +6,11 @@ from functools import partial
 
 from edgek.api.answers.failovers import LeftVolume
 from edgek.api.document import Doc
-from edgek.client import cluster, failovers, following, kinds
+from edgek.client import following, kinds
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster, failovers
 from edgek.client.watching import Deadline
 from edgek.procedures import readiness
 from edgek.procedures.hosts.ssh import step

@@ -14,11 +14,12 @@ from edgek.api.answers.projects import BringBackPlan, Point
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.client import caller, projects
-from edgek.client.backups import RepositoryAccess
+from edgek.client import caller
 from edgek.client.console import Choice, Console, Noting, Question, require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import projects
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.client.watching import Deadline
 from edgek.procedures import local_time, points, readiness
 from edgek.procedures.backups import restore

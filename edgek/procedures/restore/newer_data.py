@@ -8,10 +8,11 @@ from typing import NamedTuple
 
 from edgek.api.answers.projects import BringBackPlan
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.client import following, kinds, volumes
+from edgek.client import following, kinds
 from edgek.client.console import Choice, Console, Question
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import volumes
 from edgek.client.watching import Deadline
 from edgek.procedures import chooser, local_time
 from edgek.procedures.homes import home

@@ -8,8 +8,8 @@ from contextlib import suppress
 
 from edgek.client.console import Console
 from edgek.client.failure import Failure
-from edgek.client.file_sessions import session_at
 from edgek.client.http import Client
+from edgek.client.routes.file_sessions import session_at
 from edgek.procedures import chooser, local_time, points
 from edgek.procedures.restore import choice, one_file
 from edgek.storage.file_access import Refused

@@ -16,11 +16,11 @@ from typing import NamedTuple
 from edgek.api.answers.projects import Point, PointClaim, PointContents
 from edgek.api.document import Doc
 from edgek.api.stored import project_record
-from edgek.client import damage, projects
 from edgek.client.console import Console, require_consent, say_lines
 from edgek.client.failure import INTERRUPTED, Failure, escaped
-from edgek.client.file_sessions import is_local, session_at
 from edgek.client.http import Client
+from edgek.client.routes import damage, projects
+from edgek.client.routes.file_sessions import is_local, session_at
 from edgek.procedures import chooser, local_time
 from edgek.procedures.restore import choice, planning
 from edgek.procedures.restore.options import RestoreOptions

@@ -42,7 +42,7 @@ def differences(client: Client, project: str, point: Point) -> list[str]:
     """Describe each line of the project's files that differs from the point.
 
     Only images are compared if the point has no files, or the client is no administrator."""
-    from edgek.client import project_objects
+    from edgek.client.routes import project_objects
     from edgek.projects.updates.records import saved_files
 
     present = project_objects.named(client, project)
@@ -68,7 +68,7 @@ def differences(client: Client, project: str, point: Point) -> list[str]:
 
 def missing(client: Client, project: str, point: Point) -> list[str]:
     """Return the paths of the point's files that the project uses, and that this machine lacks."""
-    from edgek.client import project_objects
+    from edgek.client.routes import project_objects
     from edgek.projects.updates.records import saved_files
 
     present = project_objects.named(client, project)

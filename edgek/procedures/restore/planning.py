@@ -8,11 +8,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from edgek.api.answers.projects import History, Point, RestorePlan
-from edgek.client import projects
-from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.routes import projects
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures import chooser, local_time, points
 from edgek.procedures.move import planning as move
 from edgek.procedures.restore import choice, rewind

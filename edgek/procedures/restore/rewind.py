@@ -14,10 +14,11 @@ from edgek.api.answers.projects import (
     RewindPlan,
     StuckRestore,
 )
-from edgek.client import following, projects
+from edgek.client import following
 from edgek.client.console import Console, require_consent, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.client.watching import Deadline
 from edgek.procedures import local_time, points, readiness
 from edgek.procedures.points import workload_title

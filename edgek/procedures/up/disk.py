@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from edgek.client import kinds
 from edgek.client.http import Client
 from edgek.procedures.manifests.origin import get_if_allowed
+from edgek.projects.compose.data.mounts import Disk, Mount, paths_to_inspect
 from edgek.projects.compose.host import Held
-from edgek.projects.compose.mounts import Disk, Mount, paths_to_inspect
 
 
 def inspect(

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from edgek.api.pruning import PROJECT
+from edgek.api.relations.pruning import PROJECT
 from edgek.client import caller, kinds
 from edgek.client.console import Choice, Console, Question
 from edgek.client.failure import Failure, one_line

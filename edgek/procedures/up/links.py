@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from edgek.client import moves
 from edgek.client.failure import Failure, one_line
+from edgek.client.routes import moves
 from edgek.host.mounts.folders import command
 from edgek.procedures.up.command import Command
 from edgek.procedures.up.mount_question import MountPlan
-from edgek.projects.compose import mount_lists, mounts
+from edgek.projects.compose.data import mount_lists, mounts
 from edgek.projects.compose.trust import resolve_trusted
 
 

@@ -19,15 +19,16 @@ from edgek.api.document import Doc, Document
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import LEFT_AT
 from edgek.api.machinery import times
-from edgek.client import caller, kinds, projects
+from edgek.client import caller, kinds
 from edgek.client.console import Choice, Console, Question, decide
 from edgek.client.failure import Failure, tolerating
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.procedures.manifests import compose, origin, survey
 from edgek.procedures.up import disk
-from edgek.projects.compose import mount_lists, mounts
+from edgek.projects.compose.data import mount_lists, mounts
+from edgek.projects.compose.data.mounts import Finding, Mount, MountPlace, State
 from edgek.projects.compose.host import Host
-from edgek.projects.compose.mounts import Finding, Mount, MountPlace, State
 from edgek.projects.compose.project import Project
 from edgek.projects.membership import compose_project
 

@@ -13,9 +13,10 @@ from edgek.procedures.manifests import compose, origin
 from edgek.procedures.manifests.survey import readable
 from edgek.procedures.up import disk
 from edgek.procedures.up.command import Command
-from edgek.projects.compose import mount_lists, mounts, survey
+from edgek.projects.compose import survey
+from edgek.projects.compose.data import mount_lists, mounts
+from edgek.projects.compose.data.mounts import Finding, State
 from edgek.projects.compose.host import Host
-from edgek.projects.compose.mounts import Finding, State
 from edgek.projects.compose.project import Project
 
 

@@ -16,7 +16,7 @@ from edgek.procedures.up import ports, selection
 from edgek.procedures.up.command import Command
 from edgek.procedures.up.selection import containers_of, key_of
 from edgek.projects import stopping
-from edgek.projects.compose import changes
+from edgek.projects.compose.data import changes
 from edgek.projects.compose.dependencies import with_dependencies
 from edgek.projects.compose.names import dns_name
 from edgek.projects.compose.project import Project

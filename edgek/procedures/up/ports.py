@@ -38,7 +38,7 @@ def _holders(
     client: Client, workload: Doc, port: HostPort, node: str, pods: Sequence[Doc]
 ) -> Iterator[str]:
     """Name what has the port on a node. Programs are seen only on the command's own host."""
-    from edgek.network import listeners
+    from edgek.network.ports import listeners
 
     for pod in pods:
         if pod["spec"].get("nodeName") == node and any(map(port.clashes, _ports(pod))):

@@ -6,9 +6,10 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from edgek.api.stored.decisions import ACCEPT
-from edgek.client import caller, kinds, projects
+from edgek.client import caller, kinds
 from edgek.client.console import Choice, Question
 from edgek.client.failure import Failure
+from edgek.client.routes import projects
 from edgek.procedures import point_question
 from edgek.procedures.point_question import Pending
 

@@ -18,7 +18,7 @@ from edgek.api.podspec import options
 from edgek.api.podspec.hooks import HOOKS
 from edgek.api.stored.restarts import CONFIG_HASH
 from edgek.errors import BadRequest
-from edgek.host.mounts.expansion import literal
+from edgek.host.mounts.variables.expansion import literal
 from edgek.projects.compose.draft import PROJECT, SERVICE
 from edgek.util.classes import field, frozen
 

@@ -6,7 +6,7 @@ import posixpath
 import re
 
 from edgek.api.podspec.validation_security import capability
-from edgek.projects.compose import storage
+from edgek.projects.compose.data import storage
 from edgek.projects.compose.draft import Draft, Unit
 
 _SYSTEM_BUS = re.compile(r"(/var)?/run/dbus(/system_bus_socket)?")

@@ -19,24 +19,21 @@ from edgek.api.files.documents import Written, invalid
 from edgek.api.podspec import options
 from edgek.api.stored.restarts import CONFIG_HASH
 from edgek.errors import FieldError
-from edgek.projects.compose import (
+from edgek.projects.compose import rootless
+from edgek.projects.compose.data import existing_data, folders, image_volumes, storage
+from edgek.projects.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
+from edgek.projects.compose.host import Ungranted
+from edgek.projects.compose.project import Project
+from edgek.projects.compose.services import (
     containers,
     differences,
-    existing_data,
     extension,
-    folders,
     following,
-    image_volumes,
     lifetime,
     networks,
     passwords,
     placement,
-    rootless,
-    storage,
 )
-from edgek.projects.compose.draft import SERVICE, Draft, Node, Site, Unit, dns_name
-from edgek.projects.compose.host import Ungranted
-from edgek.projects.compose.project import Project
 
 _FIRST = ("Namespace", "PersistentVolumeClaim", "Secret", "ConfigMap", "NetworkPolicy", "Service")
 _COMPLETED = "service_completed_successfully"

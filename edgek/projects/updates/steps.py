@@ -16,7 +16,6 @@ from collections.abc import Mapping, Sequence
 from enum import Enum
 
 from edgek.api import parsed_texts
-from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import Service
 from edgek.api.kinds import hostports
@@ -26,6 +25,7 @@ from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.kinds.workloadpolicy import KEEP_SNAPSHOTS
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import command
 from edgek.api.stored import restarts
 from edgek.api.stored.update_record import (
     OFF,

@@ -53,7 +53,7 @@ from edgek.storage.operations.context import node_volumes
 from edgek.storage.programs import Source
 from edgek.util import progress
 from edgek.util.classes import asdict, evolve, frozen
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 PATH = "/apis/edgek.dev/v1/backup"
 LISTING_BYTES_MAX, ANSWER_BYTES_MAX, OBJECTS_BYTES_MAX = 8 << 20, 1 << 16, 256 << 20

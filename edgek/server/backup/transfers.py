@@ -16,7 +16,7 @@ from edgek.api.document import Document
 from edgek.errors import EdgekError, PeerUnavailable, Unavailable
 from edgek.server.http.messages import Send, Stream
 from edgek.storage.backup.context import Progress
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 ALIVE_S = 30.0
 SILENCE_S = 180.0

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from edgek.api import revisions
 from edgek.api.meta import ObjectKey
+from edgek.api.relations import revisions
 from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest
 from edgek.server.context import Context, named, not_found

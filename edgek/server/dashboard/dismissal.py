@@ -14,7 +14,7 @@ from edgek.server.moment import moment
 from edgek.server.native.insight import cause_entry
 from edgek.status import dismissal
 from edgek.status.behaviours.registry import judging_all
-from edgek.util.timeslice import in_turns
+from edgek.util.tasks.timeslice import in_turns
 
 
 async def plan(context: Context, name: str) -> Doc:

@@ -33,8 +33,8 @@ from edgek.server.moment import moment
 from edgek.server.routes import Route
 from edgek.status.reports import project_reports as reports
 from edgek.util.classes import evolve
-from edgek.util.sliced import Sliced, mapping
-from edgek.util.timeslice import in_turns
+from edgek.util.tasks.sliced import Sliced, mapping
+from edgek.util.tasks.timeslice import in_turns
 
 
 async def serve(context: Context, route: Route, request: Request) -> Reply:

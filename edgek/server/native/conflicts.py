@@ -21,11 +21,11 @@ from typing import TYPE_CHECKING, Any, cast
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
-from edgek.api.steps import Step, edgek, remedy_of
+from edgek.api.remedies.steps import Step, edgek, remedy_of
 from edgek.cluster.replication.registers import Conflict, ObjectRecord, Version, WriteStamp
-from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import DismissDropped, DismissEdit, Restore
-from edgek.cluster.store.authors import is_by_person
+from edgek.cluster.store.edits import lost_edits
+from edgek.cluster.store.edits.authors import is_by_person
 from edgek.controllers.lifecycle.orphans import orphaned
 from edgek.controllers.settled import WARNING, Cause
 from edgek.errors import BadRequest

@@ -51,7 +51,7 @@ from edgek.server.statuses import of_error, warning_headers
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers.describe import describe
 from edgek.util import memory
-from edgek.util.timeslice import TimeSlice, pause_after
+from edgek.util.tasks.timeslice import TimeSlice, pause_after
 
 if TYPE_CHECKING:
     from edgek.server.native.apply_versions import Versions
@@ -311,7 +311,7 @@ async def _status(context: Context, request: Request) -> Answer:
     async def document() -> dict[str, Any]:
         overviews = None
         if request.query.flag("projects") and has_compose(context.cache.snapshot):
-            from edgek.server.native.projects import compose_overviews
+            from edgek.server.native.recovery.projects import compose_overviews
 
             overviews = compose_overviews
         whole = await insight.status(context, every=every, overviews=overviews)
@@ -372,7 +372,7 @@ async def _probed_paths(context: Context, key: ObjectKey, probe_s: float) -> lis
         return []
     if not context.may("get", key if key.kind == "Node" else ObjectKey("Node", "", "")):
         return []
-    from edgek.status.explain import paths  # An idle agent does not need its memory.
+    from edgek.status.explain.hosts import paths  # An idle agent does not need its memory.
 
     hosts = paths.hosts_of(key, context.cache.snapshot)
     results = await context.pod_paths(probe_s) if hosts else {}

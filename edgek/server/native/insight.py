@@ -18,7 +18,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.registry import Kind
-from edgek.api.steps import Step, edgek, remedy_of
+from edgek.api.remedies.steps import Step, edgek, remedy_of
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.update_record import update_of
 from edgek.api.workload import WORKLOADS, Workload
@@ -49,7 +49,7 @@ from edgek.status.behaviours.registry import (
     judging_around,
     settled,
 )
-from edgek.util.timeslice import TimeSlice, in_turns
+from edgek.util.tasks.timeslice import TimeSlice, in_turns
 
 if TYPE_CHECKING:
     from edgek.controllers.storage.places import WorkloadPlace
@@ -149,7 +149,7 @@ def _pinned_hosts(context: Context) -> list[str]:
     snapshot = context.cache.snapshot
     if not (marked := part_time.hosts(snapshot)):
         return []
-    from edgek.status.explain import absences  # An idle agent does not need its memory.
+    from edgek.status.explain.hosts import absences  # An idle agent does not need its memory.
 
     if absences.lacks_pins(snapshot):
         return []

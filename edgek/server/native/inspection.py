@@ -33,8 +33,8 @@ from edgek.server.rest.read import lookup
 from edgek.server.routes import Route
 from edgek.status.behaviours.registry import judging
 from edgek.util.safe_text import yaml_text
-from edgek.util.sliced import Sliced
-from edgek.util.timeslice import in_turns, pause_after
+from edgek.util.tasks.sliced import Sliced
+from edgek.util.tasks.timeslice import in_turns, pause_after
 
 HIDDEN = "(hidden)"
 CHILDREN_MAX = 50  # of one object; `more` says how many are left out

@@ -31,7 +31,7 @@ from edgek.status.behaviours.registry import behaviour_of, judging
 from edgek.status.explain import loops
 from edgek.status.explain.loops import Action, ControlLoop, DescribeLoop
 from edgek.status.printers.ages import seconds_of
-from edgek.util.timeslice import TimeSlice, in_turns
+from edgek.util.tasks.timeslice import TimeSlice, in_turns
 
 VERDICTS = "edgek-settledness"  # This component's Events are about a loop, but not its actions.
 

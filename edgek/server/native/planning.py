@@ -17,7 +17,7 @@ from edgek.server.context import Context, caught_up
 from edgek.status.behaviours.registry import simulate_scheduling
 from edgek.status.explain.dry_run import SchedulingDryRun
 from edgek.status.explain.remedies import port_holder
-from edgek.util.timeslice import TimeSlice, offload
+from edgek.util.tasks.timeslice import TimeSlice, offload
 
 
 async def plan(context: Context, previews: Sequence[dict[str, Any]]) -> dict[str, Any]:
@@ -32,7 +32,7 @@ async def plan(context: Context, previews: Sequence[dict[str, Any]]) -> dict[str
         await turn.rest()
     answer: dict[str, Any] = {"pods": found, "lacks": await _lacks(context, objects)}
     if any(COMPOSE_PROJECT in obj.metadata.labels for obj in objects):
-        from edgek.server.native import next_point
+        from edgek.server.native.recovery import next_point
 
         answer |= next_point.of_apply(context, objects)
     return answer

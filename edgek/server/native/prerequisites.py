@@ -8,7 +8,6 @@ from collections.abc import Iterator, Sequence
 from math import inf
 from typing import Any, cast
 
-from edgek.api.advice import command
 from edgek.api.core import Namespace, Node, Secret, Service
 from edgek.api.grant import HOST_NETWORK, host_command
 from edgek.api.kinds import service as services
@@ -25,18 +24,19 @@ from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS, PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
+from edgek.api.remedies.advice import command
 from edgek.api.workload import Workload
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.controllers.admission.certificates import hosts_by_secret
 from edgek.controllers.admission.reserved import ENSURED
+from edgek.controllers.admission.steps.certificates import hosts_by_secret
 from edgek.controllers.certificates import for_routes
 from edgek.controllers.claims import ephemeral, matching
 from edgek.controllers.scheduler import shares
 from edgek.controllers.scheduler.needs import lacking
 from edgek.controllers.scheduling.affinity import admits
-from edgek.network.blocks import address_spans
-from edgek.network.pools import pools_for
+from edgek.network.addresses.blocks import address_spans
+from edgek.network.addresses.pools import pools_for
 from edgek.network.routes import gateways, ingress
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.explain.dry_run import AppliedSnapshot, pod_set

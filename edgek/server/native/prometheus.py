@@ -37,7 +37,7 @@ from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.status.behaviours.registry import judging_all
 from edgek.util.classes import evolve, frozen
-from edgek.util.timeslice import in_turns
+from edgek.util.tasks.timeslice import in_turns
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 PAGES = (("metrics",), ("metrics", "cadvisor"))

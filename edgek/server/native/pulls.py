@@ -29,8 +29,8 @@ from edgek.server.context import Context, caught_up, commit_edit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.image_updates import require_rollback_rights
-from edgek.server.native.missing_images import logins_for
-from edgek.server.native.projects import begin_history
+from edgek.server.native.recovery.missing_images import logins_for
+from edgek.server.native.recovery.projects import begin_history
 from edgek.server.routes import Route
 from edgek.server.streams import forward
 from edgek.server.volumes.answers import is_elsewhere

@@ -17,7 +17,7 @@ from edgek.errors import Conflict, NotFound
 from edgek.server.context import Context, caught_up, commit_edit, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.routes import Route
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 
 async def serve(context: Context, _route: Route, request: Request) -> Reply:

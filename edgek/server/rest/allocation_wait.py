@@ -14,7 +14,7 @@ from edgek.api.core import Service
 from edgek.api.kinds.service import OWN_ADDRESS
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
-from edgek.controllers.admission.service_addresses import NODE_PORT_TYPES
+from edgek.controllers.admission.steps.service_addresses import NODE_PORT_TYPES
 from edgek.server.context import Context
 
 # After this the response has no address: the range may be full, or its owner unreachable.

@@ -23,7 +23,7 @@ from edgek.api.records import records_in
 from edgek.api.registry import KINDS
 from edgek.api.stored.home import HOME_KEYS
 from edgek.cluster.store.api import Create, Document, Replace, Scale
-from edgek.controllers.admission.autoscaled import why_ignored
+from edgek.controllers.admission.steps.autoscaled import why_ignored
 from edgek.controllers.lifecycle.namespace import completed
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Invalid, NotFound
 from edgek.server import statuses
@@ -54,7 +54,7 @@ from edgek.server.rest.write import (
 from edgek.server.routes import Route
 from edgek.server.writers import MANAGER_CHARS_MAX
 from edgek.util.classes import frozen
-from edgek.util.timeslice import offload
+from edgek.util.tasks.timeslice import offload
 
 _REPLICAS = ("f:spec", "f:replicas")
 

@@ -30,7 +30,7 @@ from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import conflict, known_fields, preview
 from edgek.server.routes import Route
 from edgek.server.statuses import warning_headers
-from edgek.util.timeslice import offload
+from edgek.util.tasks.timeslice import offload
 
 FIELD = "ephemeralContainers"
 DEBUGGERS_MAX = 16  # of one pod; they stay for its life

@@ -42,7 +42,7 @@ from edgek.server.rest.write import (
 from edgek.server.routes import Route
 from edgek.server.statuses import warning_headers
 from edgek.server.writers import manager_of
-from edgek.util.timeslice import offload
+from edgek.util.tasks.timeslice import offload
 
 PATCH_ATTEMPTS_MAX = 8
 

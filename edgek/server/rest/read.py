@@ -44,8 +44,8 @@ from edgek.server.routes import Route
 from edgek.status.behaviours.registry import behaviour_of, preparing
 from edgek.status.printers import tables
 from edgek.status.printers.texttable import Style, TextTable
-from edgek.util.sliced import mapping
-from edgek.util.timeslice import TimeSlice, in_turns
+from edgek.util.tasks.sliced import mapping
+from edgek.util.tasks.timeslice import TimeSlice, in_turns
 
 PAGE = 500  # objects read at once while a selector is looking for its limit
 API_SERVICE_KINDS = ("Service", "Endpoints", "EndpointSlice")

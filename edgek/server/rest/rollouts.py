@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from edgek.api.advice import command
 from edgek.api.codec import structure_lenient
 from edgek.api.machinery import times
 from edgek.api.presentation import present
+from edgek.api.remedies.advice import command
 from edgek.api.stored.update_record import ROLLED_BACK, as_run, merged, wanted
 from edgek.api.workload import WORKLOADS, Workload
 from edgek.controllers.runtime.naming import template_hash

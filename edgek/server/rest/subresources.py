@@ -39,7 +39,7 @@ from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import DeleteOptions, check_identity, conflict, known_fields, preview
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
-from edgek.util.timeslice import offload
+from edgek.util.tasks.timeslice import offload
 
 
 async def status(context: Context, route: Route, request: Request) -> Reply:

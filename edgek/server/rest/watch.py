@@ -37,7 +37,7 @@ from edgek.status.printers import tables
 from edgek.status.printers.tables import as_metadata
 from edgek.status.printers.texttable import Style, TextTable
 from edgek.util.classes import define, frozen
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 BOOKMARK_INTERVAL_S = 60.0
 EVENTS_PER_WRITE = 500  # initial events sent in one piece

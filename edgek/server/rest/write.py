@@ -47,7 +47,7 @@ from edgek.server.rest.selection import Selection
 from edgek.server.routes import Route
 from edgek.server.writers import manager_of
 from edgek.util.classes import frozen
-from edgek.util.timeslice import offload
+from edgek.util.tasks.timeslice import offload
 
 MANAGERS_MAX = 100  # of one object, because each write to it handles all of them
 GENERATED_CHARS = 5

@@ -45,7 +45,7 @@ from edgek.server.http.messages import (
     Upgrade,
 )
 from edgek.util import progress
-from edgek.util.http_client import Connection, HTTPError, close
+from edgek.util.net.http_client import Connection, HTTPError, close
 
 if TYPE_CHECKING:
     from edgek.controllers.access.authorizer import Rights

@@ -28,12 +28,12 @@ import orjson
 import trio
 
 from edgek.api import results
-from edgek.api.advice import command, namespace_words
 from edgek.api.core import Namespace
 from edgek.api.pod import Pod
-from edgek.api.steps import edgek
+from edgek.api.remedies.advice import command, namespace_words
+from edgek.api.remedies.steps import edgek
 from edgek.cluster.cache import port_reports
-from edgek.controllers.admission.podsecurity import ENFORCE
+from edgek.controllers.admission.steps.podsecurity import ENFORCE
 from edgek.errors import BadRequest, EdgekError, PeerUnavailable
 from edgek.host.runtime.exec.overrides import Overrides, rules_of
 from edgek.server.context import Context, fetch_pod

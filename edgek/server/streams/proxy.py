@@ -16,10 +16,10 @@ from urllib.parse import unquote, urljoin, urlsplit
 import h11
 import trio
 
-from edgek.api.advice import command
 from edgek.api.kinds.endpoints import address_problem
 from edgek.api.kinds.endpointslice import SERVICE_NAME_LABEL, EndpointSlice
 from edgek.api.meta import LabelSelector, ObjectKey
+from edgek.api.remedies.advice import command
 from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest, EdgekError, Forbidden, NotFound, Unsupported
 from edgek.server.context import Context, fetch, kind_of, shown
@@ -27,7 +27,7 @@ from edgek.server.http.messages import Answer, Headers, Reply, Request, Send, St
 from edgek.server.routes import Route
 from edgek.server.streams.tunnel import port_number
 from edgek.util.classes import evolve, frozen
-from edgek.util.http_client import Connection, HTTPError, authority, unverified_tls
+from edgek.util.net.http_client import Connection, HTTPError, authority, unverified_tls
 
 CONNECT_TIMEOUT_S = 10.0
 SILENCE_TIMEOUT_S = 300.0  # for the head of the answer, and for each piece of its body

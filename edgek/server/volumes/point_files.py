@@ -18,7 +18,6 @@ from pathlib import Path, PurePosixPath
 
 import trio
 
-from edgek.api import advice
 from edgek.api.answers.projects import PointClaim, PointContents
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import ONLY
@@ -26,6 +25,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.meta import ObjectKey
+from edgek.api.remedies import advice
 from edgek.api.stored import project_record
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -49,7 +49,7 @@ from edgek.storage.operations import lookup, other_points, point_files
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.point_files import unquoted
 from edgek.util import progress
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 Prepare = Callable[[], AbstractAsyncContextManager[list[str]]]  # It yields a command line.
 

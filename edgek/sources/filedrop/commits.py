@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 
 from attrs import evolve
 
-from edgek.api import config_references, pruning
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.document import Document
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.relations import config_references, pruning
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Apply, Create, Delete, Replace, Store, Write
@@ -34,7 +34,7 @@ from edgek.errors import Conflict, EdgekError, FieldError, Invalid, Unavailable
 from edgek.sources.filedrop import core, records
 from edgek.sources.filedrop.core import Applied, Elsewhere, FileOrigin, Keyed
 from edgek.sources.filedrop.reading import ERRORS_SHOWN_MAX, shown
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 if TYPE_CHECKING:
     from edgek.sources.data_switch import Accepted
@@ -113,7 +113,7 @@ class Committer:
         ]
         if not created:
             return
-        from edgek.projects.compose import changes
+        from edgek.projects.compose.data import changes
 
         handled = {manifest.key for manifest in manifests} | dict(deletes).keys()
         staying = []

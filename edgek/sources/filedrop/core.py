@@ -9,7 +9,7 @@
      - another node's file lists it (the last node to drop it deletes it),
      - an unreadable file may list it (see `ManifestFile.may_list`),
      - the directory is still changing (`busy`), or a file has not been read yet (`pending`),
-     - the rule of all sources keeps it (`api/pruning.py`), or
+     - the rule of all sources keeps it (`api/relations/pruning.py`), or
      - the file was moved into a subfolder, where it is not read.
    It is never deleted unless this installation has seen it in this very directory (`_replaced`).
 4. A file is applied when it is new or saved, so later changes by users stay. It is also applied
@@ -22,9 +22,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 
-from edgek.api.config_references import ACROSS_NAMESPACES
 from edgek.api.kinds.node import MANIFEST_CONFLICT, MANIFEST_HELD, MANIFEST_MOVED
 from edgek.api.meta import ObjectKey
+from edgek.api.relations.config_references import ACROSS_NAMESPACES
 from edgek.util.classes import evolve, field, frozen
 from edgek.util.humanize import first_few
 

@@ -21,7 +21,6 @@ import trio
 from attrs import evolve
 
 from edgek import __version__
-from edgek.api import pruning
 from edgek.api.cluster import Member
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Namespace, Node, Service
@@ -29,12 +28,13 @@ from edgek.api.kinds.node import MANIFEST_HELD, MANIFEST_MOVED, MANIFEST_PENDING
 from edgek.api.manifest import Manifest
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.api.registry import KINDS
+from edgek.api.relations import pruning
 from edgek.api.stored import data_switch
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.cache.node_liveness import BACK_S
 from edgek.cluster.store.api import Store, Write
-from edgek.cluster.store.authors import FILE, WRITER
+from edgek.cluster.store.edits.authors import FILE, WRITER
 from edgek.config import Config
 from edgek.controllers.runtime.events import Recorder
 from edgek.controllers.runtime.types import Notice

@@ -44,7 +44,7 @@ from edgek.sources.gitsource import marks
 from edgek.sources.process import file_of
 from edgek.status.settledness import fields
 from edgek.util.classes import evolve, field, frozen
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 ADOPTED = "-"  # In place of a uid: the object existed before, so it is never deleted.
 _FIXED = "differs in a field that cannot be changed"

@@ -18,7 +18,7 @@ from edgek.errors import EdgekError, Invalid
 from edgek.sources import upgrade_hold
 from edgek.sources.gitsource.applier import Applier, Commit, project_of
 from edgek.util.classes import evolve
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 WAITS = "waits"
 REFUSED_BY = "release"  # a fact of the condition Ready; 2026.12.6 and earlier releases lack it

@@ -1,6 +1,6 @@
 """What the labels and annotations of Flux, Argo CD and Helm's hooks mean for a commit.
 
-The marks that keep an object from being deleted are in `edgek.api.pruning`.
+The marks that keep an object from being deleted are in `edgek.api.relations.pruning`.
 """
 
 from __future__ import annotations

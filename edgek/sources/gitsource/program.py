@@ -20,7 +20,7 @@ from edgek.errors import Unavailable
 from edgek.host.install import packages
 from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from edgek.sources.gitsource.failures import SMALLER, failure
-from edgek.util import outbound
+from edgek.util.net import outbound
 
 BYTES_MAX = 100 << 20  # of the download, and of the files in it
 OUTPUT_BYTES_MAX = 4 << 20  # It also limits the list of a commit's files and folders.

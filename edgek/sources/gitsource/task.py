@@ -27,7 +27,7 @@ from edgek.api.stored import data_switch
 from edgek.api.stored.home import HOME
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import PutStatus, Store, Write
-from edgek.cluster.store.authors import FILE, WRITER
+from edgek.cluster.store.edits.authors import FILE, WRITER
 from edgek.config import Config
 from edgek.controllers.partition.home import may_act
 from edgek.controllers.runtime.events import Recorder
@@ -43,7 +43,7 @@ from edgek.sources.gitsource.hiding import hidden
 from edgek.sources.gitsource.repository import Repositories
 from edgek.util.backoff import next_backoff_s
 from edgek.util.classes import evolve
-from edgek.util.timeslice import TimeSlice
+from edgek.util.tasks.timeslice import TimeSlice
 
 log = logging.getLogger(__name__)
 

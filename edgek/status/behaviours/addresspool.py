@@ -5,16 +5,16 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 
-from edgek.api.advice import command
 from edgek.api.core import Node, Service
 from edgek.api.kinds.addresspool import INTERFACES_IGNORED, IPAddressPool, L2Advertisement
 from edgek.api.kinds.service import held_addresses
-from edgek.api.steps import Step
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.settled import UNSETTLED, Caution, Verdict, named, seconds_since
-from edgek.network.external import announcers
-from edgek.network.pools import Pool, covered, selected_nodes, spans_of
+from edgek.network.addresses.external import announcers
+from edgek.network.addresses.pools import Pool, covered, selected_nodes, spans_of
 from edgek.projects.wording import edit
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain.policies import judged_by

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api.advice import command
 from edgek.api.autoscalers import (
     ABLE_TO_SCALE,
     OVERLOADED,
@@ -26,7 +25,8 @@ from edgek.api.kinds.pod_state import is_active
 from edgek.api.kinds.service import HEADLESS
 from edgek.api.meta import Condition, ObjectKey, get_condition
 from edgek.api.pod import Pod
-from edgek.api.steps import Command, Step, edgek
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Command, Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document

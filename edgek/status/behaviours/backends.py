@@ -22,8 +22,8 @@ from edgek.api.kinds.service import HEADLESS, ip_families
 from edgek.api.machinery.times import from_wire
 from edgek.api.meta import LabelSelector, ObjectKey, get_condition
 from edgek.api.pod import Pod
+from edgek.api.remedies.steps import Command, Step, edgek
 from edgek.api.selectors import selector_text
-from edgek.api.steps import Command, Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.networking.endpoints import address_of, owned_slices, serving_pods
 from edgek.controllers.policies import is_lost

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from edgek.api import parsed_texts
-from edgek.api.advice import command
 from edgek.api.answers.backups import outcome
 from edgek.api.kinds.backupschedule import (
     FOLDERS,
@@ -20,7 +19,8 @@ from edgek.api.kinds.backupschedule import (
 )
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
-from edgek.api.steps import Command, Expanded, Step, edgek, remedy_of
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Command, Expanded, Step, edgek, remedy_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.partition import home
 from edgek.controllers.settled import (
@@ -35,7 +35,7 @@ from edgek.controllers.settled import (
 )
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain.absences import way_on
+from edgek.status.explain.hosts.absences import way_on
 from edgek.status.explain.loops import Action, ControlLoop
 from edgek.status.printers.ages import human
 from edgek.status.printers.tables import AGE, NAME, Column, at

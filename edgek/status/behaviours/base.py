@@ -9,7 +9,7 @@ from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.kinds.node import Node
 from edgek.api.meta import Object
-from edgek.api.steps import Step
+from edgek.api.remedies.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Judge
 from edgek.status.explain.dry_run import PodSet

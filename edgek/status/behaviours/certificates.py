@@ -25,7 +25,7 @@ from edgek.api.kinds.issuer import ClusterIssuer
 from edgek.api.machinery.rules import show
 from edgek.api.machinery.times import epoch_to_wire
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Step
+from edgek.api.remedies.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import (
     NAMED_MAX,

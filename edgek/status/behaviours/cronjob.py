@@ -7,12 +7,12 @@ from datetime import datetime
 
 from attrs import evolve
 
-from edgek.api.advice import command, namespace_flag
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Step
+from edgek.api.remedies.advice import command, namespace_flag
+from edgek.api.remedies.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.jobs import cronjob as controller
@@ -22,7 +22,7 @@ from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, jud
 from edgek.status.behaviours.base import Behaviour
 from edgek.status.behaviours.job import JOB, after_failure, describe_settings
 from edgek.status.behaviours.owned_pods import because_of, refused
-from edgek.status.explain import absences
+from edgek.status.explain.hosts import absences
 from edgek.status.explain.loops import ControlLoop
 from edgek.status.printers.ages import age, human
 from edgek.status.printers.describe import Reader

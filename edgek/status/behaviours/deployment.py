@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import command
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey, ObjectMeta, get_condition
 from edgek.api.pod import Pod
-from edgek.api.steps import Step
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step
 from edgek.api.stored import running_images
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document

@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import command
 from edgek.api.kinds.gitsource import HELD, PENDING, REACHABLE, READY, SYNC, GitSource
 from edgek.api.machinery import times
 from edgek.api.meta import get_condition
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step, edgek
 from edgek.api.stored import data_switch
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from edgek.api.core import Node
 from edgek.api.kinds.image import Image
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.scheduling.images import holders
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, seconds_since

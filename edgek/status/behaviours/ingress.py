@@ -44,7 +44,7 @@ from edgek.status.explain.owners import tell
 from edgek.status.printers.tables import AGE, NAME, NONE, Column, at
 
 if TYPE_CHECKING:
-    from edgek.controllers.admission.host_names import Named
+    from edgek.controllers.admission.steps.host_names import Named
 
 _OF_LABELS = {
     "PathTaken": ("another route has its host name and path", "change its router's rule"),
@@ -105,7 +105,7 @@ def combined(
 def _shared_names(obj: Named, snapshot: Snapshot) -> Iterator[Caution]:
     """Its readers may not see the other namespace, so the warning names nothing of that."""
     # Only an agent with routes needs it.
-    from edgek.controllers.admission.host_names import names_of, sharing
+    from edgek.controllers.admission.steps.host_names import names_of, sharing
 
     shared = [
         name

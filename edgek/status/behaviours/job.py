@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping
 
 from attrs import evolve
 
-from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step
 from edgek.api.results import job_folder
-from edgek.api.steps import Step
 from edgek.cluster.cache import part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS, WorkloadPolicy
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import Pod
-from edgek.api.steps import Step, edgek, sudo_edgek
+from edgek.api.remedies.steps import Step, edgek, sudo_edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.policies import lan_policy, needs_lease
 from edgek.controllers.settled import SETTLING, UNSETTLED, Verdict, seconds_since

@@ -33,7 +33,7 @@ from edgek.api.kinds.persistentvolumeclaim import FAILED_OVER_FROM, PersistentVo
 from edgek.api.meta import Condition, get_condition
 from edgek.api.pod import LIMITS_ENFORCED
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.steps import Step, edgek, sudo_edgek
+from edgek.api.remedies.steps import Step, edgek, sudo_edgek
 from edgek.api.stored import data_switch
 from edgek.cluster.cache import hosts, part_time, port_reports
 from edgek.cluster.cache.hosts import HostState
@@ -56,7 +56,7 @@ from edgek.host.facts.health import HIDES_LAN, NEARLY_FULL, NEARLY_FULL_BYTES
 from edgek.host.mounts import volatile
 from edgek.network.encryption import report_of
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain import shortages
+from edgek.status.explain.hosts import shortages
 from edgek.status.explain.why import ago
 from edgek.status.printers.describe import Reader, created
 from edgek.status.printers.describe_pods import Page, conditions, labels
@@ -101,13 +101,13 @@ def _settled(node: Node, snapshot: Snapshot, now: float) -> Verdict:
             rejoin = Step("rejoin:", edgek("join", "--discard", "TOKEN"))
             ways = Step("stop this host's agent"), rejoin
             return Verdict(UNSETTLED, reason, since_s, remedy=ways, topic="removed")
-        from edgek.status.explain import absences  # An idle agent does not need its memory.
+        from edgek.status.explain.hosts import absences  # An idle agent does not need its memory.
 
         verdict = absences.of_unreachable_node(node, snapshot, now)
         return evolve(verdict, warnings=(*verdict.warnings, *_label_warnings(node)))
     verdict = _as_reported(node, ready, snapshot, now)
     if hosts.state(name, snapshot) is not HostState.ALIVE or port_reports.about(name, snapshot):
-        from edgek.status.explain import contact  # An idle agent does not need its memory.
+        from edgek.status.explain.hosts import contact  # An idle agent does not need its memory.
 
         verdict = contact.with_doubts(verdict, node, snapshot, now)
     return verdict
@@ -138,7 +138,7 @@ def _as_reported(node: Node, ready: Condition, snapshot: Snapshot, now: float) -
         verdict = verdict or Verdict(SETTLED, ready.message or "ready", since_s)
         verdict = evolve(verdict, warnings=tuple(_warnings(node, snapshot)))
         if failed := get_condition(node.status.conditions, PODS_REACH_PEERS):
-            from edgek.status.explain import paths
+            from edgek.status.explain.hosts import paths
 
             verdict = paths.with_faults(verdict, name, failed, snapshot, now)
         return _with_encryption(verdict, node, snapshot)
@@ -155,7 +155,7 @@ def _with_encryption(verdict: Verdict, node: Node, snapshot: Snapshot) -> Verdic
     report = report_of(node)
     if verdict.state != SETTLED or not (report.in_clear or report.cut_off):
         return verdict
-    from edgek.status.explain import encryption  # An idle agent does not need its memory.
+    from edgek.status.explain.hosts import encryption  # An idle agent does not need its memory.
 
     found = encryption.verdict(node.key.name, snapshot)
     return evolve(found, warnings=verdict.warnings) if found else verdict
@@ -242,7 +242,7 @@ def _warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
             told=Explanation(f"Host {name} does not enforce the limits of its containers"),
         )
     if link := snapshot.presence.bad_links.get(node.key.name):
-        from edgek.status.explain import links  # An idle agent does not need its memory.
+        from edgek.status.explain.hosts import links  # An idle agent does not need its memory.
 
         yield links.warning(link)
     yield from _displaced_projects(node, snapshot)
@@ -266,7 +266,7 @@ def _part_time_warnings(node: Node, snapshot: Snapshot) -> Iterator[Caution]:
         return
     if not part_time.pinning(members, marked, presence):
         return
-    from edgek.status.explain import absences  # An idle agent does not need its memory.
+    from edgek.status.explain.hosts import absences  # An idle agent does not need its memory.
 
     if absences.lacks_pins(snapshot):
         absent = ", ".join(sorted(part_time.absent(snapshot)))

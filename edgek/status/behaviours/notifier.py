@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from attrs import evolve
 
-from edgek.api.advice import namespace_flag
 from edgek.api.core import Namespace
 from edgek.api.kinds.notifier import RECEIVERS, Notifier
 from edgek.api.meta import get_condition
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.advice import namespace_flag
+from edgek.api.remedies.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Verdict, at_rest, seconds_since

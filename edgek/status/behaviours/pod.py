@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from attrs import evolve
 
 from edgek.api import parsed_texts, results
-from edgek.api.advice import command
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
@@ -33,7 +32,8 @@ from edgek.api.pod import (
     PodTemplateSpec,
 )
 from edgek.api.podspec.options import HEALTHCHECK, RESTART
-from edgek.api.steps import Step, sudo_edgek
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step, sudo_edgek
 from edgek.api.stored.group_record import REVERTING, SWITCHING
 from edgek.api.stored.update_record import group_of
 from edgek.cluster.cache.history import CYCLES, Finding
@@ -193,7 +193,7 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
         return lan.lacking(pod, on_lan, snapshot, now)
     verdict = _share_away(pod, snapshot) or _active(pod, snapshot, now)
     if verdict.state != SETTLED and snapshot.presence.away:
-        from edgek.status.explain import failovers
+        from edgek.status.explain.volumes import failovers
 
         if gated := failovers.of_gated(pod, verdict, snapshot):
             return gated

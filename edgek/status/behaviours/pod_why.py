@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from edgek.api import results
-from edgek.api.advice import command, namespace_flag
 from edgek.api.container import Container
 from edgek.api.core import Node
 from edgek.api.grant import HOST_NETWORK, host_command
@@ -25,8 +24,9 @@ from edgek.api.pod import (
     Pod,
 )
 from edgek.api.podspec.devices import views_of_dev
+from edgek.api.remedies.advice import command, namespace_flag
+from edgek.api.remedies.steps import Step, remedy_of
 from edgek.api.selectors import matches
-from edgek.api.steps import Step, remedy_of
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache import claims

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from edgek.api.kinds.limitrange import LimitRange
 from edgek.api.kinds.resourcequota import ResourceQuota
-from edgek.api.steps import Step
+from edgek.api.remedies.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
-from edgek.controllers.admission.quota import used
+from edgek.controllers.admission.steps.quota import used
 from edgek.controllers.settled import UNSETTLED, Verdict, at_rest
 from edgek.controllers.workloads import quota as controller
 from edgek.projects.wording import edit

@@ -3,9 +3,9 @@ asked."""
 
 from __future__ import annotations
 
-from edgek.api.advice import command
 from edgek.api.kinds.rbac import ClusterRole, ClusterRoleBinding, Role, RoleBinding
-from edgek.api.steps import Step
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.access.authorizer import role_key

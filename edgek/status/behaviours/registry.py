@@ -11,7 +11,6 @@ from functools import cache
 from pkgutil import resolve_name
 from typing import Any, cast
 
-from edgek.api.advice import command
 from edgek.api.core import Event, Service
 from edgek.api.decoding import unhonoured
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -21,6 +20,7 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import LabelSelector, Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS, Kind
+from edgek.api.remedies.advice import command
 from edgek.api.stored import digests
 from edgek.api.stored.offers import known as known_offers
 from edgek.api.stored.restarts import is_concerned
@@ -34,7 +34,7 @@ from edgek.status.behaviours.base import Behaviour
 from edgek.status.explain import dry_run, why
 from edgek.status.explain.causes import summarising
 from edgek.util.classes import evolve
-from edgek.util.sliced import Sliced, at_once
+from edgek.util.tasks.sliced import Sliced, at_once
 
 # Each is "module:NAME" in this package. `edgek status` lists unsettled objects in this order, so
 # causes come before their effects.
@@ -147,11 +147,11 @@ def settled(obj: Object, snapshot: Snapshot, now: float) -> Verdict:
 def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]) -> Verdict:
     verdict = judge(as_run(obj), snapshot, now, _load(obj.KIND).settled)
     if isinstance(obj, Workload) and (update := update_of(obj)):
-        from edgek.status.explain import rollback
+        from edgek.status.explain.updates import rollback
 
         verdict = rollback.verdict(obj, update, verdict, snapshot, now)
         if update.group and obj.metadata.deletion_timestamp is None:
-            from edgek.status.explain import group_updates
+            from edgek.status.explain.updates import group_updates
 
             verdict = group_updates.verdict(obj, update, verdict, snapshot, now)
     if (
@@ -159,21 +159,21 @@ def _settled(obj: Object, snapshot: Snapshot, now: float, path: tuple[ObjectKey,
         and obj.REVISIONED
         and snapshot.has(ProjectHistory, obj.key.namespace)
     ):
-        from edgek.status.explain import undone
+        from edgek.status.explain.updates import undone
 
         verdict = undone.verdict(obj, verdict, snapshot)
     if isinstance(obj, Workload) and is_concerned(obj):
-        from edgek.status.explain import restarts
+        from edgek.status.explain.updates import restarts
 
         verdict = restarts.settled(obj, snapshot, verdict)
     if isinstance(obj, Workload) and known_offers(obj):
-        from edgek.status.explain import offers
+        from edgek.status.explain.updates import offers
 
         verdict = offers.settled(obj, snapshot, verdict)
     if cautions := _unhonoured(obj):
         verdict = evolve(verdict, warnings=(*verdict.warnings, *cautions))
     if verdict.state == SETTLED and _may_want_protection(obj, snapshot):
-        from edgek.status.explain import unprotected
+        from edgek.status.explain.volumes import unprotected
 
         verdict = unprotected.settled(obj, snapshot, verdict)
     if verdict.state != SETTLED and snapshot.presence.away:
@@ -203,7 +203,7 @@ def _unhonoured(obj: Object) -> list[Caution]:
 def _with_absences(
     obj: Object, verdict: Verdict, snapshot: Snapshot, now: float, path: tuple[ObjectKey, ...]
 ) -> Verdict:
-    from edgek.status.explain import absences
+    from edgek.status.explain.hosts import absences
 
     def hosts_of(cause: Object) -> tuple[str, ...]:
         return () if cause.key in path else _settled(cause, snapshot, now, path).awaited_hosts
@@ -297,15 +297,15 @@ def explain(obj: Object, snapshot: Snapshot, now: float) -> tuple[str, ...]:
     found = settled(obj, snapshot, now).findings
     lines = why.lines(as_run(obj), snapshot, now, _load(obj.KIND).why)
     if isinstance(obj, Workload) and (update := update_of(obj)):
-        from edgek.status.explain import rollback
+        from edgek.status.explain.updates import rollback
 
         lines = (*rollback.lines(obj, update, snapshot, now), *lines)
         if update.group:
-            from edgek.status.explain import group_updates
+            from edgek.status.explain.updates import group_updates
 
             lines = (*group_updates.lines(obj, snapshot), *lines)
     if isinstance(obj, Workload) and is_concerned(obj):
-        from edgek.status.explain import restarts
+        from edgek.status.explain.updates import restarts
 
         lines = (*lines, *restarts.why(obj, snapshot))
     if isinstance(obj, Workload) and digests.has_record(obj):

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import namespace_words
 from edgek.api.core import Node
 from edgek.api.kinds.replicapolicy import ReplicaPolicy
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.advice import namespace_words
+from edgek.api.remedies.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import replica_policy
 from edgek.controllers.claims import replicas

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from edgek.api.codec import structure_lenient
 from edgek.api.document import Document
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
-from edgek.api.steps import remedy_of
+from edgek.api.remedies.steps import remedy_of
 from edgek.api.stored.point_requests import open_requests
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import SETTLING, UNSETTLED, Caution, Verdict, at_rest

@@ -27,16 +27,22 @@ from edgek.api.kinds.service import (
 from edgek.api.machinery.dualstack import family
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
-from edgek.api.steps import Step, Steps, edgek
+from edgek.api.remedies.steps import Step, Steps, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.networking.shared_addresses import awaits_consent, obstacle, ungranted
 from edgek.controllers.settled import UNSETTLED, Caution, Verdict, named, seconds_since
+from edgek.network.addresses.external import (
+    EXCLUDED,
+    announcers,
+    devices_near,
+    networks_of,
+    read_claims,
+)
+from edgek.network.addresses.pools import allowed_nodes, named_pool, pools_for
 from edgek.network.backends import selected_pods, sockets_of, target_port
-from edgek.network.external import EXCLUDED, announcers, devices_near, networks_of, read_claims
 from edgek.network.nftables.render import is_local, ready_nodes
-from edgek.network.pools import allowed_nodes, named_pool, pools_for
 from edgek.network.routes.usage import routed_ports
 from edgek.projects import wording
 from edgek.status.behaviours.backends import backend_verdict, patch_command, selector_step

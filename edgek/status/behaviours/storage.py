@@ -7,7 +7,6 @@ from pathlib import Path
 
 from attrs import evolve
 
-from edgek.api.advice import UP, command
 from edgek.api.core import Node
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PATH
 from edgek.api.kinds.persistentvolume import DISCARD, FROM_COPY, MOVE_FAILED, PersistentVolume
@@ -16,7 +15,8 @@ from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
 from edgek.api.kinds.storageclass import StorageClass
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import Object, ObjectKey, get_condition
-from edgek.api.steps import Command, Step, Steps, edgek, remedy_of
+from edgek.api.remedies.advice import UP, command
+from edgek.api.remedies.steps import Command, Step, Steps, edgek, remedy_of
 from edgek.api.stored import holds
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
@@ -44,9 +44,10 @@ from edgek.controllers.storage import losses, move
 from edgek.controllers.storage import volume as volume_controller
 from edgek.projects import wording
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain import renames, shortages
-from edgek.status.explain.claim_words import dismissal, recover, told
+from edgek.status.explain.hosts import shortages
 from edgek.status.explain.owners import tell
+from edgek.status.explain.volumes import renames
+from edgek.status.explain.volumes.claim_words import dismissal, recover, told
 from edgek.status.printers import describe_storage
 from edgek.status.printers.describe_storage import facts, reports_of
 from edgek.util.humanize import binary_size
@@ -59,7 +60,8 @@ def _claim_state(claim: PersistentVolumeClaim, snapshot: Snapshot) -> Verdict:
     said = verdict.reason if verdict.state == UNSETTLED else ""
     if not (lost := losses.describe(claim, snapshot, said)):
         return verdict
-    from edgek.status.explain import failovers, group_updates, rewinds
+    from edgek.status.explain.updates import group_updates, rewinds
+    from edgek.status.explain.volumes import failovers
 
     shared = failovers.of_claim(claim, snapshot)
     volume = claims.volume_of(claim, snapshot)
@@ -246,7 +248,7 @@ def _stale_folders(
     claim: PersistentVolumeClaim, volume: PersistentVolume, snapshot: Snapshot
 ) -> Iterator[Caution]:
     if left := [old for old in stale(claim, snapshot) if is_home(old, claim)]:
-        from edgek.status.explain import failovers
+        from edgek.status.explain.volumes import failovers
 
         if shared := failovers.left_folders(claim, snapshot):
             yield shared
@@ -412,7 +414,7 @@ def _claim_settled(claim: PersistentVolumeClaim, snapshot: Snapshot, now: float)
     if volume is not None and state.state == SETTLED:
         state = evolve(state, warnings=(*state.warnings, *renames.cautions(claim, snapshot)))
     if losses.of(claim):
-        from edgek.status.explain import rewinds
+        from edgek.status.explain.updates import rewinds
 
         state = rewinds.with_confirmed(claim, state, snapshot, now)
     return _settled(state, claim, now)

@@ -8,7 +8,7 @@ from attrs import evolve
 
 from edgek.api.kinds.user import User
 from edgek.api.machinery import times
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.steps import Step, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
 from edgek.controllers.settled import UNSETTLED, Caution, Verdict, at_rest

@@ -8,14 +8,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import partial
 
-from edgek.api.advice import command
 from edgek.api.core import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.steps import Step, Steps
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step, Steps
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Document
@@ -33,7 +33,7 @@ from edgek.controllers.settled import (
 from edgek.controllers.storage import promotion, replica_points, stops
 from edgek.projects.updates.points import replica_holds
 from edgek.status.behaviours.base import Behaviour
-from edgek.status.explain import claim_words, replica_checks
+from edgek.status.explain.volumes import claim_words, replica_checks
 from edgek.status.printers.ages import age, human
 from edgek.status.printers.describe import Reader
 from edgek.status.printers.describe_pods import Page, labels

@@ -19,7 +19,7 @@ from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.steps import remedy_of
+from edgek.api.remedies.steps import remedy_of
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.lifecycle.gc import owner_key
@@ -36,7 +36,7 @@ from edgek.controllers.settled import (
     summarise,
 )
 from edgek.controllers.settled import Cause as Cause
-from edgek.util.sliced import Sliced, at_once
+from edgek.util.tasks.sliced import Sliced, at_once
 
 OWNERS_MAX = 4  # Owners can form a ring.
 _ORDER = (UNSETTLED, WARNING, SETTLING)
@@ -75,7 +75,7 @@ def _with_rollback(cause: Cause, snapshot: Snapshot) -> Cause:
     """Return the cause with the advice that suits its project's rollback, if one is under way."""
     if not (cause.recurring and snapshot.has(ProjectHistory, cause.key.namespace)):
         return cause
-    from edgek.status.explain import rewinds  # An idle agent does not need its memory.
+    from edgek.status.explain.updates import rewinds  # An idle agent does not need its memory.
 
     return rewinds.during_rollback(cause, snapshot)
 

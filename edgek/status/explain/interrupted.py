@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from edgek.api import indexset
 from edgek.api.kinds.job import Job
-from edgek.api.steps import Step, remedy_of
+from edgek.api.remedies.steps import Step, remedy_of
 from edgek.controllers.jobs.records import JobRecord
 from edgek.controllers.settled import Caution
 from edgek.util.humanize import counted

@@ -7,7 +7,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import Object
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.steps import Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.findings import findings_of

@@ -7,7 +7,6 @@ from typing import Any
 
 from attrs import evolve
 
-from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.workloadpolicy import SETTINGS
@@ -15,8 +14,9 @@ from edgek.api.meta import LabelSelector, Object, StrMap
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.api.policies import PodDisruptionBudget, WorkloadPolicy
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step
 from edgek.api.selectors import matches
-from edgek.api.steps import Step
 from edgek.api.workload import WORKLOADS
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers import disruption

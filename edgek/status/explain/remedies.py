@@ -8,7 +8,6 @@ from functools import partial
 from attrs import evolve
 
 from edgek.api import parsed_texts
-from edgek.api.advice import UP, command, login, namespace_words
 from edgek.api.apps import Deployment
 from edgek.api.container import Probe
 from edgek.api.core import ConfigMap, Node
@@ -20,7 +19,8 @@ from edgek.api.kinds.pod_state import AWAITS
 from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import ContainerStateWaiting, ContainerStatus, Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
-from edgek.api.steps import Command, Step, Steps, edgek, sudo_edgek
+from edgek.api.remedies.advice import UP, command, login, namespace_words
+from edgek.api.remedies.steps import Command, Step, Steps, edgek, sudo_edgek
 from edgek.api.stored import digests
 from edgek.api.stored.failovers import REPLACEMENT_PREFIX, WITHOUT_COPY
 from edgek.api.stored.update_record import ROLLED_BACK, update_of
@@ -42,7 +42,8 @@ from edgek.controllers.settled import UNSETTLED, Verdict
 from edgek.controllers.workloads.moves import by_hand
 from edgek.host.runtime import image_names, pull_advice
 from edgek.projects import wording
-from edgek.status.explain import owners, volume_moves
+from edgek.status.explain import owners
+from edgek.status.explain.volumes import volume_moves
 from edgek.util.humanize import binary_size, cores
 
 GRACE_S = 30.0  # What an object refers to may be applied this much later without an alarm.

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from edgek.api import results
-from edgek.api.advice import command, namespace_words
 from edgek.api.meta import Condition
 from edgek.api.pod import Pod
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.advice import command, namespace_words
+from edgek.api.remedies.steps import Step, edgek
 from edgek.controllers.settled import SETTLED, SETTLING, UNSETTLED, Verdict, seconds_since
 
 PATIENCE_S = 60.0  # A new claim is bound, and a freeze is over, long before that.

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod import HEALTHY
 from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON, entries
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step, edgek
 from edgek.api.workload import Workload
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.findings import top_workload

@@ -25,7 +25,7 @@ import trio
 from edgek.api.kinds.notifier import IMPLICIT, PLAIN, SMTP_PORTS, STARTTLS, EmailReceiver
 from edgek.status.notifications.messages import Message, is_plain, text_of
 from edgek.status.notifications.receiver import NotDelivered, Receiver
-from edgek.util import http_client, outbound
+from edgek.util.net import http_client, outbound
 
 TIMEOUT_S = 30.0  # Many servers delay their greeting on purpose.
 _NO_PROXY = "; e-mail does not go through http_proxy, so use a server that this host can reach"

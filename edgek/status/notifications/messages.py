@@ -12,11 +12,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import orjson
 
-from edgek.api.advice import command
 from edgek.api.answers import messages as in_words
 from edgek.api.kinds.notifier import NotifierSpec, NtfyReceiver
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
+from edgek.api.remedies.advice import command
 from edgek.controllers.settled import NAMED_MAX, named
 from edgek.status.explain.causes import Cause
 from edgek.status.notifications.record import (

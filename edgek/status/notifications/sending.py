@@ -18,7 +18,7 @@ from edgek.api.kinds.notifier import NotifierSpec
 from edgek.status.notifications.decision import TIMEOUT_S
 from edgek.status.notifications.messages import Message, Post, render, title_of
 from edgek.status.notifications.receiver import NotDelivered, Receiver
-from edgek.util import http_client
+from edgek.util.net import http_client
 
 _ADVICE = {
     **dict.fromkeys((301, 302, 303, 307, 308), "redirects are not followed, so use the final URL"),

@@ -16,7 +16,7 @@ from edgek.cluster.store.api import Document
 from edgek.status.printers.tables import EVENT_HOST, NONE, Column
 from edgek.util.classes import define, field, frozen
 from edgek.util.humanize import padded_line
-from edgek.util.sliced import Sliced, at_once, mapping
+from edgek.util.tasks.sliced import Sliced, at_once, mapping
 
 _CONTROL = dict.fromkeys((*range(32), 127), "?")  # a message must not move the reader's cursor
 

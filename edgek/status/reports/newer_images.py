@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from edgek.api.advice import command, login
 from edgek.api.document import Document
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import HEALTHCHECK
+from edgek.api.remedies.advice import command, login
 from edgek.api.stored import digests, offers, running_images
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.update_record import ROLLED_BACK, Update, as_run, update_of

@@ -33,7 +33,7 @@ from edgek.api.stored.update_record import as_run
 from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.security.tokens import join_address
-from edgek.controllers.admission import host_names
+from edgek.controllers.admission.steps import host_names
 from edgek.controllers.claims import replicas
 from edgek.controllers.claims.folders import is_removed
 from edgek.controllers.settled import SETTLED, UNSETTLED, at_rest, summarise

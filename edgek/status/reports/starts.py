@@ -7,7 +7,6 @@ cannot start from one that has started and then failed.
 from __future__ import annotations
 
 from edgek.api import parsed_texts
-from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
@@ -19,6 +18,7 @@ from edgek.api.meta import Object, get_condition
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.api.podspec.hooks import POST_START_ERROR
 from edgek.api.podspec.options import COMPOSE_SERVICE, DEPENDS_ON, entries
+from edgek.api.remedies.advice import command
 from edgek.api.stored import digests
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.restarts import CONFIG_HASH
@@ -37,7 +37,8 @@ from edgek.projects.updates.points import new_points, timeline
 from edgek.projects.updates.records import empty_points, versions
 from edgek.status.behaviours.owned_pods import all_ready_s, awaited_images
 from edgek.status.behaviours.registry import settled
-from edgek.status.explain import open_updates, remedies, rollback_words
+from edgek.status.explain import remedies
+from edgek.status.explain.updates import open_updates, rollback_words
 
 _CHECK_HOOK = "check its `post_start`"
 # By the condition of `depends_on`, the stages in which a dependency does not come to meet it.

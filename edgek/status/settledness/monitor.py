@@ -38,7 +38,7 @@ from edgek.status.behaviours import registry as behaviours
 from edgek.status.explain.causes import summarising, summary_of
 from edgek.status.settledness.reads import ANYTHING, NOT_BATCH, Reads, Verdicts, is_batch, marks_of
 from edgek.status.settledness.recorder import Recorder
-from edgek.util.timeslice import TimeSlice, in_turns, pause_after
+from edgek.util.tasks.timeslice import TimeSlice, in_turns, pause_after
 
 log = logging.getLogger(__name__)
 

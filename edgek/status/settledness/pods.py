@@ -12,7 +12,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolume import HOLD
 from edgek.api.pod import Pod
-from edgek.api.steps import Step
+from edgek.api.remedies.steps import Step
 from edgek.api.stored.update_record import group_of
 from edgek.api.workload import Workload
 from edgek.cluster.cache import claims

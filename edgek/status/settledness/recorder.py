@@ -8,8 +8,8 @@ from edgek.api.meta import DISMISSED, Object
 from edgek.api.pod import Pod
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Author, Event
-from edgek.cluster.store.authors import CLIENT, CONTROLLER, FILE
 from edgek.cluster.store.documents import MACHINES
+from edgek.cluster.store.edits.authors import CLIENT, CONTROLLER, FILE
 from edgek.controllers.admission.reserved import RECORDS_NAMESPACE, RECORDS_PREFIX
 from edgek.status.settledness import fields, nodes, pods
 

@@ -19,7 +19,8 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import UNSETTLED, Cause, judge
 from edgek.controllers.start_errors import NO_IMAGE
 from edgek.status.behaviours.pod import POD
-from edgek.status.explain import owners, rollback_words
+from edgek.status.explain import owners
+from edgek.status.explain.updates import rollback_words
 from edgek.status.words import translate
 from edgek.util.classes import evolve
 

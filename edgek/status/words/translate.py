@@ -8,7 +8,7 @@ objects.
 from __future__ import annotations
 
 from edgek.api.answers.messages import Message, ShownStep
-from edgek.api.steps import Command, Step
+from edgek.api.remedies.steps import Command, Step
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import SETTLING, Cause, Explanation
 from edgek.status.explain import owners

@@ -13,7 +13,7 @@ from edgek.projects import wording
 from edgek.projects.updates import port_check
 from edgek.projects.updates.attempts import group_state
 from edgek.projects.updates.attempts.group_state import GroupState
-from edgek.status.explain import rollback_words
+from edgek.status.explain.updates import rollback_words
 from edgek.status.words import defaults
 from edgek.util.classes import evolve
 

@@ -26,7 +26,7 @@ from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.operations import point_size
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import evolve
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 PROGRESS_S = 3.0  # Shorter work reports no progress, since each report is a commit.
 

@@ -13,14 +13,14 @@ from attrs import evolve
 from edgek.api.codec import structure_lenient
 from edgek.api.meta import ObjectKey
 from edgek.config import Config
-from edgek.controllers.admission import (
-    chain,
+from edgek.controllers.admission import chain
+from edgek.controllers.admission.request import AdmissionRequest, View, field_errors
+from edgek.controllers.admission.steps import (
     feature_level,
     records,
     restore_points,
     service_addresses,
 )
-from edgek.controllers.admission.request import AdmissionRequest, View, field_errors
 from edgek.errors import EdgekError
 from edgek.storage.backup.plan import Plan, leave_out
 

@@ -13,10 +13,10 @@ from collections.abc import Sequence
 
 from attrs import asdict
 
-from edgek.api.advice import command
 from edgek.api.kinds.backupschedule import REMEDY
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
+from edgek.api.remedies.advice import command
 from edgek.controllers.storage import losses
 from edgek.errors import EdgekError
 from edgek.storage.backup import projects

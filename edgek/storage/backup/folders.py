@@ -14,11 +14,11 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from edgek.api.advice import command
 from edgek.api.codec import structure_lenient
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
+from edgek.api.remedies.advice import command
 from edgek.cluster.store.api import Document
 from edgek.controllers.storage import places
 from edgek.errors import Conflict, NotFound

@@ -16,7 +16,6 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from edgek.api.advice import command
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import persistentvolumeclaim as pvc
@@ -25,6 +24,7 @@ from edgek.api.kinds.storageclass import DEFAULT, PROVISIONER
 from edgek.api.kinds.volumereplica import RESTORED, VolumeReplica
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.api.remedies.advice import command
 from edgek.api.stored import project_record
 from edgek.api.stored.home import HOME, HOME_KEYS
 from edgek.cluster.store.api import Create, Document, Replace, key_in

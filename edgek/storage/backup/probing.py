@@ -16,7 +16,7 @@ from edgek.storage import programs
 from edgek.storage.backup.context import Context
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations.context import node_volumes
-from edgek.util import outbound
+from edgek.util.net import outbound
 
 _START = (
     "import sys; sys.path.append(sys.argv[1]); from edgek.storage.offsite.probe import main; main()"

@@ -29,7 +29,7 @@ from edgek.storage.backup.rehearsals import Rehearsals
 from edgek.storage.backup.status import Reporter
 from edgek.storage.offsite import layout
 from edgek.util.backoff import next_backoff_s
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 __all__ = ["Hosts", "run"]
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
-from edgek.api import advice
 from edgek.api.meta import ObjectKey
+from edgek.api.remedies import advice
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict
 from edgek.storage.context import Context

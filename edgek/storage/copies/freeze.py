@@ -12,11 +12,11 @@ from pathlib import Path
 
 import trio
 
-from edgek.api.advice import command
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.volumereplica import FREEZE_LIMIT_MAX
 from edgek.api.meta import ObjectKey
+from edgek.api.remedies.advice import command
 from edgek.cluster.cache import claims
 from edgek.errors import Unavailable
 from edgek.host.mounts.cleanup import pause_pid

@@ -12,7 +12,6 @@ from typing import Any
 import trio
 
 from edgek.api import share
-from edgek.api.advice import command
 from edgek.api.grant import host_command
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import CREATED, PersistentVolume
@@ -20,6 +19,7 @@ from edgek.api.kinds.persistentvolumeclaim import FOLDER_CLASS, PersistentVolume
 from edgek.api.kinds.storageclass import BUILT_IN, StorageClass
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import command
 from edgek.cluster.cache import claims
 from edgek.controllers.claims.folders import why_unfinished
 from edgek.controllers.runtime.writes import edit, with_annotations

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from edgek.api.advice import command
 from edgek.api.kinds.pod import RESTORED_WITHOUT
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
+from edgek.api.remedies.advice import command
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.host.mounts.model import PathRefused

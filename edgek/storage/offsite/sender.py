@@ -20,9 +20,10 @@ from edgek.errors import EdgekError, RepositoryMissing, Unavailable
 from edgek.storage import programs
 from edgek.storage.offsite import layout, read_cache, stall
 from edgek.storage.programs import Send, Source, Start
-from edgek.util import outbound, progress
+from edgek.util import progress
 from edgek.util.classes import asdict, field, frozen
 from edgek.util.inotify import LIBRARY_FOLDER
+from edgek.util.net import outbound
 
 CACHE = "restic-cache"  # in the state directory
 # A list of all stores goes on without a repository that has been silent for this long.

@@ -28,7 +28,7 @@ from edgek.storage.operations.snapshots import ARCHIVE
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import asdict, frozen
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 
 ReadReplica = Callable[[str, Send], Awaitable[None]]  # It writes a tar archive of the named claim.
 

@@ -13,7 +13,7 @@ import pytest
 
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.config import Config
-from edgek.network.ipam import gateway
+from edgek.network.addresses.ipam import gateway
 from tests.e2e.conftest import Node
 from tests.e2e.harness.waiting import agent_answers, report
 from tests.support.objects import gatewaykit

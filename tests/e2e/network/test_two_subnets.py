@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from edgek.host.facts.ipv6 import ipv6_missing
-from edgek.network.external import EXCLUDED
+from edgek.network.addresses.external import EXCLUDED
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.support.network.routers import Router, ip
 from tests.support.polling import until

@@ -6,8 +6,8 @@ import time
 import pytest
 
 from edgek.api.meta import ObjectKey
-from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import Apply
+from edgek.cluster.store.edits import lost_edits
 from tests.fakes.store import MemoryStore
 from tests.support.cluster.replicas import hand_over
 from tests.support.server.command import edgek

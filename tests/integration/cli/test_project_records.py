@@ -6,8 +6,8 @@ from contextlib import closing
 import trio
 
 from edgek.api.stored import project_record
-from edgek.client import project_objects
 from edgek.client.http import Client
+from edgek.client.routes import project_objects
 from tests.integration.cli.writable_projects import app
 from tests.integration.cli.writable_projects import site as site
 from tests.support.server.command import edgek as edgek

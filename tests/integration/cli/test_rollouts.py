@@ -12,7 +12,7 @@ from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.stored.decisions import ACCEPTED, EXTENDED
 from edgek.api.stored.group_record import PASSED, UNDO, Group
 from edgek.api.stored.update_record import OFF, PREFIX, RETRY, ROLLED_BACK, Update, wanted
-from edgek.cli.objects import rollout_progress
+from edgek.cli.objects.versions import rollout_progress
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.runtime.writes import create, edit, with_annotations

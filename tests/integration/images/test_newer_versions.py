@@ -13,7 +13,7 @@ from edgek.api.stored import digests
 from edgek.controllers.runtime.writes import edit
 from edgek.images.tags.checks import Checker
 from edgek.images.tags.registry import Registries
-from edgek.util.http_client import fetch
+from edgek.util.net.http_client import fetch
 from tests.support.benches.tagkit import digest
 from tests.support.isolation import free_port
 from tests.support.pods.registry import CONFIG, MANIFEST

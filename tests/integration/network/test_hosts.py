@@ -12,7 +12,7 @@ import pytest
 from edgek.api.machinery.dualstack import pair
 from edgek.config import Config
 from edgek.host.facts.ipv6 import ipv6_missing
-from edgek.network.external import announced
+from edgek.network.addresses.external import announced
 from edgek.network.links.announce import LIFETIME_S_MIN, device_of
 from edgek.network.links.peers import VNI
 from edgek.network.route_plan import mac

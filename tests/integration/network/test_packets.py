@@ -31,12 +31,12 @@ from edgek.api.kinds.service import SOURCE_RANGES
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.api.pod import PodSpec
 from edgek.cluster.membership import Peer, State
-from edgek.network.host_ports import HostPorts
 from edgek.network.links.host import Interrupted, Links
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.kernel import KernelTable
 from edgek.network.nftables.render import ports_of
 from edgek.network.nftables.rules import program
+from edgek.network.ports.host_ports import HostPorts
 from edgek.network.task import run_dataplane
 from tests.integration.network.dataplane import (
     BLOCK,

@@ -14,8 +14,9 @@ from edgek.api.container import Container, ContainerPort
 from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.pod import Pod, PodSpec
 from edgek.host.facts.ipv6 import ipv6_missing
-from edgek.network import ipv6_relay, port_arbiter, port_keeper, task
-from edgek.network.host_ports import HostPorts
+from edgek.network import ipv6_relay, task
+from edgek.network.ports import port_arbiter, port_keeper
+from edgek.network.ports.host_ports import HostPorts
 from tests.integration.network.dataplane import (
     REFUSED,
     A,

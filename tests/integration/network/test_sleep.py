@@ -22,9 +22,9 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Allocate, Apply, PutStatus, Scale
 from edgek.host.facts.ipv6 import ipv6_missing
 from edgek.network import sleep
-from edgek.network.host_ports import HostPorts
 from edgek.network.nftables import balancing, nflog
 from edgek.network.nftables.expressions import Limit
+from edgek.network.ports.host_ports import HostPorts
 from edgek.network.task import run_dataplane
 from tests.fakes.store import MemoryStore
 from tests.integration.network.dataplane import (

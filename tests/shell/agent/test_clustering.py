@@ -26,7 +26,7 @@ from edgek.cluster.security.clone_detection import PLACE, SETTLED_S, is_elsewher
 from edgek.cluster.store.api import Create, Delete
 from edgek.config import Config
 from edgek.controllers.runtime.sharding import eligible_owners
-from edgek.network.external import announcers
+from edgek.network.addresses.external import announcers
 from tests.fakes.store import MemoryStore
 from tests.support.benches.controllerkit import Bench
 from tests.support.objects.memberkit import node

@@ -15,9 +15,9 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Peer, View
 from edgek.cluster.replication import task
-from edgek.cluster.replication.comparisons import FIRST_S, RECHECK_S
 from edgek.cluster.replication.foreign import Absorb, SnapshotItem
 from edgek.cluster.replication.registers import Register, WriteStamp, encode
+from edgek.cluster.replication.repairs.comparisons import FIRST_S, RECHECK_S
 from edgek.cluster.store.api import Create
 from edgek.cluster.store.layout import encode_key
 from edgek.controllers.nodes.node import reconcile_node

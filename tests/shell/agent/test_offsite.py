@@ -16,7 +16,7 @@ from edgek.controllers.settled import SETTLED, Verdict
 from edgek.controllers.storage import losses, places
 from edgek.errors import Invalid
 from edgek.status.behaviours.registry import explain
-from edgek.status.explain import unprotected
+from edgek.status.explain.volumes import unprotected
 from edgek.storage.backup import repository, schedules
 from tests.support.storage.offsitekit import ONLY_ONE, backup_schedule, bound, web, writer
 from tests.support.storage.schedule_world import DAY, KEY, ScheduleLeader

@@ -11,7 +11,7 @@ from edgek.images.manager import Images, ImageUnavailable
 from edgek.images.rate_limits import RateLimits
 from edgek.images.tags import registry
 from edgek.images.tags.mirrors import TagLocation
-from edgek.util.http_client import Response
+from edgek.util.net.http_client import Response
 from tests.fakes.podman import FakeRuntime
 
 WEB = "reg.test/team/web:1"

@@ -11,8 +11,8 @@ from edgek.host.runtime import registries
 from edgek.host.runtime.credentials import Credentials
 from edgek.images.tags import mirrors, registry
 from edgek.images.tags.registry import Passing, Registries
-from edgek.util import http_client
-from edgek.util.http_client import Response
+from edgek.util.net import http_client
+from edgek.util.net.http_client import Response
 from tests.support.benches.tagkit import Hosts
 from tests.support.services.webhook import Webhook, private_authority
 

@@ -22,7 +22,7 @@ from edgek.images.tags.task import Task
 from edgek.projects.updates.triggers import tag_schedule
 from edgek.status.behaviours import registry as behaviours
 from edgek.status.notifications.updates import news
-from edgek.util.http_client import Response
+from edgek.util.net.http_client import Response
 from tests.fakes.store import MemoryStore
 from tests.support.benches.tagkit import Hosts, deployment, policy
 

@@ -8,7 +8,7 @@ import pytest
 from edgek.host.runtime import registries
 from edgek.host.runtime.credentials import Credentials
 from edgek.images.tags import mirrors, registry, version_search
-from edgek.util.http_client import Response
+from edgek.util.net.http_client import Response
 from tests.support.benches.tagkit import Hosts
 
 ANN = Credentials("ann", "s3cret")

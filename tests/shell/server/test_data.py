@@ -13,7 +13,7 @@ from edgek.api.saved_path import check_tags
 from edgek.cli.output import status_page
 from edgek.cluster.store.api import Create
 from edgek.errors import Unavailable
-from edgek.server.native import data
+from edgek.server.native.recovery import data
 from edgek.storage.offsite.layout import FORMER_CLAIM, Saved
 from tests.support.server.serverkit import serving
 from tests.support.storage.offsitekit import backup_schedule, static_claim, writer

@@ -12,7 +12,7 @@ from edgek.api.decoding import decode
 from edgek.api.files import documents
 from edgek.api.machinery.places import NODES_MAX
 from edgek.util.limits import VALUES_MAX
-from edgek.util.timeslice import BRIEF_VALUES_MAX
+from edgek.util.tasks.timeslice import BRIEF_VALUES_MAX
 from tests.support.server.serverkit import serving
 
 MAPS = "/api/v1/namespaces/default/configmaps"

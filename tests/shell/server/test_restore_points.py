@@ -26,7 +26,7 @@ from edgek.projects.updates.attempts.groups import Attempt
 from edgek.projects.updates.points import timeline
 from edgek.server.context import caught_up
 from edgek.server.http.messages import Query, Request
-from edgek.server.native import projects
+from edgek.server.native.recovery import projects
 from edgek.server.streams import forward
 from edgek.storage.backup import admit, histories, plan
 from tests.shell.server.documents import CLAIM as FOLDER_CLAIM

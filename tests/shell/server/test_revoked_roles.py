@@ -9,7 +9,7 @@ from edgek.errors import Forbidden
 from edgek.server import app, guard
 from edgek.server.http.messages import Query, Reply, Request, Stream
 from edgek.server.http.slow_answer import slow_answer
-from edgek.server.native import projects
+from edgek.server.native.recovery import projects
 from edgek.server.volumes import point_files
 from edgek.server.volumes.other_points import require_administrator
 from edgek.util import progress

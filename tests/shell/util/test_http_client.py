@@ -5,8 +5,8 @@ import subprocess
 import pytest
 import trio
 
-from edgek.util.http_client import Client, HTTPError, fetch, verified_tls
-from edgek.util.outbound import Proxy
+from edgek.util.net.http_client import Client, HTTPError, fetch, verified_tls
+from edgek.util.net.outbound import Proxy
 from tests.support.services.sensorkit import FixedAnswer, sends, serve
 
 

@@ -23,8 +23,9 @@ from edgek.api.pod import Pod
 from edgek.api.stored.home import HOME
 from edgek.cluster.cache import claims, part_time
 from edgek.cluster.store.api import Apply, Replace, Scale
-from edgek.controllers.admission import chain, home
+from edgek.controllers.admission import chain
 from edgek.controllers.admission.request import AdmissionRequest
+from edgek.controllers.admission.steps import home
 from edgek.controllers.partition.home import home_of
 from edgek.controllers.runtime.writes import delete
 from edgek.errors import EdgekError

@@ -15,7 +15,7 @@ from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedP
 from edgek.pods.dependency_waits import StartWaits, StopWaits
 from edgek.pods.exec.attach import FirstClient
 from edgek.pods.options import gate
-from edgek.pods.stale_status import not_running
+from edgek.pods.reporting.stale_status import not_running
 from edgek.pods.state import PodState
 from tests.simulation.cluster.agent import Agent
 from tests.simulation.cluster.pods import Container, Pods

@@ -47,7 +47,7 @@ from edgek.cluster.store.layout import node_id
 from edgek.controllers.ipam.delegation import own_blocks
 from edgek.controllers.storage import places, retention
 from edgek.errors import Unavailable
-from edgek.network import blocks
+from edgek.network.addresses import blocks
 from edgek.storage.local import trash
 from tests.simulation.cluster import released
 from tests.simulation.cluster.agent import PORT, START, Agent, Machine

@@ -14,8 +14,8 @@ from contextlib import chdir
 from functools import partial
 from types import SimpleNamespace
 
-from edgek.client import file_sessions
 from edgek.client.failure import Failure
+from edgek.client.routes import file_sessions
 from edgek.host.facts import docker_volumes
 from edgek.host.install import project_home, project_rename
 from edgek.host.install.grants import folder as folder_grant

@@ -9,7 +9,7 @@ import pytest
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import Conflict
-from edgek.server.native import project_move
+from edgek.server.native.recovery import project_move
 from tests.simulation.commands.project import Project
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 

@@ -22,8 +22,8 @@ from edgek.cluster.replication import merge as merging_rules
 from edgek.cluster.replication.exchange import Exchange
 from edgek.cluster.replication.feeds import Feeds
 from edgek.cluster.replication.foreign import Absorb
-from edgek.cluster.replication.ownlog import OwnLog
 from edgek.cluster.replication.registers import Version
+from edgek.cluster.replication.repairs.ownlog import OwnLog
 from edgek.cluster.replication.stall import StallDetector
 from edgek.cluster.replication.statuses import Statuses
 from edgek.cluster.store import adopt, history, merging, plan
@@ -35,7 +35,7 @@ from edgek.controllers.nodes import node
 from edgek.controllers.partition import lease_slots
 from edgek.controllers.runtime.sharding import Ownership
 from edgek.controllers.runtime.writes import create
-from edgek.network import blocks
+from edgek.network.addresses import blocks
 from tests.fakes.store import MemoryStore
 from tests.simulation.cluster import agent
 from tests.simulation.mutants import groups, points, recovery, stateful, updates

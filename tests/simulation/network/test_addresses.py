@@ -24,12 +24,12 @@ from edgek.cluster.gossip.messages import Alive
 from edgek.cluster.store.api import Apply, Replace
 from edgek.controllers.networking.endpoints import owned_slices
 from edgek.controllers.runtime.sharding import CATCH_UP_S
-from edgek.network.external import announced
+from edgek.network.addresses.external import announced
+from edgek.network.addresses.pools import Pool
 from edgek.network.links import route_reconciler
 from edgek.network.links.announce import uplink
 from edgek.network.links.route_reconciler import RouteReconciler
 from edgek.network.nftables.render import follows_pods, ready_nodes
-from edgek.network.pools import Pool
 from edgek.network.route_plan import Interface
 from tests.simulation.cluster import agent as cluster_agent
 from tests.simulation.cluster.trials import _apply, _fair

@@ -16,7 +16,7 @@ from edgek.host.facts.health import PATHS, HealthRegistry
 from edgek.network import path_trial
 from edgek.network.path_probe import LOSES_LARGE, NAT, NO_PATH
 from edgek.network.route_plan import How, Neighbour, Route
-from edgek.status.explain.paths import faults_of
+from edgek.status.explain.hosts.paths import faults_of
 from tests.simulation.seeds import seeds
 
 

@@ -26,7 +26,7 @@ from edgek.errors import PeerUnavailable
 from edgek.server import app
 from edgek.server.context import Context
 from edgek.server.http.messages import Query, Request
-from edgek.util import timeslice
+from edgek.util.tasks import timeslice
 from tests.simulation.replication.replicas import NOW, ReplicationWorld, StoreHost
 from tests.simulation.storage.tasks import Patched, Tasks
 

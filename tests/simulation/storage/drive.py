@@ -29,7 +29,7 @@ from edgek.storage.layout import on_disk
 from edgek.storage.local import disks
 from edgek.storage.worker import host
 from edgek.storage.worker.transfer import stored
-from edgek.util import timeslice
+from edgek.util.tasks import timeslice
 from tests.simulation.storage.tasks import Patched
 
 if TYPE_CHECKING:

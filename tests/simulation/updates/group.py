@@ -17,7 +17,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON
-from edgek.api.revisions import RESTORE_DATA
+from edgek.api.relations.revisions import RESTORE_DATA
 from edgek.api.stored import digests, update_record
 from edgek.cluster.store.api import Replace
 from edgek.controllers.runtime.naming import template_hash

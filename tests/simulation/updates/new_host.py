@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 from edgek.api.cluster import Member
 from edgek.api.core import Node
-from edgek.client import cluster
+from edgek.client.routes import cluster
 from edgek.host.install import project_home
 from edgek.procedures.homes import home
 from edgek.procedures.hosts import node_add

@@ -28,14 +28,14 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.revisions import RESTORE_DATA
+from edgek.api.relations.revisions import RESTORE_DATA
 from edgek.api.stored import update_record
 from edgek.api.stored.restarts import CONFIG_HASH, RELOADER
 from edgek.cluster.store.api import Replace, Write
 from edgek.controllers.findings import top_workload
 from edgek.controllers.runtime.naming import template_hash
 from edgek.controllers.settled import UNSETTLED
-from edgek.host.mounts.env import decode_secret
+from edgek.host.mounts.variables.env import decode_secret
 from edgek.projects.updates.records import saved_config
 from edgek.status.behaviours import registry as behaviours
 from tests.simulation.cluster import manifests

@@ -13,7 +13,7 @@ from edgek.api.pod import (
     ContainerStatus,
 )
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from edgek.cluster.store.authors import CONTROLLER, WRITER
+from edgek.cluster.store.edits.authors import CONTROLLER, WRITER
 from edgek.status.behaviours import registry
 from edgek.status.settledness.recorder import Recorder
 from tests.support.benches.controllerkit import NODE, Bench

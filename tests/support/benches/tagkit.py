@@ -4,7 +4,7 @@ import hashlib
 import json
 from urllib.parse import urlsplit
 
-from edgek.util.http_client import HTTPError, Response
+from edgek.util.net.http_client import HTTPError, Response
 
 VERSION = "org.opencontainers.image.version"
 

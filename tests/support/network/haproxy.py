@@ -32,8 +32,8 @@ from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Event, EventType, Revision
 from edgek.config import Config
 from edgek.host.facts.health import HealthRegistry
-from edgek.network.host_ports import HostPorts
 from edgek.network.ingress import proxy, task
+from edgek.network.ports.host_ports import HostPorts
 from tests.support.isolation import free_port
 
 pytestmark = pytest.mark.skipif(shutil.which("haproxy", path="/usr/sbin") is None,

@@ -1,7 +1,7 @@
 """Runs one admission step on a document."""
 
-from edgek.controllers.admission import service_addresses
 from edgek.controllers.admission.request import AdmissionRequest
+from edgek.controllers.admission.steps import service_addresses
 from edgek.errors import Invalid
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from click.testing import CliRunner
 
-from edgek.cli.objects.create import create
+from edgek.cli.objects.creating.create import create
 
 # What htpasswd and openssl made of the password "secret".
 HASHES = {

@@ -48,7 +48,7 @@ from edgek.pods import manager as worker
 from edgek.pods.hooks import HookRunner
 from edgek.pods.interface import Pods
 from edgek.pods.probes.runner import Prober
-from edgek.pods.usage import Gauge
+from edgek.pods.reporting.usage import Gauge
 
 NODE = "attic"
 

@@ -29,7 +29,7 @@ from edgek.host.runtime.model import Image
 from edgek.pods import manager as worker
 from edgek.pods.dependencies import LeaseRequest, Probing
 from edgek.pods.interface import Pods
-from edgek.pods.stale_status import correct_stale_statuses
+from edgek.pods.reporting.stale_status import correct_stale_statuses
 from tests.fakes.podman import FakeRuntime
 from tests.fakes.store import MemoryStore
 

@@ -12,7 +12,7 @@ from edgek.cluster.security import api_certificates, identity
 from edgek.cluster.security.trust import Trust
 from edgek.host.facts.health import HealthRegistry
 from edgek.server.port import Port
-from edgek.util.keypair import load_key_pair
+from edgek.util.net.keypair import load_key_pair
 from tests.support.server.serverkit import Answer, ApiServer, Client, serving
 
 CREDENTIALS = "/apis/edgek.dev/v1/credentials"

@@ -28,7 +28,7 @@ def test_importing_the_daemon_leaves_the_heavy_libraries_out() -> None:
     loaded = {name.partition(".")[0] for name in json.loads(done.stdout)}
     assert "trio" in loaded
     assert not loaded & LATER.keys()
-    assert "edgek.util.http_client" not in json.loads(done.stdout)
+    assert "edgek.util.net.http_client" not in json.loads(done.stdout)
     assert not [
         name for name in json.loads(done.stdout) if name.startswith("edgek.cluster.fencing")
     ]
@@ -74,7 +74,7 @@ print(*sys.modules)
 
 def test_httpcore_comes_with_the_first_request_and_without_http_2() -> None:
     code = """
-import sys, edgek.agent.daemon, edgek.status.notifier_task, edgek.util.http_client
+import sys, edgek.agent.daemon, edgek.status.notifier_task, edgek.util.net.http_client
 assert "httpcore" not in sys.modules
 import edgek.util.httpcore_parts
 assert not {"h2", "httpcore._sync"} & sys.modules.keys()

@@ -11,8 +11,8 @@ from edgek.config import Config
 from edgek.errors import Invalid
 from edgek.host.runtime.podman import registry_config
 from edgek.host.runtime.pull_advice import diagnosis, hint
-from edgek.util import outbound
-from edgek.util.http_client import Client, HTTPError
+from edgek.util.net import outbound
+from edgek.util.net.http_client import Client, HTTPError
 
 CONFIG = Config(
     node_name="bench",

@@ -9,13 +9,13 @@ from typing import get_args, get_origin
 import attrs
 import pytest
 
-from edgek.api import pruning
 from edgek.api.kinds.certificate import IMPLIED
 from edgek.api.kinds.gitsource import SECRETS_NAMESPACE
 from edgek.api.kinds.ingress_annotations import NGINX
 from edgek.api.kinds.issuer import CLUSTER_NAMESPACE
 from edgek.api.machinery import fields
 from edgek.api.registry import KINDS
+from edgek.api.relations import pruning
 from edgek.api.stored.restarts import RELOADER
 
 # A field that looks like a reference must keep its object, unless it is listed here.

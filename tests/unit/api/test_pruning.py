@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
-from edgek.api import pruning
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds import persistentvolume
 from edgek.api.podspec import options, references
+from edgek.api.relations import pruning
 from edgek.api.stored import home, update_record
 from tests.support.objects.prunekit import MARKED, deployment, pod, record, secret, template
 

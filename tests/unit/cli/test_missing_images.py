@@ -9,8 +9,8 @@ from click.testing import CliRunner
 
 from edgek.cli import naming
 from edgek.cli.projects import restore
-from edgek.client import projects
 from edgek.client.failure import Failure
+from edgek.client.routes import projects
 from edgek.procedures.restore import own_files, planning
 
 POINT = {

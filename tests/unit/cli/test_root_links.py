@@ -18,7 +18,7 @@ from edgek.cli.containers import container_path
 from edgek.cli.manifests import schema
 from edgek.cli.volumes import archives, files
 from edgek.client.failure import Failure
-from edgek.client.volumes import FilesAddress
+from edgek.client.routes.volumes import FilesAddress
 from edgek.host.facts import grant_file
 from edgek.procedures.backups import age, archive, writing
 from edgek.procedures.kit import kits

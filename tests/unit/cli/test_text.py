@@ -14,7 +14,7 @@ from edgek.cli.host.agent import agent
 from edgek.cli.inspect.conflicts import restoring
 from edgek.cli.inspect.wait import parse as parse_wait
 from edgek.cli.objects.diff import changes
-from edgek.cli.objects.rollout_progress import progress
+from edgek.cli.objects.versions.rollout_progress import progress
 from edgek.cli.output import formats as output
 from edgek.cli.output.live import Live
 from edgek.cli.output.status_page import _fencing as fencing

@@ -14,8 +14,8 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from edgek.api.cluster import AddressBlocks
 from edgek.config import Config
 from edgek.errors import Invalid, Unavailable
-from edgek.network import blocks
-from edgek.network.blocks import common, contains, grant, is_empty, minus, returned, whole
+from edgek.network.addresses import blocks
+from edgek.network.addresses.blocks import common, contains, grant, is_empty, minus, returned, whole
 from tests.conftest import examples
 
 CONFIG = Config(node_name="a", state_dir=Path("/nowhere"))

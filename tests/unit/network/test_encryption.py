@@ -4,8 +4,8 @@ import pytest
 
 from edgek.agent.configload import load
 from edgek.config import Config
-from edgek.network import firewall
 from edgek.network.encryption import is_public, tunnel_port
+from edgek.network.firewalls import firewall
 
 AUTO = Config(node_name="n1")
 PUBLIC, PRIVATE = "198.51.1.1", "192.168.1.2"

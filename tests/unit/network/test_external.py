@@ -18,8 +18,8 @@ from edgek.api.meta import Condition, ObjectMeta
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Peer, State, View
 from edgek.errors import Invalid
-from edgek.network.blocks import POOL_MAX, address_spans
-from edgek.network.external import (
+from edgek.network.addresses.blocks import POOL_MAX, address_spans
+from edgek.network.addresses.external import (
     EXCLUDED,
     announced,
     announcers,

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from edgek.errors import Invalid, Unavailable
-from edgek.network.ipam import allocate, capacity, contains, gateway, nth
+from edgek.network.addresses.ipam import allocate, capacity, contains, gateway, nth
 
 prefixes = st.integers(8, 30)
 nets = st.builds(

@@ -3,7 +3,7 @@
 import socket
 from contextlib import ExitStack
 
-from edgek.network import listeners
+from edgek.network.ports import listeners
 
 
 def test_a_table_of_several_pages_is_read_to_its_end():

@@ -2,7 +2,7 @@
 
 from edgek.api.kinds.hostports import ANY
 from edgek.api.meta import ObjectKey
-from edgek.network.port_arbiter import BOOT_S, FREE_S, PROXY, WATCH_S, Arbiter, Slot
+from edgek.network.ports.port_arbiter import BOOT_S, FREE_S, PROXY, WATCH_S, Arbiter, Slot
 
 POD, NEXT = (Slot(ObjectKey("Pod", "d", name), 80, "TCP") for name in "ab")
 ROUTES = Slot(ObjectKey("Service", "", "ingress-proxy"), 80, "TCP")

@@ -6,7 +6,7 @@ from edgek.api.meta import get_condition
 from edgek.api.pod import DEVICES_ACCESSIBLE
 from edgek.api.podspec.devices import ClosedDevices
 from edgek.host.runtime.model import ObservedPod
-from edgek.pods.status import StatusInputs, status
+from edgek.pods.reporting.status import StatusInputs, status
 from tests.support.pods.podman_rig import make_pod
 
 

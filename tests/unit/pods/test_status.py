@@ -16,7 +16,7 @@ from edgek.host.runtime.model import (
     Sandbox,
     WaitingReason,
 )
-from edgek.pods.status import StatusInputs, end_reason, qos_class, signal_of, status
+from edgek.pods.reporting.status import StatusInputs, end_reason, qos_class, signal_of, status
 from tests.support.pods.podman_rig import IMAGE, make_pod
 
 SANDBOX = Sandbox(id="pod", phase=Phase.RUNNING)

@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from edgek.client.backups import RepositoryAccess
 from edgek.client.console import Undecided, decide
 from edgek.client.failure import Failure
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.controllers.claims import known_copies
 from edgek.controllers.storage import losses
 from edgek.procedures import chooser

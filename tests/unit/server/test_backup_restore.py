@@ -13,7 +13,7 @@ from edgek.api.registry import KINDS
 from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Delete, key_in
 from edgek.controllers.admission.batch import Batch
-from edgek.controllers.admission.podsecurity import ENFORCE
+from edgek.controllers.admission.steps.podsecurity import ENFORCE
 from edgek.controllers.nodes import restored
 from edgek.controllers.runtime.writes import create
 from edgek.controllers.storage import losses

@@ -6,17 +6,19 @@ import shlex
 import click
 import pytest
 
-from edgek.api import advice
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Command, Expanded, Step, edgek, remedy_of, steps_of
+from edgek.api.remedies import advice
+from edgek.api.remedies.steps import Command, Expanded, Step, edgek, remedy_of, steps_of
 from tests.support.command_lines import parse
 from tests.support.paths import ROOT
 
 KEY = ObjectKey("Deployment", "shop", "web")
 BUILDERS = {
-    "edgek.api.steps.edgek": lambda *words: words,
-    "edgek.api.steps.sudo_edgek": lambda *words: words,
-    "edgek.api.advice.command": lambda verb, _, *more: advice.command(verb, KEY, *more).words[1:],
+    "edgek.api.remedies.steps.edgek": lambda *words: words,
+    "edgek.api.remedies.steps.sudo_edgek": lambda *words: words,
+    "edgek.api.remedies.advice.command": lambda verb, _, *more: advice.command(
+        verb, KEY, *more
+    ).words[1:],
     "edgek.projects.wording.compose_command": lambda verb, *_: ("compose", verb, "web"),
 }
 UNKNOWN = "x"  # in place of a word that is computed

@@ -53,7 +53,7 @@ def test_the_watchdog_returns_what_a_burst_left_free_within_the_heap():
     code = """
 import trio
 from edgek.util.systemd import Notifier
-from edgek.util.watchdog import run_watchdog
+from edgek.util.tasks.watchdog import run_watchdog
 
 def resident():
     return int(open("/proc/self/statm").read().split()[1])

@@ -1,7 +1,7 @@
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from edgek.util.on_demand import OnDemand
+from edgek.util.tasks.on_demand import OnDemand
 
 
 async def test_the_first_user_builds_the_part_and_starts_its_task(nursery):

@@ -2,10 +2,10 @@
 
 import pytest
 
-from edgek.api import revisions
 from edgek.api.kinds.gitsource import CREATOR
 from edgek.api.meta import DISMISSED
 from edgek.api.podspec.options import COMPOSE_UNGRANTED
+from edgek.api.relations import revisions
 from edgek.api.stored.offers import SPARED
 from edgek.api.stored.update_record import RETRY
 from edgek.projects.stopping import STOPPED

@@ -31,8 +31,8 @@ from edgek.cli.output.formats import warn
 from edgek.cli.volumes import files as volume_files
 from edgek.cli.volumes.files import own_name
 from edgek.client.failure import Failure
-from edgek.client.file_sessions import is_local
-from edgek.client.volumes import FilesAddress
+from edgek.client.routes.file_sessions import is_local
+from edgek.client.routes.volumes import FilesAddress
 from edgek.storage.file_access import Record
 
 STREAM = "-"  # in place of the local path: a tar archive on standard input or output

@@ -15,9 +15,10 @@ from edgek.cli.compose import progress
 from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.waiting import CONFIRM_S, SLOW_S
 from edgek.cli.containers.exec import Program, open_in, pump, write_output
-from edgek.client import cluster, kinds, watching
+from edgek.client import kinds, watching
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.client.websocket import WebSocket
 from edgek.projects.compose.one_off import OneOff
 from edgek.projects.stopping import has_ended

@@ -182,7 +182,7 @@ def _read(context: ComposeContext, names: Sequence[str], given: dict[str, Any]) 
     """Check the flags, and read the project. Raises Failure."""
     from edgek.cli.compose.starting.applying import ServiceApply
     from edgek.procedures.up.command import Flags
-    from edgek.projects.compose.differences import underscore_warnings
+    from edgek.projects.compose.services.differences import underscore_warnings
 
     for one, other in _INCOMPATIBLE:
         if given.get(one) and given.get(other):

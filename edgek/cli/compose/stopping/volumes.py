@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import click
 
 from edgek.api.document import Doc
-from edgek.api.pruning import PROJECT
+from edgek.api.relations.pruning import PROJECT
 from edgek.cli.compose import progress
 from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.services import Service

@@ -33,7 +33,6 @@ from attrs import evolve
 from edgek.cluster.replication.hlc import Hlc
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import AnyWrite, Written
-from edgek.cluster.store.authors import WRITER
 from edgek.cluster.store.core import Core, StoreLimits
 from edgek.cluster.store.disk import secretkeys
 from edgek.cluster.store.disk.databases import MAP_BYTES, Environment
@@ -46,6 +45,7 @@ from edgek.cluster.store.disk.writer import (
     WriterRequest,
     monotonic_ms,
 )
+from edgek.cluster.store.edits.authors import WRITER
 from edgek.cluster.store.history import Opened, open_meta, owner
 from edgek.cluster.store.layout import Txn
 from edgek.cluster.store.reading import ReadSide

@@ -17,7 +17,7 @@ import cattrs
 from edgek.controllers.certificates.acme import model, orders
 from edgek.controllers.certificates.acme.failures import Expired, one_line, step
 from edgek.controllers.certificates.acme.server import Server
-from edgek.util import outbound
+from edgek.util.net import outbound
 
 _MEMORY_BYTES_MAX = 300 << 20  # It shares the memory limit of the agent's service.
 

@@ -30,7 +30,7 @@ from edgek.controllers.certificates.acme.model import (
     Renewal,
     Request,
 )
-from edgek.util import outbound
+from edgek.util.net import outbound
 
 _CANCEL_S = 5  # what a cancelled order gets, to remove its DNS records
 _ANSWERS = {Register: Registered, Order: Issued, AskRenewal: Renewal}

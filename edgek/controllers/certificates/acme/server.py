@@ -18,8 +18,8 @@ from acme import client, messages
 from edgek import __version__
 from edgek.controllers.certificates.acme.failures import step
 from edgek.controllers.certificates.acme.model import Account, AcmeFailed
-from edgek.util import outbound
-from edgek.util.http_client import unverified_tls, verified_tls
+from edgek.util.net import outbound
+from edgek.util.net.http_client import unverified_tls, verified_tls
 
 _TRIES = 5
 _CURVES = {"P-256": jose.ES256, "P-384": jose.ES384, "P-521": jose.ES512}

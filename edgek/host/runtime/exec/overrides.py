@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from edgek.api.container import Container, PodSecurityContext, SecurityContext
 from edgek.api.podspec.spec import PodSpec
 from edgek.errors import BadRequest, Forbidden
-from edgek.host.mounts.expansion import expand
+from edgek.host.mounts.variables.expansion import expand
 from edgek.host.runtime.ids import ids_of
 from edgek.util.classes import field, frozen
 

@@ -17,8 +17,8 @@ import trio
 from edgek.errors import Unavailable
 from edgek.host.runtime.credentials import Credentials
 from edgek.util.classes import frozen
-from edgek.util.http_client import Connection, HTTPError
-from edgek.util.nursery import tasks
+from edgek.util.net.http_client import Connection, HTTPError
+from edgek.util.tasks.nursery import tasks
 
 USER = "edgek"
 STRANGERS_MAX = 32  # connections that have not shown the password

@@ -17,8 +17,8 @@ from typing import Any
 from edgek.api.container import Container
 from edgek.api.pod import Pod
 from edgek.host.mounts.etc_files import kernel_name
-from edgek.host.mounts.expansion import expand
 from edgek.host.mounts.model import Mount
+from edgek.host.mounts.variables.expansion import expand
 from edgek.host.runtime.ids import Ids
 from edgek.host.runtime.model import ContainerKind, Image
 from edgek.host.runtime.podman.security_context import Allowed, confine, sysctls

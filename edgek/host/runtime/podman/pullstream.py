@@ -27,7 +27,7 @@ from edgek.errors import RuntimeFailed, RuntimeUnavailable
 from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.image_names import full
 from edgek.host.runtime.podman.responses import MESSAGE_CHARS_MAX, refusal
-from edgek.util.http_client import Connection, HTTPError
+from edgek.util.net.http_client import Connection, HTTPError
 
 API_VERSION = "1.41"
 LINE_BYTES_MAX = 1 << 20  # a line is about 200 bytes; more than this is garbage

@@ -12,11 +12,11 @@ from edgek.api.document import Doc, annotations_of
 from edgek.api.stored import project_record
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.client import kinds
-from edgek.client.cluster import BASE
 from edgek.client.console import Console
 from edgek.client.failure import Failure, tolerating
 from edgek.client.following import poll
 from edgek.client.http import Client
+from edgek.client.routes.cluster import BASE
 from edgek.client.watching import Deadline
 from edgek.procedures.adopt.common import messages
 from edgek.procedures.docker.record import ADOPTING, TOKEN, AdoptionRecord

@@ -24,9 +24,9 @@ from edgek.config import Config
 from edgek.errors import NetworkUnavailable
 from edgek.host.install.grants import ledger, ufw
 from edgek.host.install.system import InstallError, run
-from edgek.network import firewall
-from edgek.network.firewall import Block, Flow
-from edgek.network.foreign import filter_chains
+from edgek.network.firewalls import firewall
+from edgek.network.firewalls.firewall import Block, Flow
+from edgek.network.firewalls.foreign import filter_chains
 from edgek.network.nftables.expressions import IPV6
 from edgek.network.nftables.nfnl import Netfilter
 from edgek.network.nftables.verdicts import TCP, UDP, Packet

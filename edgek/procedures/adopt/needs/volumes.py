@@ -12,11 +12,11 @@ from pathlib import Path
 
 from edgek.api.document import Doc, annotations_of
 from edgek.api.kinds.persistentvolumeclaim import FOLDER
-from edgek.client import file_sessions
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.volumes import FilesAddress, url
+from edgek.client.routes import file_sessions
+from edgek.client.routes.volumes import FilesAddress, url
 from edgek.procedures.adopt.common import cluster
 from edgek.procedures.adopt.project.plan import ProjectPlan, Volume
 from edgek.procedures.docker import docker

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from edgek.api.document import Doc
 from edgek.host.runtime import image_names
 from edgek.procedures.docker.docker import Container
-from edgek.projects.compose import in_docker
+from edgek.projects.compose.data import in_docker
 from edgek.projects.compose.project import Project
 
 

@@ -14,7 +14,7 @@ from edgek.errors import Invalid
 from edgek.procedures.adopt.project import images, source
 from edgek.procedures.adopt.project.plan import VolumeMount
 from edgek.procedures.docker import docker
-from edgek.projects.compose import in_docker
+from edgek.projects.compose.data import in_docker
 from edgek.projects.compose.names import files_in, project_name
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.reading import loading, selection

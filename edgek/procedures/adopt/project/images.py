@@ -24,10 +24,10 @@ from typing import IO, NamedTuple
 from urllib.parse import urlencode
 
 from edgek.api.document import Doc
-from edgek.client.cluster import BASE
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes.cluster import BASE
 from edgek.controllers.scheduling.images import runs
 from edgek.host.runtime import image_names
 from edgek.host.runtime.image_names import BY_DIGEST, repository, storable

@@ -27,11 +27,11 @@ from edgek.api.kinds.restorepoint import BEFORE_UPDATE, ProjectHistory, RestoreP
 from edgek.api.stored import digests, point_requests
 from edgek.api.stored.update_record import as_run
 from edgek.api.workload import Workload
-from edgek.client import volume_moves
 from edgek.client.console import Console
 from edgek.client.failure import Failure
 from edgek.client.http import Client
-from edgek.client.volumes import BASE, FilesAddress, exported
+from edgek.client.routes import volume_moves
+from edgek.client.routes.volumes import BASE, FilesAddress, exported
 from edgek.client.watching import Deadline, condition_is
 from edgek.host.install.record import remove
 from edgek.host.runtime import image_names

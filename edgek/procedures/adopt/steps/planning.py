@@ -17,9 +17,9 @@ from edgek.procedures.adopt.traefik import replacement
 from edgek.procedures.docker.docker import Container
 from edgek.procedures.docker.record import IN_DOCKER, AdoptionRecord
 from edgek.procedures.manifests.compose import local_node
-from edgek.projects.compose import in_docker
-from edgek.projects.compose.differences import underscore_warnings
+from edgek.projects.compose.data import in_docker
 from edgek.projects.compose.draft import dns_name
+from edgek.projects.compose.services.differences import underscore_warnings
 
 
 def make(

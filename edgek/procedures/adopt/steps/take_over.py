@@ -12,8 +12,8 @@ from edgek.api.document import Doc
 from edgek.client.console import Console
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.http import Client
+from edgek.client.routes.volumes import FilesAddress
 from edgek.client.settling import UNSETTLED_EXIT, wait_settled
-from edgek.client.volumes import FilesAddress
 from edgek.host.install import units
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.needs import volumes

@@ -21,7 +21,7 @@ from edgek.api.kinds.issuer import DEFAULT, GROUP
 from edgek.network.routes.certificates import Validity, pair, validity
 from edgek.procedures.adopt.traefik.configuration import Settings, Traefik, below, is_set, sections
 from edgek.projects.compose.names import dns_name
-from edgek.projects.compose.routers import secret_for
+from edgek.projects.compose.services.routers import secret_for
 
 
 class Held(NamedTuple):

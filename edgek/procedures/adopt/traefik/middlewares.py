@@ -16,8 +16,8 @@ from edgek.client.failure import Failure
 from edgek.procedures.adopt.traefik.configuration import Settings, labels_of, sections
 from edgek.procedures.adopt.traefik.routing import Routing, RoutingOrigin
 from edgek.procedures.docker.docker import Container
-from edgek.projects.compose import labels
 from edgek.projects.compose.draft import Draft, Node, Site, dns_name
+from edgek.projects.compose.services import labels
 from edgek.sources.tree import Tree
 
 NamespaceOf = Callable[[str], str]  # by the name of a project in Docker

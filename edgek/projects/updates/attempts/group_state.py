@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from edgek.api.advice import UP
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.advice import UP
+from edgek.api.remedies.steps import Step, edgek
 from edgek.api.stored.group_record import (
     FETCHING,
     PASSED,

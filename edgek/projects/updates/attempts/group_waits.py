@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from edgek.api import parsed_texts
-from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
@@ -16,7 +15,8 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.kinds.workloadpolicy import RESTORE
 from edgek.api.meta import Object
 from edgek.api.pod import Pod
-from edgek.api.steps import Step, Steps, edgek, remedy_of, steps_of
+from edgek.api.remedies.advice import command
+from edgek.api.remedies.steps import Step, Steps, edgek, remedy_of, steps_of
 from edgek.api.stored.group_record import FETCHING, PROBATION, REVERTING, STOPPING, WAITING
 from edgek.cluster.cache import part_time, update_marks
 from edgek.cluster.cache.snapshot import Snapshot

@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from attrs import evolve
 
 from edgek.api import records
-from edgek.api.advice import command
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job, JobStatus
 from edgek.api.kinds.workloadpolicy import WorkloadPolicy
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.api.podspec.options import DEPENDS_ON, entries
+from edgek.api.remedies.advice import command
 from edgek.api.stored import digests
 from edgek.api.stored.group_record import PHASES, REVERTING
 from edgek.api.stored.update_record import as_run, update_of

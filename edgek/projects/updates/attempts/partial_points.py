@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import RestorePoint
-from edgek.api.steps import Command, Step, Steps, edgek
+from edgek.api.remedies.steps import Command, Step, Steps, edgek
 from edgek.api.stored.group_record import Group
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.runtime.naming import short_hash

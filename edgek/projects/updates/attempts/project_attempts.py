@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api import advice
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory
 from edgek.api.machinery import times
-from edgek.api.steps import Step, Steps, edgek
+from edgek.api.remedies import advice
+from edgek.api.remedies.steps import Step, Steps, edgek
 from edgek.api.stored import point_requests, update_record
 from edgek.api.stored.group_record import PROJECT, RESTORE, REVERTING, STOPPING, Group
 from edgek.cluster.cache.snapshot import Snapshot

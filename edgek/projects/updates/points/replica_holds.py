@@ -7,8 +7,8 @@ that is half restored. This holds for the projects that have a history.
 
 from __future__ import annotations
 
-from edgek.api.advice import UP, command
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.advice import UP, command
+from edgek.api.remedies.steps import Step, edgek
 from edgek.api.stored.group_record import PROBATION, REVERTING, SWITCHING
 from edgek.api.stored.update_record import group_of
 from edgek.cluster.cache.snapshot import Snapshot

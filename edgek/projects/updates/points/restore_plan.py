@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.core import Node
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -13,6 +12,7 @@ from edgek.api.kinds.job import Job
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ClaimSnapshot, RestorePoint
 from edgek.api.meta import ObjectKey
+from edgek.api.remedies.advice import command
 from edgek.api.stored.update_record import as_run
 from edgek.cluster.cache import update_marks
 from edgek.cluster.cache.snapshot import Snapshot

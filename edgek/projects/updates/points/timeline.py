@@ -14,7 +14,7 @@ from typing import NamedTuple
 from edgek.api.answers.projects import Standing
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import BEFORE_UPDATE, RestorePoint, WorkloadVersion
-from edgek.api.steps import Command, edgek
+from edgek.api.remedies.steps import Command, edgek
 from edgek.api.stored.point_requests import REFUSED, requests_of
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.storage import losses

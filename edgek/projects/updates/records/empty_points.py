@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import RestorePoint
-from edgek.api.steps import Command, edgek
+from edgek.api.remedies.steps import Command, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects import wording
 

@@ -7,12 +7,12 @@ point has a copy of the marks of its time, and a restore brings those back.
 
 from __future__ import annotations
 
-from edgek.api.advice import UP
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint, WorkloadVersion
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_RUN
-from edgek.api.steps import Step, Steps
+from edgek.api.remedies.advice import UP
+from edgek.api.remedies.steps import Step, Steps
 from edgek.api.stored import digests
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write

@@ -11,14 +11,14 @@ out. In place of an undone image, the earlier one of that name runs if a host ha
 
 from __future__ import annotations
 
-from edgek.api.advice import RETRY_UP
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion, ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
-from edgek.api.steps import remedy_of
+from edgek.api.remedies.advice import RETRY_UP
+from edgek.api.remedies.steps import remedy_of
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.point_requests import DONE, REFUSED, open_requests, requests_of
 from edgek.cluster.cache.snapshot import Snapshot

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from edgek.api.advice import command
 from edgek.api.apps import Deployment
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.restorepoint import ImageVersion
 from edgek.api.kinds.workloadpolicy import KEEP
 from edgek.api.meta import ObjectKey
+from edgek.api.remedies.advice import command
 from edgek.api.stored import digests, offers
 from edgek.api.stored.group_record import REVERTING
 from edgek.api.stored.update_record import update_of

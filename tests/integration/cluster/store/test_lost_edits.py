@@ -9,11 +9,11 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.replication import digests
 from edgek.cluster.replication.foreign import Adopt
 from edgek.cluster.replication.registers import WriteStamp, decode_record, encode
-from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import Apply, Delete
-from edgek.cluster.store.authors import WRITER
 from edgek.cluster.store.disk.lmdb import open_store
-from edgek.cluster.store.lost_edits import LostEdit, LostEdits
+from edgek.cluster.store.edits import lost_edits
+from edgek.cluster.store.edits.authors import WRITER
+from edgek.cluster.store.edits.lost_edits import LostEdit, LostEdits
 from edgek.config import Config
 from tests.fakes.store import MemoryStore
 from tests.support import release

@@ -15,8 +15,8 @@ from edgek.api.grant import Grant
 from edgek.api.machinery.dualstack import ipv6_of
 from edgek.cluster.membership import Peer
 from edgek.host.install.grants import docker
-from edgek.network import firewall
-from edgek.network.foreign import filter_chains
+from edgek.network.firewalls import firewall
+from edgek.network.firewalls.foreign import filter_chains
 from edgek.network.nftables.nfnl import Netfilter
 from tests.integration.network.dataplane import (
     BOTH,

@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from edgek.storage.offsite import layout, sender, sizes
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 from tests.integration.storage.backup.backup_node import empty, node, pytestmark, repository, run
 from tests.simulation.seeds import seeds
 

@@ -28,7 +28,7 @@ from edgek.storage.backup import offsite
 from edgek.storage.local import disks
 from edgek.storage.offsite import layout, restic, sender, unlink
 from edgek.storage.offsite.volumes import Part, Sender
-from edgek.util.nursery import tasks
+from edgek.util.tasks.nursery import tasks
 from tests.integration.storage.backup.backup_node import (
     SECRET,
     empty,

@@ -19,7 +19,7 @@ from edgek.server.http.connection import ConnectionLimits
 from edgek.server.http.messages import Peer as ApiPeer
 from edgek.server.http.messages import Reply
 from edgek.server.listener import Server
-from edgek.util import sockets
+from edgek.util.net import sockets
 from tests.shell.agent.peers.tls_pair import SYNC, _ended, echo, pair, together
 from tests.support.cluster.peerkit import line, make_host, running, until
 

@@ -161,7 +161,7 @@ async def test_a_revision_is_waited_for_across_epochs(store, nursery):
 
 
 async def test_a_long_listing_and_a_long_batch_give_others_a_turn(store, nursery, monkeypatch):
-    monkeypatch.setattr("edgek.util.timeslice.TURN_S", 0)
+    monkeypatch.setattr("edgek.util.tasks.timeslice.TURN_S", 0)
     store.commit_now(create(*(f"a{n}" for n in range(100))))
     turns = 0
 
@@ -225,7 +225,7 @@ def test_names_of_bad_documents_are_bounded():
 
 @pytest.mark.parametrize("count", [3, WHOLE_EVENTS_MAX + 1])
 async def test_only_a_bulk_commit_is_seen_in_part(store, nursery, monkeypatch, count):
-    monkeypatch.setattr("edgek.util.timeslice.TURN_S", 0)
+    monkeypatch.setattr("edgek.util.tasks.timeslice.TURN_S", 0)
     cache = await started(nursery, store)
     store.commit_now(create(*(f"m{n}" for n in range(count))))
     sizes = set()

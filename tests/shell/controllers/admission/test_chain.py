@@ -17,7 +17,7 @@ from edgek.client.http import Client
 from edgek.cluster.security import pending
 from edgek.cluster.store.api import Create, Delete
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.podsecurity import ENFORCE
+from edgek.controllers.admission.steps.podsecurity import ENFORCE
 from edgek.controllers.workloads import replicaset
 from edgek.errors import Forbidden, Invalid
 from edgek.procedures.apply import ask

@@ -14,7 +14,7 @@ from edgek.controllers.ipam.grant import COMMIT_S, MemberAdmission
 from edgek.controllers.networking import service
 from edgek.controllers.runtime import task as runtime
 from edgek.errors import AlreadyExists, StoreUnavailable, Unavailable
-from edgek.network.blocks import common, is_empty, returned, whole
+from edgek.network.addresses.blocks import common, is_empty, returned, whole
 from tests.fakes.store import MemoryStore
 from tests.support.benches.controllerkit import config
 

@@ -210,7 +210,7 @@ async def test_a_clock_that_is_set_is_heard_of_at_once(store, nursery, autojump_
         told.append(changed)
         await trio.sleep_forever()
 
-    monkeypatch.setattr("edgek.util.clock_jump.run", listen)
+    monkeypatch.setattr("edgek.util.tasks.clock_jump.run", listen)
     one = MemberRuntime("n1", "n2", "n3")
     await one.start(nursery, store)
     one.fleet.kill("n2")

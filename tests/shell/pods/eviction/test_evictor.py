@@ -10,7 +10,7 @@ from edgek.host.facts import pressure
 from edgek.host.facts.health import MEMORY, PIDS, HealthRegistry
 from edgek.host.facts.pressure import RELIEF_S, Left
 from edgek.host.facts.usage import Sample
-from edgek.pods import usage as gauge
+from edgek.pods.reporting import usage as gauge
 from tests.support.pods.podman_rig import Rig, pod_document
 
 MIB = 1 << 20

@@ -148,7 +148,7 @@ async def test_a_new_object_without_replicas_has_one():
 
 
 async def test_a_long_apply_is_one_commit_and_lets_others_run(monkeypatch):
-    monkeypatch.setattr("edgek.util.timeslice.TURN_S", 0)
+    monkeypatch.setattr("edgek.util.tasks.timeslice.TURN_S", 0)
     async with serving() as world:
         client, other = await world.client(), await world.client()
         commits, commit, turns = [], world.store.commit, 0

@@ -10,7 +10,7 @@ from edgek.api.pod import Pod
 from edgek.cluster.store import reading
 from edgek.controllers.scheduler import queue
 from edgek.status.behaviours import registry
-from edgek.util import timeslice
+from edgek.util.tasks import timeslice
 from tests.support.benches.controllerkit import Bench, deployment_yaml, service_yaml
 from tests.support.server.serverkit import serving
 

@@ -8,7 +8,7 @@ import pytest
 from edgek.api.podspec.options import COMPOSE_PROJECT
 from edgek.status import notifier_task as task
 from edgek.status.notifications import sending
-from edgek.util import http_client
+from edgek.util.net import http_client
 from tests.shell.status.notifications.sender import _quick, agent, until
 from tests.support.server.rolekit import SIZE, doc
 from tests.support.services.webhook import (

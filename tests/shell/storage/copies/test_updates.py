@@ -23,7 +23,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.api.revisions import RESTORE_DATA
+from edgek.api.relations.revisions import RESTORE_DATA
 from edgek.api.stored import restarts
 from edgek.api.stored.update_record import FAULT_PREFIX, RETRY, ROLLED_BACK, update_of
 from edgek.cluster.cache import claims, update_marks

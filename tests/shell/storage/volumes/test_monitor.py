@@ -11,7 +11,7 @@ from edgek.api.pod import Pod
 from edgek.controllers.nodes.node import reconcile_node
 from edgek.host.facts.facts import read_facts
 from edgek.pods.host import lost_folders
-from edgek.pods.status_writer import GATHER_S
+from edgek.pods.reporting.status_writer import GATHER_S
 from edgek.status.behaviours.registry import settled
 from edgek.storage.volumes.monitor import CHECK_S
 from edgek.util.mountinfo import parse

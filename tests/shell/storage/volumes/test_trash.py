@@ -11,8 +11,8 @@ from attrs import evolve
 from edgek.api.meta import ObjectKey
 from edgek.api.volume import HostPathVolumeSource
 from edgek.cluster.store.api import Delete, Replace
-from edgek.controllers.admission import storage
 from edgek.controllers.admission.request import AdmissionRequest
+from edgek.controllers.admission.steps import storage
 from edgek.errors import NotFound, Unavailable
 from edgek.storage.layout import on_disk
 from tests.fakes.store import MemoryStore

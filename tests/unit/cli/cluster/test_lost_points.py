@@ -11,10 +11,10 @@ import pytest
 
 from edgek.cli import options, root
 from edgek.cli.console import Terminal
-from edgek.client import cluster
 from edgek.client.console import Undecided
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.procedures.hosts import node_add
 
 POINTS = {"items": [{"metadata": {"namespace": name}} for name in ("blog", "blog", "shop")]}

@@ -7,8 +7,8 @@ import click
 import pytest
 
 from edgek.cli.cluster import node
-from edgek.client import cluster
 from edgek.client.failure import Failure
+from edgek.client.routes import cluster
 from edgek.controllers.storage import stranded
 from tests.support.benches.replicated_claims import copied, running
 from tests.support.objects.storagekit import report

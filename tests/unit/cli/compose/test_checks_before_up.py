@@ -9,7 +9,7 @@ from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE, LINKED
 from edgek.cli.compose import waiting
 from edgek.cli.compose.stopping import lifecycle
 from edgek.client.failure import Failure
-from edgek.network import listeners
+from edgek.network.ports import listeners
 from edgek.procedures.manifests import compose
 from edgek.procedures.up import own_folder, ports
 from edgek.procedures.up.command import Command, Flags

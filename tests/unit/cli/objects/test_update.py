@@ -7,7 +7,7 @@ from urllib.parse import parse_qs
 import orjson
 import pytest
 
-from edgek.cli.objects import probation_wait, update
+from edgek.cli.objects.versions import probation_wait, update
 from edgek.cli.root import run
 from edgek.client.console import Undecided
 from edgek.client.failure import Failure
@@ -92,7 +92,7 @@ def test_a_namespace_is_updated_alone(agent):
 
 
 def test_a_bare_name_is_that_of_a_project(agent, monkeypatch):
-    monkeypatch.setattr("edgek.client.projects.listed", lambda _: [{"name": "shop"}])
+    monkeypatch.setattr("edgek.client.routes.projects.listed", lambda _: [{"name": "shop"}])
     agent.states["shop"] = ["Offered", "Current"]
     assert (run(["update", "shop"]), agent.taken) == (0, ["shop"])
 
@@ -124,7 +124,7 @@ def test_a_terminal_is_asked_if_only_a_project_is_named(agent, monkeypatch, word
 
 
 def test_a_bare_name_of_another_projects_workload_updates_nothing(agent, monkeypatch, capsys):
-    monkeypatch.setattr("edgek.client.projects.listed", lambda _: [{"name": "web"}])
+    monkeypatch.setattr("edgek.client.routes.projects.listed", lambda _: [{"name": "web"}])
     agent.states["web"] = ["Offered", "Current"]
     assert (run(["update", "web"]), agent.taken) == (1, [])
     assert "write -n blog deployment/web," in capsys.readouterr().err

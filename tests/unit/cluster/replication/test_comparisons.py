@@ -6,10 +6,10 @@ import pytest
 from attrs import evolve
 
 from edgek.api.meta import ObjectKey
-from edgek.cluster.replication import comparisons
-from edgek.cluster.replication.comparisons import FIRST_S, RECHECK_S
 from edgek.cluster.replication.foreign import Absorb, Forget, SnapshotItem
 from edgek.cluster.replication.registers import Register, Tombstone, WriteStamp, encode
+from edgek.cluster.replication.repairs import comparisons
+from edgek.cluster.replication.repairs.comparisons import FIRST_S, RECHECK_S
 from edgek.cluster.store import layout
 from edgek.cluster.store.api import Create, Delete, PutEvent, PutStatus, Replace, Scale
 from tests.simulation.replication.replicas import ReplicationWorld

@@ -44,7 +44,7 @@ from edgek.cluster.replication.wire import (
 )
 from edgek.cluster.store import replica as replica_module
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace, Scale
-from edgek.cluster.store.authors import WRITER
+from edgek.cluster.store.edits.authors import WRITER
 from edgek.cluster.store.layout import node_id
 from edgek.errors import Diverged, PeerError
 from tests.fakes.store import MemoryStore

@@ -4,7 +4,7 @@ import pytest
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Apply, Scale
-from edgek.cluster.store.authors import NAMES_MAX
+from edgek.cluster.store.edits.authors import NAMES_MAX
 from edgek.server.http.messages import Peer, Request
 from edgek.server.writers import writer_of
 from tests.fakes.store import MemoryStore

@@ -7,9 +7,9 @@ import pytest
 from edgek.api import levels
 from edgek.api.meta import ObjectKey
 from edgek.cluster.replication.registers import LOST
-from edgek.cluster.store import lost_edits
 from edgek.cluster.store.api import Apply, Delete, DismissDropped, DismissEdit, Restore
-from edgek.cluster.store.authors import WRITER, is_by_person
+from edgek.cluster.store.edits import lost_edits
+from edgek.cluster.store.edits.authors import WRITER, is_by_person
 from edgek.errors import Conflict
 from tests.fakes.store import MemoryStore
 from tests.support.cluster.replicas import dump, hand_over

@@ -6,7 +6,7 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache.hosts import HostState
 from edgek.cluster.membership import Peer, View
 from edgek.cluster.replication.log import NOWHERE
-from edgek.cluster.store.edit_stamps import EditStamps
+from edgek.cluster.store.edits.edit_stamps import EditStamps
 from edgek.cluster.turns import asking
 from edgek.cluster.turns.arbiter import KEPT_S, Arbiter
 from edgek.cluster.turns.wire import End, GiveBack, Question

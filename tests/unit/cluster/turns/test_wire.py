@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from edgek.api.meta import ObjectKey
 from edgek.cluster.security import joining
-from edgek.cluster.store.edit_stamps import EditStamps
+from edgek.cluster.store.edits.edit_stamps import EditStamps
 from edgek.cluster.turns import wire
 from edgek.cluster.turns.wire import Answer, End, GiveBack, Question
 from edgek.errors import BadRequest

@@ -5,7 +5,7 @@ import re
 
 from edgek.cli import manual
 from edgek.controllers.access import powers
-from edgek.controllers.admission.privileges import RESERVED
+from edgek.controllers.admission.steps.privileges import RESERVED
 
 TABLE = manual.section(manual.text("security"), "What only cluster administrators may do")
 # These fields have powers only through another object, so the page describes them in words.

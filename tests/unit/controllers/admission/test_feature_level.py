@@ -10,8 +10,8 @@ from edgek.api.cluster import Member
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.store.api import Create
 from edgek.config import Config
-from edgek.controllers.admission import feature_level
 from edgek.controllers.admission.request import AdmissionRequest, Denied
+from edgek.controllers.admission.steps import feature_level
 from tests.fakes.store import MemoryStore
 from tests.support.storefixture import highest_level
 

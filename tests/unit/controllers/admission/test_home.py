@@ -8,8 +8,8 @@ from edgek.api.meta import ObjectMeta
 from edgek.api.stored.home import HOME, HOME_PINNED
 from edgek.cluster.cache.index import Index
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from edgek.controllers.admission.home import choose, record
 from edgek.controllers.admission.request import AdmissionRequest, Denied
+from edgek.controllers.admission.steps.home import choose, record
 
 STORED = {HOME: "n1", HOME_PINNED: "n1"}
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from edgek.controllers.admission.podsecurity import ENFORCE, VERSION, violations
+from edgek.controllers.admission.steps.podsecurity import ENFORCE, VERSION, violations
 from tests.support.pods.podman_rig import IMAGE, make_pod
 
 GOOD = {

@@ -19,7 +19,7 @@ from edgek.network.routes.merge import routes
 from edgek.network.routes.model import Challenge
 from edgek.status.behaviours.registry import behaviour_of, explain, settled
 from edgek.status.printers.describe_pods import Page
-from edgek.util.keypair import load_key_pair
+from edgek.util.net.keypair import load_key_pair
 from tests.support.benches.clusterkit import Cluster
 from tests.support.benches.controllerkit import Bench, controllers, facts
 from tests.support.objects.certificatekit import (

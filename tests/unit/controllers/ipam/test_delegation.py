@@ -32,8 +32,8 @@ from edgek.controllers.networking.service import allocate, ranges
 from edgek.controllers.nodes import node
 from edgek.errors import AlreadyExists, Conflict, NotFound, Unavailable
 from edgek.host.facts.advertised_key import AdvertisedKey
-from edgek.network import blocks
-from edgek.network.blocks import common, contains, is_empty, returned, whole
+from edgek.network.addresses import blocks
+from edgek.network.addresses.blocks import common, contains, is_empty, returned, whole
 from tests.support.benches.controllerkit import NODE, Bench, config, service_yaml
 
 ME = MemberSelf(name=NODE, node_id="0123456789abcdef", public_key="key", first=True)

@@ -19,7 +19,7 @@ from edgek.host.facts.health import (
     HealthRegistry,
     PartHealth,
 )
-from edgek.network.external import read_claims
+from edgek.network.addresses.external import read_claims
 from tests.support.benches.controllerkit import Bench, config, controllers, facts
 
 

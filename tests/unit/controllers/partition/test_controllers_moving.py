@@ -8,7 +8,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import ContainerState, ContainerStateRunning, ContainerStatus, Pod
 from edgek.cluster.store.api import Delete, PutStatus
 from edgek.controllers.admission import chain
-from edgek.controllers.admission.podsecurity import ENFORCE
+from edgek.controllers.admission.steps.podsecurity import ENFORCE
 from edgek.controllers.partition import failover
 from edgek.controllers.policies import away_message
 from edgek.errors import Forbidden

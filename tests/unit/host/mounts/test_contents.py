@@ -13,8 +13,8 @@ from edgek.api.quantity import Quantity
 from edgek.api.volume import Volume
 from edgek.errors import ConfigError
 from edgek.host.mounts.contents import Sources, contents, has_downward_api
-from edgek.host.mounts.downward import format_map
 from edgek.host.mounts.pinned import Pinned
+from edgek.host.mounts.variables.downward import format_map
 
 CONFIGMAPS = {
     ("shop", "c"): ConfigMap(metadata=ObjectMeta(name="c"), data={"a": "1", "same": "config"})

@@ -25,7 +25,7 @@ from edgek.api.meta import ObjectMeta
 from edgek.api.pod import Pod, PodSpec
 from edgek.api.quantity import Quantity
 from edgek.errors import ConfigError
-from edgek.host.mounts.env import ENV_BYTES_MAX, ENV_ENTRY_BYTES_MAX, resolve_env
+from edgek.host.mounts.variables.env import ENV_BYTES_MAX, ENV_ENTRY_BYTES_MAX, resolve_env
 
 META = ObjectMeta(
     name="web-0", namespace="shop", uid="u-1", labels={"app": "web"}, annotations={"a/b": "note"}

@@ -7,8 +7,8 @@ import pytest
 from edgek.api.container import Container, EnvVar, EnvVarSource
 from edgek.api.pod import Pod
 from edgek.errors import ConfigError
-from edgek.host.mounts.env import resolve_env
-from edgek.host.mounts.expansion import expand, written
+from edgek.host.mounts.variables.env import resolve_env
+from edgek.host.mounts.variables.expansion import expand, written
 
 ENV = {"VAR_A": "A", "VAR_B": "B", "VAR_C": "C", "VAR_REF": "$(VAR_A)", "VAR_EMPTY": ""}
 

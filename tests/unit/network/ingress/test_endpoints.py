@@ -3,11 +3,11 @@
 import attrs
 
 from edgek.cluster.cache.index import Index
-from edgek.network.host_ports import HostPorts
 from edgek.network.ingress import endpoints
 from edgek.network.ingress.proxy import Proxy
 from edgek.network.ingress.text import ENDPOINTS
 from edgek.network.nftables.render import TARGET_BYTES, Port
+from edgek.network.ports.host_ports import HostPorts
 from edgek.network.routes.model import Backend
 
 

@@ -290,7 +290,7 @@ def test_packed_never_raises_and_takes_only_four_numbers(text):
 
 
 def test_listeners_are_read_from_proc():
-    from edgek.network.listeners import ports
+    from edgek.network.ports.listeners import ports
 
     head = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt\n"
     tail = " 00000000:00000000 00:00000000 00000000     0        0 1 1 0 100 0 0 10 0\n"

@@ -8,8 +8,8 @@ import pytest
 from edgek.api.grant import UFW, Grant
 from edgek.cli.console import Terminal
 from edgek.config import Config
-from edgek.network.firewall import Block
-from edgek.network.foreign import FORWARD, BaseChain
+from edgek.network.firewalls.firewall import Block
+from edgek.network.firewalls.foreign import FORWARD, BaseChain
 from edgek.network.nftables.expressions import IPV4
 from edgek.network.nftables.verdicts import DROP
 from edgek.procedures.adopt.needs import firewall

@@ -3,8 +3,8 @@
 import pytest
 
 from edgek.cli.console import Terminal
-from edgek.client import failovers
 from edgek.client.failure import Failure
+from edgek.client.routes import failovers
 from edgek.client.watching import Deadline
 from edgek.procedures.failover import report, switching
 

@@ -13,9 +13,9 @@ from edgek.api.grant import Grant
 from edgek.api.levels import PREVIOUS_RELEASE
 from edgek.cli.console import Terminal
 from edgek.cli.root import run
-from edgek.client import cluster
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import cluster
 from edgek.cluster.store.layout import node_id
 from edgek.host.facts import grant_file
 from edgek.host.install import record

@@ -11,7 +11,7 @@ from edgek.controllers.storage import losses
 from edgek.procedures.backups import survivors
 from edgek.procedures.kit import kit_plan, kits, restore, site
 from edgek.procedures.kit.kit_point import PointChoice
-from edgek.projects.compose.placement import _near
+from edgek.projects.compose.services.placement import _near
 from edgek.storage.backup import new_host
 from edgek.storage.backup import plan as planning
 from edgek.storage.backup.new_host import Data

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.cli.console import Terminal
-from edgek.client import backups
 from edgek.client.failure import Failure
+from edgek.client.routes import backups
 from edgek.host.install import packages
 from edgek.procedures.kit import kit_point, probing
 from edgek.procedures.kit.kits import Kit

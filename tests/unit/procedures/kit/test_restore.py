@@ -4,8 +4,8 @@ import io
 from types import SimpleNamespace
 
 from edgek.cli.console import Terminal
-from edgek.client.backups import RepositoryAccess
 from edgek.client.failure import Failure
+from edgek.client.routes.backups import RepositoryAccess
 from edgek.procedures.backups import writing
 from edgek.procedures.backups.archive import Backup, BackupFile
 from edgek.procedures.kit import kit_plan, restore, site

@@ -3,8 +3,8 @@
 import pytest
 
 from edgek.api.stored.project_record import ProjectRecord
-from edgek.client import moves, projects
 from edgek.client.failure import Failure
+from edgek.client.routes import moves, projects
 from edgek.host.install import project_home
 from edgek.procedures.homes import home
 from edgek.procedures.move import planning, report

@@ -12,8 +12,8 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.cli.protect import command, report
-from edgek.client import backups
 from edgek.client.failure import Failure
+from edgek.client.routes import backups
 from edgek.procedures.backups.repository import Repository
 from edgek.procedures.hosts import person
 from edgek.procedures.kit import kit_point, kits, probing, site

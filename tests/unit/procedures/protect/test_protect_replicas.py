@@ -1,6 +1,6 @@
 """What `edgek protect --replicas` says about the backups after a failover."""
 
-from edgek.client import backups
+from edgek.client.routes import backups
 from edgek.host.install import packages
 from edgek.procedures.kit import site
 from edgek.procedures.protect import replicas

@@ -6,8 +6,8 @@ import pytest
 
 from edgek.api.stored import project_record
 from edgek.cli.console import Terminal
-from edgek.client import projects
 from edgek.client.failure import Failure
+from edgek.client.routes import projects
 from edgek.procedures.restore import one_file
 from edgek.procedures.restore.options import RestoreOptions
 

@@ -7,9 +7,9 @@ import pytest
 import yaml
 from attrs import evolve
 
-from edgek.api import pruning
 from edgek.api.grant import KEEPS
 from edgek.api.kinds.persistentvolume import NODE
+from edgek.api.relations import pruning
 from edgek.errors import Invalid
 from edgek.projects.compose import survey
 from edgek.sources import objects, process

@@ -96,13 +96,17 @@ def test_a_workload_records_the_grants_that_it_lacks_outside_its_template(root):
 
 
 def test_a_folder_that_cannot_be_granted_lacks_a_grant_for_each_directory(root, monkeypatch):
-    monkeypatch.setattr("edgek.projects.compose.folders.is_personal", lambda path: path != root)
+    monkeypatch.setattr(
+        "edgek.projects.compose.data.folders.is_personal", lambda path: path != root
+    )
     result = Applied(root, Host(), web=WEB, db=["./data:/db", "./logs:/logs"])
     assert result.ungranted.lacking == [f"{root}/data", f"{root}/logs"]
 
 
 def test_a_file_directly_in_a_home_gets_a_remedy_in_place_of_a_grant(root, monkeypatch):
-    monkeypatch.setattr("edgek.projects.compose.folders.is_personal", lambda path: path != root)
+    monkeypatch.setattr(
+        "edgek.projects.compose.data.folders.is_personal", lambda path: path != root
+    )
     root.chmod(0o700)
     result = Applied(root, Host(), web=WEB)
     assert [w.hint for w in result.warnings] == ["move the file into a folder of its own"]

@@ -6,8 +6,15 @@ import pytest
 
 from edgek.api.kinds.persistentvolume import ONLY
 from edgek.api.kinds.persistentvolumeclaim import FOLDER, FOLDER_NODE
+from edgek.projects.compose.data.mounts import (
+    Disk,
+    Mount,
+    MountPlace,
+    State,
+    compare,
+    paths_to_inspect,
+)
 from edgek.projects.compose.host import SOURCE, Held
-from edgek.projects.compose.mounts import Disk, Mount, MountPlace, State, compare, paths_to_inspect
 
 SAME, MISSING, LINKED, MOVED, LEFT = State
 HOME, DATA, SSD = "/srv/blog", "/srv/blog/data", "/ssd/data"

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from edgek.errors import Invalid
-from edgek.host.mounts.expansion import expand
+from edgek.host.mounts.variables.expansion import expand
 from edgek.sources import process
 from tests.support.objects.compose import web
 from tests.support.objects.files import write

@@ -7,10 +7,10 @@ import pytest
 
 from edgek.api.podspec import hooks
 from edgek.errors import Invalid
-from edgek.host.mounts.expansion import expand
-from edgek.projects.compose.containers import literal
+from edgek.host.mounts.variables.expansion import expand
 from edgek.projects.compose.draft import PROJECT, SERVICE, dns_name
 from edgek.projects.compose.host import Host
+from edgek.projects.compose.services.containers import literal
 from edgek.projects.compose.translate import CONFIG_HASH
 from tests.support.objects.compose import Result, claim, web
 

@@ -3,7 +3,7 @@
 import pytest
 
 from edgek.errors import Invalid
-from edgek.projects.compose import volume_names
+from edgek.projects.compose.data import volume_names
 from edgek.projects.compose.host import Host
 from edgek.sources import process
 from edgek.sources.cluster import SourceCluster

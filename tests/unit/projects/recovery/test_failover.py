@@ -20,7 +20,7 @@ from edgek.controllers.storage import losses, promotion, superseded, switch
 from edgek.procedures.failover.report import plan_lines
 from edgek.projects.recovery import failover
 from edgek.status.behaviours.registry import settled, summary
-from edgek.status.explain.failovers import of_claim
+from edgek.status.explain.volumes.failovers import of_claim
 from edgek.status.reports import failover_reports as reports
 from tests.support.benches.replicated_claims import copied, current, replica, replica_yaml, running
 from tests.support.objects.storagekit import (

@@ -7,7 +7,7 @@ from attrs import evolve
 from edgek.api.codec import unstructure
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ImageVersion, RestorePoint
-from edgek.api.revisions import RESTORE_DATA
+from edgek.api.relations.revisions import RESTORE_DATA
 from edgek.api.stored import digests
 from edgek.api.stored.group_record import PROJECT, STOPPING, UNDO
 from edgek.api.stored.update_record import update_of

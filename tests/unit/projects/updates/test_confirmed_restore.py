@@ -6,7 +6,8 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import Condition
 from edgek.controllers.storage import emptied, losses
 from edgek.projects.updates.points import retention
-from edgek.status.explain import rewinds, shortages
+from edgek.status.explain.hosts import shortages
+from edgek.status.explain.updates import rewinds
 from tests.support.benches.controllerkit import NODE
 from tests.unit.projects.updates.grouped import WithHistory
 

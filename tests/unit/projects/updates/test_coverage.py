@@ -10,7 +10,7 @@ from edgek.api.kinds.persistentvolumeclaim import FOLDER
 from edgek.cluster.cache.index import Index
 from edgek.errors import Invalid
 from edgek.projects.updates.attempts import coverage, data_kinds
-from edgek.status.explain import next_point
+from edgek.status.explain.updates import next_point
 from edgek.storage.operations.point_size import Candidate, choices
 from edgek.storage.worker.folders import sub_folders
 from tests.support.benches.rollbackkit import rollback_policy

@@ -6,7 +6,7 @@ from attrs import evolve
 from edgek.api.apps import ReplicaSet
 from edgek.api.codec import unstructure
 from edgek.api.kinds.persistentvolume import PersistentVolume
-from edgek.api.revisions import RESTORE_IMAGES
+from edgek.api.relations.revisions import RESTORE_IMAGES
 from edgek.api.stored.update_record import update_of
 from edgek.cluster.cache import update_marks
 from edgek.controllers.access.authorizer import Rights

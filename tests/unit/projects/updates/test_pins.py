@@ -4,8 +4,8 @@ import pytest
 import yaml
 from attrs import evolve
 
-from edgek.api import revisions
 from edgek.api.codec import structure_lenient, unstructure
+from edgek.api.relations import revisions
 from edgek.api.stored import digests
 from edgek.api.stored.update_record import PASSED, ROLLED_BACK, wanted
 from edgek.controllers.admission import chain

@@ -14,8 +14,9 @@ from edgek.procedures.restore import rewind
 from edgek.projects.project import Project
 from edgek.projects.updates.attempts import project_attempts
 from edgek.projects.updates.points import restore_plan
-from edgek.server.native import insight, projects
-from edgek.status.explain import rewinds
+from edgek.server.native import insight
+from edgek.server.native.recovery import projects
+from edgek.status.explain.updates import rewinds
 from edgek.status.reports import project_reports
 from edgek.status.reports.project_reports import activity
 from tests.support.benches.controllerkit import NODE

@@ -23,7 +23,7 @@ from edgek.api.stored.update_record import (
     Update,
     merged,
 )
-from edgek.cli.objects.rollout_progress import progress
+from edgek.cli.objects.versions.rollout_progress import progress
 from edgek.client.failure import Failure
 from edgek.host.facts.health import DISK, RUNTIME
 from edgek.status.explain.loops import of_workload

@@ -2,12 +2,12 @@
 
 import pytest
 
-from edgek.api import revisions
 from edgek.api.apps import Deployment, ReplicaSet
 from edgek.api.core import ConfigMap, Secret
 from edgek.api.kinds.pod import CONFIG_CURRENT
 from edgek.api.meta import ObjectKey
 from edgek.api.policies import WorkloadPolicy
+from edgek.api.relations import revisions
 from edgek.api.stored.restarts import STAMP
 from edgek.api.stored.update_record import FAULT_PREFIX, PASSED, ROLLED_BACK, update_of, wanted
 from edgek.cluster.store.api import PutStatus

@@ -8,7 +8,7 @@ from edgek.api.apps import Deployment
 from edgek.api.codec import structure_lenient, unstructure, unstructure_part
 from edgek.api.kinds.hostports import AS_DOCKER
 from edgek.api.podspec.options import COMPOSE_PROJECT
-from edgek.api.revisions import RESTORE_IMAGES
+from edgek.api.relations.revisions import RESTORE_IMAGES
 from edgek.api.stored import digests, offers
 from edgek.api.stored.update_record import PASSED, PROBATION, ROLLED_BACK, update_of
 from edgek.cluster.store.api import PutStatus

@@ -10,7 +10,7 @@ from edgek.network.encryption import EncryptionReport
 from edgek.network.path_probe import NO_PATH, Path
 from edgek.procedures.hosts.rolling import Rolling
 from edgek.status.behaviours.registry import summary
-from edgek.status.explain.paths import document
+from edgek.status.explain.hosts.paths import document
 from tests.support.objects.storagekit import report, three_nodes
 
 N2, N3 = frozenset({"n2"}), frozenset({"n3"})

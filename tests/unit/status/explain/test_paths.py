@@ -6,7 +6,7 @@ from edgek.api.core import Node
 from edgek.api.kinds.node import PODS_REACH_PEERS
 from edgek.network.path_probe import NAT, NO_PATH, Path, PathProbeRecord
 from edgek.status.behaviours.registry import summary
-from edgek.status.explain.paths import document
+from edgek.status.explain.hosts.paths import document
 from tests.support.objects.storagekit import manifest, on, report, three_nodes, workload_yaml
 
 PATH = Path("10.42.2.0/24", "10.1.0.5", "10.2.0.7", "4789", NO_PATH)

@@ -4,11 +4,11 @@ import json
 
 import pytest
 
-from edgek.api.advice import login
 from edgek.api.core import Node
 from edgek.api.machinery import times
 from edgek.api.meta import ObjectMeta
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.api.remedies.advice import login
 from edgek.cluster.store.api import PutStatus
 from edgek.host.runtime import pull_advice
 from edgek.status.behaviours.registry import summary

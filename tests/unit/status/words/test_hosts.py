@@ -15,7 +15,7 @@ from edgek.cluster.store.api import PutStatus
 from edgek.controllers.nodes import disk_pressure
 from edgek.controllers.runtime.writes import edit
 from edgek.status.behaviours.registry import summary
-from edgek.status.explain import shortages
+from edgek.status.explain.hosts import shortages
 from edgek.status.words.translate import message_of
 from edgek.storage.layout import on_disk
 from edgek.util import files

@@ -18,7 +18,7 @@ from edgek.cluster.store.api import PutStatus
 from edgek.controllers.claims.replica_checks import WEEK_S, due_in_s
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.status.behaviours.registry import summary
-from edgek.status.explain import replica_checks
+from edgek.status.explain.volumes import replica_checks
 from edgek.status.notifications.messages import Message, render
 from edgek.status.words.translate import message_of
 from tests.support.objects import storagekit as kit

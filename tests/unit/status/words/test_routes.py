@@ -9,7 +9,7 @@ from edgek.api.codec import structure_lenient
 from edgek.api.core import Service
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import Condition
-from edgek.api.steps import Step, edgek
+from edgek.api.remedies.steps import Step, edgek
 from edgek.cluster.store.api import PutStatus
 from edgek.network.backends import Sockets
 from edgek.status.behaviours import backends, lan

@@ -8,7 +8,7 @@ import pytest
 from click.testing import CliRunner
 
 from edgek.api.codec import structure
-from edgek.cli.objects.create import create
+from edgek.cli.objects.creating.create import create
 from edgek.host.runtime.credentials import Credentials, credentials_for
 
 

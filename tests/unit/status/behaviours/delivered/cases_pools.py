@@ -2,7 +2,7 @@
 
 from edgek.api.core import Node, Service
 from edgek.api.kinds.node import ANNOUNCING, ON_NETWORKS, WIRELESS
-from edgek.network.external import EXCLUDED
+from edgek.network.addresses.external import EXCLUDED
 from tests.support.objects.storagekit import manifest, report
 from tests.unit.status.behaviours.delivered.case import WARNING, Case, applied, steps
 from tests.unit.status.behaviours.delivered.cases_routes import SITE, patched

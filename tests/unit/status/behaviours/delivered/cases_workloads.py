@@ -20,7 +20,7 @@ from edgek.api.pod import (
 )
 from edgek.controllers.runtime.writes import put_status
 from edgek.host.runtime.model import ProbeFacts
-from edgek.pods.status import probes_condition
+from edgek.pods.reporting.status import probes_condition
 from tests.support.objects import jobkit
 from tests.support.objects.quotakit import quota
 from tests.support.objects.storagekit import manifest, on, report

@@ -5,9 +5,9 @@ import re
 
 import pytest
 
-from edgek.api.advice import command
 from edgek.api.meta import ObjectKey
 from edgek.api.registry import KINDS
+from edgek.api.remedies.advice import command
 from edgek.cli.verbs import VERBS
 from edgek.status.behaviours.registry import BEHAVIOURS, settled, summary
 from edgek.status.words.translate import message_of

@@ -1,0 +1,1 @@
+"""What a message advises: steps, and the commands in them."""

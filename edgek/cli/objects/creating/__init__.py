@@ -1,0 +1,1 @@
+"""Verbs that create an object from options."""

@@ -1,0 +1,1 @@
+"""Verbs that change or follow the version that a workload runs."""

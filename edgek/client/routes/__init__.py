@@ -1,0 +1,1 @@
+"""Typed calls of edgek's own routes, one module for each subject. They raise Failure."""

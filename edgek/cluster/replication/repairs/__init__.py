@@ -1,0 +1,1 @@
+"""Finds and mends the differences that the logs alone would leave."""

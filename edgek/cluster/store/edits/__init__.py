@@ -1,0 +1,1 @@
+"""Keeps track of people's edits: who made them, and which of them lost."""

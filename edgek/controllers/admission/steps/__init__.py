@@ -1,0 +1,1 @@
+"""The steps of the admission chain. `chain.py` has their order."""

@@ -1,0 +1,1 @@
+"""Decides which addresses pods, Services and LoadBalancers get. The modules are pure."""

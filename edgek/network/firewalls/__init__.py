@@ -1,0 +1,1 @@
+"""Reads other programs' firewalls, and finds what they block."""

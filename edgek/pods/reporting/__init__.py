@@ -1,0 +1,1 @@
+"""Computes and writes what is reported of a pod: its status and its usage."""

@@ -1,0 +1,1 @@
+"""Decides which data each mount of a Compose project gets."""

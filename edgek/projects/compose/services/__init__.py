@@ -1,0 +1,1 @@
+"""Translates the keys of one Compose service, apart from its mounts."""

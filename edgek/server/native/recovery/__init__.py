@@ -1,0 +1,1 @@
+"""The routes of projects and their data: restore points, moves and failovers."""

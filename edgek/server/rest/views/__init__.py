@@ -1,0 +1,1 @@
+"""Objects that are served but not stored: converted versions, and computed ones."""

@@ -1,0 +1,1 @@
+"""Explains hosts that are absent, short of something or badly connected."""

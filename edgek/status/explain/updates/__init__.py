@@ -1,0 +1,1 @@
+"""Explains updates, probations, rollbacks and restores."""

@@ -1,0 +1,1 @@
+"""Explains claims, their replicas and their protection."""

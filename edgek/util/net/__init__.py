@@ -1,0 +1,1 @@
+"""Helpers for connections: TCP, TLS keys, the HTTP client and its proxy."""

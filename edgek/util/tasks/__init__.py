@@ -1,0 +1,1 @@
+"""Helpers for the event loop: starting tasks, sharing its time, and noticing a hang."""
