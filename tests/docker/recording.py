@@ -9,7 +9,7 @@ import yaml
 
 from tests.docker.run import Docker, Edgek, observe
 from tests.docker.table import FIXTURES
-from tests.installed.host import Host
+from tests.installed.harness.host import Host
 
 FILE = FIXTURES / "recording.json"
 DIFFERENCES: list[dict] = yaml.safe_load((FIXTURES / "differences.yaml").read_text())

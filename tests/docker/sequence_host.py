@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests.docker import sequences, table
 from tests.docker.sequences import FOLDER, SEQUENCES, Result, Sequence
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.site import layers
 from tests.site.gateway import ADDRESS, REGISTRY_PORT
 from tests.site.images import Image

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import cache, rig
-from tests.installed.host import Host
+from tests.installed.harness import cache, rig
+from tests.installed.harness.host import Host
 
 RUNNING: list[Host] = []
 

@@ -13,9 +13,9 @@ from itertools import pairwise
 
 import pytest
 
-from tests.installed import cache, environments
-from tests.installed.adopting import accepting_doubts, at_a_terminal
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.adopting import accepting_doubts, at_a_terminal
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 APPS = "/home/pi/apps"

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.adopting import at_a_terminal
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.adopting import at_a_terminal
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long
@@ -104,7 +104,7 @@ def pi(boot):
     pi = boot("pi", docker=True)
     environments.install(pi)
     pi.run("useradd -m pi; chmod 700 /home/pi; usermod -aG edgek pi")
-    registry = Path(__file__).with_name("versioned_registry.py").read_text()
+    registry = (Path(__file__).parent / "harness/versioned_registry.py").read_text()
     write(pi, {"/var/registry.py": registry})
     write(pi, {path: text for path, text in FILES.items() if not path.startswith(STORED)})
     pi.run("""

@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from tests.installed import cache, environments
-from tests.installed.adopting import at_a_terminal, printed_command
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.adopting import at_a_terminal, printed_command
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import cache, environments
-from tests.installed.adopting import accepting_doubts
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.adopting import accepting_doubts
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

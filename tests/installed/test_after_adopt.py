@@ -8,9 +8,9 @@ from __future__ import annotations
 import pytest
 
 from edgek.host.install import sample
-from tests.installed import environments, releases
-from tests.installed.adopting import accepting_doubts
-from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
+from tests.installed.harness import environments, releases
+from tests.installed.harness.adopting import accepting_doubts
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
 from tests.support.polling import until
 

@@ -15,9 +15,9 @@ from itertools import product
 import pytest
 
 from edgek.host.install import sample
-from tests.installed import cache
-from tests.installed.host import PATIENCE_S, Host
-from tests.installed.rig import SUBNET
+from tests.installed.harness import cache
+from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.rig import SUBNET
 from tests.machine import image_arm64
 from tests.machine.machine import Arm64Machine
 from tests.support.paths import ROOT

@@ -6,7 +6,7 @@ import pytest
 
 from tests.docker import recording
 from tests.docker.run import Edgek
-from tests.installed import environments
+from tests.installed.harness import environments
 
 pytestmark = pytest.mark.long
 

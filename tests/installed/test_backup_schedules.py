@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from edgek.host.install import sample
-from tests.installed import environments
-from tests.installed.host import Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import Host
 from tests.site.nas import Nas, Switch, lacking, running
 from tests.support.storage.offsitekit import ONLY_ONE, backup_schedule
 

@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 
 from scripts.lib import runtime
-from tests.installed import bare, cache
-from tests.installed.cache import sh
-from tests.installed.first_install import APT, PYTHONS, assert_serves
-from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
-from tests.installed.tours import INSTALL, QUICKSTART, SECOND_HOST, tours
+from tests.installed.harness import bare, cache
+from tests.installed.harness.cache import sh
+from tests.installed.harness.first_install import APT, PYTHONS, assert_serves
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
+from tests.installed.harness.tours import INSTALL, QUICKSTART, SECOND_HOST, tours
 from tests.support.paths import ROOT
 from tests.support.polling import until, until_equal
 

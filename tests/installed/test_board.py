@@ -20,11 +20,11 @@ import pytest
 from edgek.client.failure import Failure
 from edgek.host.install import sample
 from edgek.host.install.system import VENV
-from tests.installed import board, cache, reader
-from tests.installed import readme_project as readme
-from tests.installed.first_install import APT, assert_serves
-from tests.installed.host import Host
-from tests.installed.tours import INSTALL, Step, tours
+from tests.installed.harness import board, cache, reader
+from tests.installed.harness import readme_project as readme
+from tests.installed.harness.first_install import APT, assert_serves
+from tests.installed.harness.host import Host
+from tests.installed.harness.tours import INSTALL, Step, tours
 from tests.site import photos
 from tests.support.polling import until, until_equal
 

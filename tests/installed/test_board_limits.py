@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import board
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import board
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
 from tests.support.polling import until
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.installed.visited_site import acknowledged, missing, site  # noqa: F401
+from tests.installed.harness.visited_site import acknowledged, missing, site  # noqa: F401
 from tests.site.images import FIXTURES
 from tests.site.site import Site
 

@@ -13,8 +13,8 @@ import pytest
 
 from edgek.host.install import sample
 from edgek.host.install.grants import ledger
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 from tests.support.storage import disks
 

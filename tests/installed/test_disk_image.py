@@ -9,8 +9,8 @@ import pytest
 
 from edgek.host.install import environment
 from edgek.host.install.system import VENV
-from tests.installed import cache, environments
-from tests.installed.host import PATIENCE_S
+from tests.installed.harness import cache, environments
+from tests.installed.harness.host import PATIENCE_S
 from tests.support.paths import ROOT
 from tests.support.polling import until
 

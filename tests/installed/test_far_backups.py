@@ -13,9 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.installed import environments
 from tests.installed.conftest import RUNNING
-from tests.installed.host import Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import Host
 from tests.site import nas, photos
 from tests.site.site import APPS, Site, lacking
 

@@ -9,8 +9,8 @@ import re
 
 import pytest
 
-from tests.installed import cache, environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
 from tests.support.polling import until
 

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.installed import environments
+from tests.installed.harness import environments
 
 pytestmark = pytest.mark.long
 

@@ -8,8 +8,8 @@ import shlex
 import pytest
 
 from edgek.cli import manual
-from tests.installed import cache, environments
-from tests.installed.host import AS_EDGEK, PATIENCE_S
+from tests.installed.harness import cache, environments
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S
 from tests.support.network.netns import Namespace
 from tests.support.paths import ROOT
 from tests.support.pods import cdi

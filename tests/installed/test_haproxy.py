@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.installed import cache, rig
+from tests.installed.harness import cache, rig
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.long

@@ -8,8 +8,8 @@ import pytest
 
 from edgek.host.install.network_managers import FILES
 from edgek.network.links.host import host_end
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

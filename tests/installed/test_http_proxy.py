@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S
-from tests.installed.rig import Rig
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S
+from tests.installed.harness.rig import Rig
 from tests.support.network import netns
 from tests.support.pods import archives
 from tests.support.polling import until

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from tests.installed import pod_paths
-from tests.installed.pod_paths import RunningPod
+from tests.installed.harness import pod_paths
+from tests.installed.harness.pod_paths import RunningPod
 
 pytestmark = pytest.mark.long
 

@@ -6,9 +6,9 @@ import json
 
 import pytest
 
-from tests.installed import cache, environments
-from tests.installed.first_install import APT, PYTHONS, assert_serves
-from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.first_install import APT, PYTHONS, assert_serves
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
 from tests.support.paths import ROOT
 from tests.support.polling import until

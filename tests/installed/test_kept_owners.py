@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from tests.installed import cache, environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

@@ -19,8 +19,8 @@ from random import Random
 import pytest
 
 from edgek.host.install import sample
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.simulation.seeds import FIRST
 from tests.support.paths import ROOT
 from tests.support.polling import until_equal

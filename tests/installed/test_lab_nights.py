@@ -20,8 +20,8 @@ import pytest
 
 from edgek.api.quantity import Quantity
 from edgek.host.install import sample
-from tests.installed import pod_paths
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import pod_paths
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.network.netns import sh
 from tests.support.polling import until, until_equal
 

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from tests.installed import environments
+from tests.installed.harness import environments
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.installed.rig import Rig
+from tests.installed.harness.rig import Rig
 from tests.site import link
 from tests.site.nas import USER, Nas, Switch, lacking, running
 

@@ -9,8 +9,8 @@ import time
 import pytest
 
 from edgek.host.install.system import VENV
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
 from tests.support.polling import until
 

@@ -6,8 +6,8 @@ import shutil
 
 import pytest
 
-from tests.installed.cache import one_file
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness.cache import one_file
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

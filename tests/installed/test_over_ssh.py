@@ -10,7 +10,7 @@ import shutil
 import pytest
 
 from edgek import __version__
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support import release
 from tests.support.paths import ROOT
 

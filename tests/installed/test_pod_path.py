@@ -17,9 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import pod_paths
-from tests.installed.host import PATIENCE_S, Host
-from tests.installed.pod_paths import (
+from tests.installed.harness import pod_paths
+from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.pod_paths import (
     NOTHING,
     ONLY_SMALL,
     RunningPod,

@@ -21,9 +21,15 @@ import pytest
 
 from edgek.host.install import sample
 from tests.e2e.harness.links import BLACKOUTS_S
-from tests.installed import pod_paths
-from tests.installed.host import PATIENCE_S, Host
-from tests.installed.pod_paths import RunningPod, assert_pods_talk, name_of, pod_paths_of, said
+from tests.installed.harness import pod_paths
+from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.pod_paths import (
+    RunningPod,
+    assert_pods_talk,
+    name_of,
+    pod_paths_of,
+    said,
+)
 from tests.support.network.routers import lossy_cable
 from tests.support.polling import until, until_equal
 

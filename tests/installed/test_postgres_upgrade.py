@@ -7,7 +7,7 @@ import shlex
 
 import pytest
 
-from tests.installed import cache, environments
+from tests.installed.harness import cache, environments
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(1500)]
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until, until_equal
 from tests.support.storage import disks
 

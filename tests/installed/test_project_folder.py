@@ -12,8 +12,8 @@ from itertools import pairwise
 
 import pytest
 
-from tests.installed import cache, environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

@@ -13,8 +13,8 @@ from itertools import pairwise
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 from tests.support.storage import disks
 

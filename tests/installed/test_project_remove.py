@@ -8,8 +8,8 @@ import shutil
 import pytest
 
 from edgek.host.install import sample
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S
 from tests.support.polling import until
 
 pytestmark = [

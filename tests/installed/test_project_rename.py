@@ -9,7 +9,7 @@ import shutil
 
 import pytest
 
-from tests.installed import environments
+from tests.installed.harness import environments
 from tests.support.storage import disks
 
 pytestmark = [

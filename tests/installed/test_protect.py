@@ -11,8 +11,8 @@ import pytest
 
 from edgek.host.install import sample
 from edgek.host.install.system import VENV
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = [

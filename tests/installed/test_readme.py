@@ -8,10 +8,10 @@ import shutil
 
 import pytest
 
-from tests.installed import cache, differences, environments
-from tests.installed.host import PATIENCE_S, Host
-from tests.installed.reader import follow, on_a_terminal, type_in
-from tests.installed.tours import (
+from tests.installed.harness import cache, differences, environments
+from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.reader import follow, on_a_terminal, type_in
+from tests.installed.harness.tours import (
     BEYOND_KUBERNETES,
     CLUSTER,
     ONE_HOST,

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.installed.host import PATIENCE_S, Host
-from tests.installed.reader import on_a_terminal
-from tests.installed.readme_project import (
+from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.reader import on_a_terminal
+from tests.installed.harness.readme_project import (
     DATA,
     KIT,
     LOSS,
@@ -29,7 +29,7 @@ from tests.installed.readme_project import (
     start_the_project,
     steps,
 )
-from tests.installed.tours import OWNER, Step, tours
+from tests.installed.harness.tours import OWNER, Step, tours
 from tests.support.polling import until, until_equal
 
 

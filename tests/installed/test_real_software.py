@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed.cache import IMAGES, PYTHON
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness.cache import IMAGES, PYTHON
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

@@ -20,9 +20,9 @@ import pytest
 from edgek.api import levels
 from edgek.api.stored import update_record
 from edgek.host.install import sample
-from tests.installed import cache, environments, releases
 from tests.installed.conftest import RUNNING
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments, releases
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support import release
 from tests.support.polling import until
 

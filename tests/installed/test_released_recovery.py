@@ -17,9 +17,9 @@ import pytest
 
 from edgek.api.levels import LEVEL_MIN
 from edgek.host.install import sample
-from tests.installed import environments, releases
 from tests.installed.conftest import RUNNING
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments, releases
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support import release
 from tests.support.pods import archives
 from tests.support.polling import until

@@ -18,8 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from edgek.host.install import sample
-from tests.installed import rig
-from tests.installed.host import PATIENCE_S
+from tests.installed.harness import rig
+from tests.installed.harness.host import PATIENCE_S
 from tests.soak.hosts.installed import InstalledHosts
 from tests.support.polling import until
 from tests.support.storage import disks

@@ -9,9 +9,9 @@ import json
 
 import pytest
 
-from tests.installed import site_checks
-from tests.installed.site_checks import EDGEK
-from tests.installed.visited_site import acknowledged, missing, site  # noqa: F401
+from tests.installed.harness import site_checks
+from tests.installed.harness.site_checks import EDGEK
+from tests.installed.harness.visited_site import acknowledged, missing, site  # noqa: F401
 from tests.site.site import Site
 
 pytestmark = pytest.mark.long

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
 from tests.support.polling import until
 from tests.support.storage import disks

@@ -13,8 +13,8 @@ import pytest
 import edgek
 from edgek.host.install import sample
 from edgek.host.install.storage_driver import CONF
-from tests.installed import cache, environments
-from tests.installed.host import PATIENCE_S
+from tests.installed.harness import cache, environments
+from tests.installed.harness.host import PATIENCE_S
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

@@ -7,8 +7,8 @@ import time
 import pytest
 
 from edgek.host.facts.pressure import EVICT_S, RELIEVE_S
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

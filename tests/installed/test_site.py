@@ -5,9 +5,9 @@ test_restore_points.py makes the same checks under edgek.
 
 import pytest
 
-from tests.installed import site_checks
-from tests.installed.site_checks import DOCKER
-from tests.installed.visited_site import site
+from tests.installed.harness import site_checks
+from tests.installed.harness.site_checks import DOCKER
+from tests.installed.harness.visited_site import site
 
 __all__ = ["site"]
 

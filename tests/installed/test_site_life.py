@@ -11,9 +11,9 @@ import time
 
 import pytest
 
-from tests.installed import rig
-from tests.installed.host import PATIENCE_S, Host
-from tests.installed.visited_site import site
+from tests.installed.harness import rig
+from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.visited_site import site
 from tests.site import nas
 from tests.site.site import APPS, PROJECTS, Site
 from tests.support.polling import until

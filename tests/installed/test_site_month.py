@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S
-from tests.installed.visited_site import acknowledged, missing, site
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S
+from tests.installed.harness.visited_site import acknowledged, missing, site
 from tests.site import nas, wording
 from tests.site.images import FIXTURES
 from tests.site.owner import Owner

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import rig
+from tests.installed.harness import rig
 from tests.simulation.seeds import seeds
 from tests.soak.runner import Plan, lacking, play
 

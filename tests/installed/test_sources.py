@@ -7,8 +7,8 @@ import shutil
 
 import pytest
 
-from tests.installed.cache import one_file
-from tests.installed.host import Host
+from tests.installed.harness.cache import one_file
+from tests.installed.harness.host import Host
 from tests.support.paths import ROOT
 
 CHECKOUT = "/opt/edgek"  # where the installation goes, too

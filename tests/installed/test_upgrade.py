@@ -11,8 +11,8 @@ import pytest
 from edgek import __version__
 from edgek.api.levels import LEVEL, LEVEL_MIN
 from edgek.host.install import sample
-from tests.installed import cache, environments, releases
-from tests.installed.host import AS_EDGEK, PATIENCE_S
+from tests.installed.harness import cache, environments, releases
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S
 from tests.support import release
 from tests.support.objects import queued_jobs
 from tests.support.paths import ROOT

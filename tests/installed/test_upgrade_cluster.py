@@ -10,8 +10,8 @@ from edgek import __version__
 from edgek.api.levels import LEVEL, LEVEL_MIN, PREVIOUS_RELEASE, has_lock_out
 from edgek.host.install import environment
 from edgek.host.install.system import VENV
-from tests.installed import cache, environments, releases
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache, environments, releases
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.installed.test_upgrade import traffic
 from tests.support import release
 from tests.support.polling import until, until_equal

@@ -11,8 +11,8 @@ import re
 import pytest
 
 from edgek.host.mounts.folders import VIEWS
-from tests.installed import environments, releases
-from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
+from tests.installed.harness import environments, releases
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import release
 from tests.support.polling import until
 

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
+from tests.installed.harness import environments
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support.polling import until
 
 pytestmark = pytest.mark.long

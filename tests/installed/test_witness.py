@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.e2e.harness.backups import NOTES
-from tests.installed import cache
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import cache
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.paths import ROOT
 from tests.support.polling import until
 

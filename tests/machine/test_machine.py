@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.installed.cache import one_file
+from tests.installed.harness.cache import one_file
 from tests.machine.booted import CHECKOUT, machine, say
 from tests.machine.machine import Machine
 

@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.reference import exchanges
 from tests.support.server import kubernetes
 

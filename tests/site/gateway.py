@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.installed import cache, rig
-from tests.installed.host import PATIENCE_S
+from tests.installed.harness import cache, rig
+from tests.installed.harness.host import PATIENCE_S
 from tests.support import isolation
 from tests.support.polling import until
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.site import layers
 from tests.site.layers import Layer
 from tests.support.paths import ROOT

@@ -8,8 +8,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.installed import cache
-from tests.installed.cache import sh
+from tests.installed.harness import cache
+from tests.installed.harness.cache import sh
 
 UNUSED_FILES = (
     "./dev/* ./usr/share/doc/* ./usr/share/man/* ./usr/share/info/* ./usr/share/locale/* "

@@ -18,9 +18,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from tests.installed import rig
-from tests.installed.cache import sh
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness import rig
+from tests.installed.harness.cache import sh
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 from tests.support.storage import disks
 

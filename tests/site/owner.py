@@ -9,7 +9,7 @@ import sys
 import time
 from pathlib import Path
 
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.site import wording
 from tests.site.gateway import ADDRESS
 from tests.site.site import APPS, PROJECTS, Site

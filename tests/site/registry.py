@@ -7,7 +7,7 @@ import json
 from contextlib import closing
 from http.client import HTTPConnection, HTTPResponse
 
-from tests.installed.cache import RigError
+from tests.installed.harness.cache import RigError
 from tests.site.images import Image
 
 OCI = "application/vnd.oci.image"

@@ -13,9 +13,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.installed import environments, rig
-from tests.installed.cache import RigError, sh
-from tests.installed.host import PATIENCE_S, TIMEOUT_S, Host
+from tests.installed.harness import environments, rig
+from tests.installed.harness.cache import RigError, sh
+from tests.installed.harness.host import PATIENCE_S, TIMEOUT_S, Host
 from tests.site import images, photos, typical_host
 from tests.site.applications import BY_PROJECT, CLIENTS, FAILURES, WordPress
 from tests.site.gateway import ADDRESS, REGISTRY_NAME, REGISTRY_PORT, Gateway

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 
-from tests.installed.host import Host
+from tests.installed.harness.host import Host
 
 STACK = "feeds"
 POOL = "/mnt/pool"

@@ -28,7 +28,7 @@ from tests.e2e.harness.backups import (
 )
 from tests.e2e.harness.postgres import APPS, answers, import_image, pods, ready_on, servers, sql
 from tests.e2e.harness.three_hosts import Trio, members
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support import clients
 from tests.support.polling import until
 

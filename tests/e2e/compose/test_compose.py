@@ -16,7 +16,7 @@ import pytest
 
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.postgres import import_image
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support import clients
 from tests.support.paths import ROOT
 from tests.support.polling import until_equal

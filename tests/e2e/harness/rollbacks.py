@@ -6,7 +6,7 @@ import json
 
 from tests.e2e.conftest import Node
 from tests.e2e.harness.postgres import APPS, import_image, ready_on, sql
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support.polling import until
 
 ROWS = 1000

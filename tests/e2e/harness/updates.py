@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.e2e.conftest import Node
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support.pods import archives
 
 REGISTRY = "10.90.0.1:5000"  # on the first host

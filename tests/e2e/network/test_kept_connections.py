@@ -10,7 +10,7 @@ import pytest
 
 from tests.e2e.conftest import cluster, hosts
 from tests.e2e.harness.three_hosts import members
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support.objects.ingresses import ingress_yaml
 from tests.support.polling import until
 from tests.unit.status.behaviours.delivered.cases_routes import policy

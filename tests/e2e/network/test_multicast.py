@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.conftest import cluster, hosts
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support.network.netns import Namespace, sh
 from tests.support.polling import until
 

@@ -19,7 +19,7 @@ import pytest
 
 from tests.e2e.conftest import Node, hosts
 from tests.e2e.harness.updates import REGISTRY, application, push, running
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support.polling import until
 
 DEADLINE_S, BEYOND_S = 15, 10

@@ -30,7 +30,7 @@ from tests.e2e.harness.postgres import (
     sql,
 )
 from tests.e2e.harness.three_hosts import Trio, all_alive, members
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support.polling import until
 
 NAME = "postgres"

@@ -32,7 +32,7 @@ from tests.e2e.conftest import Node, cluster
 from tests.e2e.harness.backups import CLAIM, SLOW_S, backup_arguments, copy_of, copy_time, explained
 from tests.e2e.harness.postgres import APPS, answers, import_image, numbers, servers
 from tests.e2e.harness.three_hosts import Trio, members
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.support import polling
 
 NAME = "recovery"

@@ -12,8 +12,8 @@ from edgek.cluster.ownership import owner_node
 from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.postgres import import_image, pods, ready_on
 from tests.e2e.harness.three_hosts import Trio, members
-from tests.installed import cache
-from tests.installed.tours import WORKERS, Step, tours
+from tests.installed.harness import cache
+from tests.installed.harness.tours import WORKERS, Step, tours
 from tests.support.paths import ROOT
 from tests.support.polling import until
 

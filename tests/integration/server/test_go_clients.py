@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from edgek.api.meta import ObjectKey
-from tests.installed import rig
+from tests.installed.harness import rig
 from tests.reference import exchanges, go_client
 from tests.reference.recorded_api import allocating, explanation
 from tests.support.clients import K9S, needs

@@ -18,7 +18,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Self
 
-from tests.installed import cache
+from tests.installed.harness import cache
 from tests.soak.hosts import point_files
 from tests.soak.hosts.usage import Usage, measure
 from tests.support.polling import poll

@@ -10,9 +10,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from edgek.host.install.system import MANIFESTS, PREFIX, STATE, USER, VENV
-from tests.installed import environments
-from tests.installed.host import Host
-from tests.installed.rig import SUBNET, Rig
+from tests.installed.harness import environments
+from tests.installed.harness.host import Host
+from tests.installed.harness.rig import SUBNET, Rig
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, HostsError, run
 from tests.support.storage import disks
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from edgek.host.install import supervised
 from edgek.host.install.system import USER
 from scripts.lib import hostkit
-from tests.installed import environments
+from tests.installed.harness import environments
 from tests.soak.hosts.base import DATA, NODES, REGISTRY_PORT, Hosts, run
 from tests.support.storage import disks
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.installed.host import PATIENCE_S
+from tests.installed.harness.host import PATIENCE_S
 from tests.support.polling import until
 
 PORTS = {"openssh": 2200, "dropbear": 2201, "no-sftp": 2202, "chroot": 2203, "distant": 2204}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from tests.installed.visited_site import acknowledged, missing
+from tests.installed.harness.visited_site import acknowledged, missing
 from tests.site.applications import BY_PROJECT
 from tests.site.images import FIXTURES
 from tests.site.site import Site

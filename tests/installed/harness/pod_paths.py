@@ -7,8 +7,8 @@ from itertools import permutations
 
 from edgek.client.routes import cluster
 from edgek.host.install import sample
-from tests.installed import environments, releases
-from tests.installed.host import AS_EDGEK, PATIENCE_S, Host
+from tests.installed.harness import environments, releases
+from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
 from tests.support import agent_socket, release
 from tests.support.network.netns import Namespace
 from tests.support.polling import until, until_equal

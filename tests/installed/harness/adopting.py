@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 
-from tests.installed.host import Host
+from tests.installed.harness.host import Host
 
 
 def printed_command(refusal: str, words: str) -> str:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 import subprocess
 
-from tests.installed.host import TIMEOUT_S, Host
-from tests.installed.tours import Step
+from tests.installed.harness.host import TIMEOUT_S, Host
+from tests.installed.harness.tours import Step
 
 
 def type_in(host: Host, line: str, folder: str = "/root") -> subprocess.CompletedProcess[str]:

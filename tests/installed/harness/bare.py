@@ -10,8 +10,8 @@ import hashlib
 import tempfile
 from pathlib import Path
 
-from tests.installed import cache
-from tests.installed.cache import sh
+from tests.installed.harness import cache
+from tests.installed.harness.cache import sh
 
 SUITES = {12: "bookworm", 13: "trixie"}
 INSTALLED = "systemd systemd-sysv sudo openssh-server"

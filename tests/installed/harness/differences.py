@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 
 from tests.e2e.conftest import NAME, hosts
-from tests.installed import host_facts
-from tests.installed.host import Host
+from tests.installed.harness import host_facts
+from tests.installed.harness.host import Host
 from tests.support.paths import ROOT
 
 PAGE = ROOT / "edgek/docs/dev/test-hosts.md"

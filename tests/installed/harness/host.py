@@ -13,8 +13,8 @@ from edgek.client.failure import Failure
 from edgek.client.http import SOCKET_DEFAULT, Client
 from edgek.client.routes import cluster
 from edgek.client.settling import wait_settled
-from tests.installed.cache import RigError
-from tests.installed.rig import Rig
+from tests.installed.harness.cache import RigError
+from tests.installed.harness.rig import Rig
 from tests.support import agent_socket
 from tests.support.polling import until
 

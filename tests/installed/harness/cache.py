@@ -466,7 +466,7 @@ def runtime(arch: str) -> Path:
 def parts_of(tier: str) -> list[Callable[[], object]]:
     """Return the functions that build what the tests of a tier need."""
     # These import this module.
-    from tests.installed import bare, environments
+    from tests.installed.harness import bare, environments
     from tests.site.images import fill_cache as site
 
     architectures = ("amd64", "arm64")

@@ -7,8 +7,8 @@ import json
 from edgek.api import levels
 from edgek.api.registry import KINDS
 from edgek.host.install.system import VENV
-from tests.installed import cache, environments
-from tests.installed.host import Host
+from tests.installed.harness import cache, environments
+from tests.installed.harness.host import Host
 from tests.support.polling import until_equal
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.installed.host import PATIENCE_S, Host
+from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
 
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from edgek.host.install import environment
 from edgek.host.install.system import VENV
-from tests.installed import cache
-from tests.installed.host import Host
+from tests.installed.harness import cache
+from tests.installed.harness.host import Host
 from tests.support import release
 from tests.support.paths import ROOT
 

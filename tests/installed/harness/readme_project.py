@@ -8,10 +8,10 @@ import shutil
 
 import pytest
 
-from tests.installed import environments
-from tests.installed.host import PATIENCE_S, Host
-from tests.installed.reader import on_a_terminal
-from tests.installed.tours import OWNER, Step, tours
+from tests.installed.harness import environments
+from tests.installed.harness.host import PATIENCE_S, Host
+from tests.installed.harness.reader import on_a_terminal
+from tests.installed.harness.tours import OWNER, Step, tours
 from tests.support.polling import until_equal
 
 START, UPGRADE, UNDO, PROTECT, MISTAKE, LOSS, REPLICAS = range(1, 8)  # the README's numbers

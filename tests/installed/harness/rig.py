@@ -18,10 +18,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from tests.installed import bare, cache
-from tests.installed.board import Board
-from tests.installed.board import lacking as lacking_for_limits
-from tests.installed.cache import RigError, sh
+from tests.installed.harness import bare, cache
+from tests.installed.harness.board import Board
+from tests.installed.harness.board import lacking as lacking_for_limits
+from tests.installed.harness.cache import RigError, sh
 from tests.support import privileges
 from tests.support.paths import ROOT
 from tests.support.storage import disks
