@@ -14,7 +14,7 @@ from edgek.util.tasks.watchdog import run_watchdog
 NO_DISK = 77
 AGENT = f"""
 import os, resource, signal, threading, time, trio
-from edgek.util import watchdog
+from edgek.util.tasks import watchdog
 from edgek.util.systemd import Notifier
 
 watchdog.HANG_S, watchdog.INTERVAL_S, watchdog.TICK_S = 0.4, 0.2, 0.05
