@@ -69,6 +69,9 @@ class AdoptionRecord:
     def save(self, state: str) -> None:
         """Write the record to its file atomically with a new state, and then take on that state."""
         content = {"version": VERSION, **asdict(self), "state": state}
+        if self.volumes is None:  # 2026.12.6 can then still read it, if it is installed again.
+            content["version"] = 2
+            del content["volumes"]
         file = FOLDER / f"{quote(self.project, safe='')}.json"
         atomic.write(file, json.dumps(content, indent=1).encode())
         self.state = state

@@ -45,7 +45,7 @@ class Project:
         if self.version == 1:
             file = record.FOLDER / "shop.json"
             stored = json.loads(file.read_text()) | {"version": 1}
-            del stored["links"], stored["volumes"]
+            del stored["links"]
             file.write_text(json.dumps(stored))
         time.sleep(TICK_S)
 

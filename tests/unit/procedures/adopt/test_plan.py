@@ -151,7 +151,8 @@ def test_a_stored_record_is_read_whole(monkeypatch, tmp_path):
         records[name].save(records[name].state)
         stored = json.loads((FIXTURE / f"{name}.json").read_text())
         saved = json.loads((tmp_path / f"{name}.json").read_text())
-        assert saved == {"links": {}, "volumes": None, **stored, "version": record.VERSION}
+        # 2026.12.6 reads version 2, and refuses the key `volumes`.
+        assert saved == {"links": {}, **stored, "version": max(stored["version"], 2)}
     for text, said in (('{"version": 4}', "newer edgek"), ("{", "damaged"), ("[]", "damaged")):
         (tmp_path / "wiki.json").write_text(text)
         with pytest.raises(Failure, match=said):
