@@ -46,7 +46,15 @@ from edgek.controllers.claims.known_copies import (
     KnownCopy,
 )
 from edgek.controllers.runtime.writes import with_annotations
-from edgek.controllers.storage import losses, move, move_checks, promotion, recovery, switch
+from edgek.controllers.storage import (
+    losses,
+    move,
+    move_checks,
+    promotion,
+    recovery,
+    rewinds,
+    switch,
+)
 from edgek.controllers.storage.volume import is_abandoned
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.projects.updates.points import timeline
@@ -414,12 +422,23 @@ async def switch_to_copy(context: Context, key: ObjectKey, name: str, *, force: 
         outcome = await _outcome(context, key, copy, before, promoted["risk"])
         return {**outcome, "final": promoted["final"]}
     _refuse_risk(risk, force)
+    outdated = _why_outdated(copy, before)
+    if outdated and not force:
+        hint = "to go on with that data all the same, repeat this with --force"
+        raise Conflict(f"the claim was not recovered: {outdated}", hint=hint)
     also_lacks = _earlier_gaps(key.namespace, copy, snapshot)
     risk = await _replace(context, claim, chosen, volumes, force=force) or risk
     others = (v for v in before if v.key.name != copy.name)
-    risk = "; ".join(filter(None, (risk, promotion.removal_warning(others, snapshot))))
+    risk = "; ".join(filter(None, (risk, outdated, promotion.removal_warning(others, snapshot))))
     outcome = await _outcome(context, key, copy, before, risk)
     return {**outcome, "from": {**outcome["from"], **chosen.about}, "alsoLacks": also_lacks}
+
+
+def _why_outdated(copy: KnownCopy, bound: Sequence[PersistentVolume]) -> str:
+    """Say that a replica has data which a restore of the project has taken back, or return ""."""
+    if copy.kind != REPLICA:
+        return ""
+    return next(filter(None, (rewinds.why_outdated(volume, copy.epoch) for volume in bound)), "")
 
 
 def _earlier_gaps(project: str, copy: KnownCopy, snapshot: Snapshot) -> list[str]:

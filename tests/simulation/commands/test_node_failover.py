@@ -1,7 +1,10 @@
 """`edgek node failover`, `project move --back` and `volume recover`, after the loss of n1."""
 
+from unittest.mock import patch
+
 import pytest
 
+from edgek.storage.replicas.sender import Sender
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
 from tests.simulation.storage import drive
 
@@ -98,6 +101,20 @@ def test_force_does_not_replace_the_intact_volume_of_a_host_that_answers(site):
     command = "edgek volume recover db --from replica -n shop --force"
     site.refuses(command, "add --yes")
     assert "`edgek volume move shop/db n" in site.attempt(command).notes
+
+
+def test_a_replica_from_before_a_restore_needs_force_also_if_the_volumes_host_answers(site):
+    shop = site.shop
+    saved = shop.data("db") & shop.kept_in("/replica-")
+    with patch.object(Sender, "_is_held", return_value=True):  # No pass follows the restore.
+        site.run(f"edgek project restore shop {site.point} --yes")
+        assert not saved <= shop.data("db")
+        command = "edgek volume recover db --from replica -n shop --yes"
+        site.refuses(command, f"before the project went back to {site.point}")
+
+        site.run(f"{command} --force")
+
+    assert saved <= shop.data("db")
 
 
 def test_a_lost_project_comes_back_from_its_backup_only_with_force(site):
