@@ -148,8 +148,11 @@ class _Leader:
 
     def _has_host_returned(self) -> bool:
         """Return whether a host whose data the run lacks is on again, or no longer part-time."""
+        status = self._reporter.schedule.status
+        if status.phase == SUCCEEDED:  # An earlier release may have left hosts in such a status.
+            return False
         absent = part_time.absent(self._reporter.cache.snapshot)
-        return not absent.issuperset(self._reporter.schedule.status.awaited_hosts())
+        return not absent.issuperset(status.awaited_hosts())
 
     def _is_rewound(self) -> bool:
         """Return whether the newest point may contain data that has since been reverted."""

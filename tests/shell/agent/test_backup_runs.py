@@ -2,10 +2,12 @@
 
 import json
 import re
+from unittest.mock import Mock
 
 import pytest
 import trio
 
+from edgek.api.kinds.backupschedule import AWAITED, BackupSchedule, BackupScheduleStatus
 from edgek.api.kinds.node import PART_TIME
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.meta import ObjectKey
@@ -219,6 +221,12 @@ async def switch_off_bench(it, part_time="true"):
     it.repository.silent = {"far"}
     it.repository.missing = {"image app: out of reach": {"image": "localhost/app:1"}}
     it.cache.present(NodeLiveness(away={"far": Away(it.wall())}))
+
+
+async def test_a_complete_run_awaits_no_host_that_an_earlier_release_left_in_its_status(it):
+    stored = BackupSchedule(status=BackupScheduleStatus(phase="Succeeded", facts={AWAITED: "far"}))
+    leader = schedules._Leader(Mock(schedule=stored, cache=it.cache), Mock())
+    assert not leader._has_host_returned()  # It would interrupt each rehearsal.
 
 
 async def test_a_part_time_host_keeps_its_last_backup_and_is_saved_when_it_returns(it):
