@@ -1,5 +1,5 @@
 """Reports on this host's Node that its store differs from another, and starts the repair when a
-person asks for it with an annotation. `replication/comparisons.py` does both jobs."""
+person asks for it with an annotation. `repairs/comparisons.py` does both jobs."""
 
 from __future__ import annotations
 

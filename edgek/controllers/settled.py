@@ -114,7 +114,7 @@ class Cause:
     steps: Steps = field(default=(), kw_only=True, converter=steps_of)
     told: Explanation | None = field(default=None, kw_only=True)
     quotes_pods: bool = field(default=False, kw_only=True)  # Its reason passes on a pod's.
-    is_rolled_back: bool = field(default=False, kw_only=True)  # as in Settled
+    is_rolled_back: bool = field(default=False, kw_only=True)  # as in Verdict
     # What a notification says in place of the reason, if it is about a Compose project.
     message: Message | None = field(default=None, kw_only=True, eq=False)
 

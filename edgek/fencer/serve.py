@@ -274,7 +274,7 @@ def _descriptors(extra: list[tuple[int, int, bytes]]) -> list[int]:
 
 
 def _pid(pidfd: int) -> int:
-    """The pid that a pidfd refers to. Raises Refused for another kind of descriptor."""
+    """The pid that a pidfd refers to. Raises DeadlineRefused for any other descriptor."""
     with open(f"/proc/self/fdinfo/{pidfd}") as file:
         for line in file:
             if line.startswith("Pid:"):

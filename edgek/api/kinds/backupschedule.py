@@ -138,17 +138,17 @@ class BackupScheduleStatus:
 
     def has_only_cleanup_failed(self) -> bool:
         """Return whether the run saved everything before its problem. The fact repeats that
-        problem, because an older member leaves the fact in place when it reports another."""
+        problem, because older releases left the fact in place when they reported another."""
         return self.problems == (self.facts.get(CLEANUP_PROBLEM),)
 
     def saved(self) -> list[str] | None:
-        """Return the fact SAVED without its time, or None if an older member has made the point."""
+        """Return the fact SAVED without its time, or None if an older release made the point."""
         time, *held = self.facts.get(SAVED, "").split(" ")
         last = self.last_success_time
         return held if last and time == str(int(times.to_epoch(last))) else None
 
     def saved_paths(self) -> list[SavedPath]:
-        """Return the paths of the last complete point. An older member has not checked them."""
+        """Return the paths of the last complete point. Older releases did not check them."""
         time, *lines = self.facts.get(SAVED_PATHS, "").split("\n")
         held = self.saved() or ()
         if not held or time != self.facts[SAVED].partition(" ")[0]:

@@ -114,7 +114,9 @@ def _validate(found: Findings, claim: PersistentVolumeClaim) -> None:
 def _validate_update(
     found: Findings, old: PersistentVolumeClaim, new: PersistentVolumeClaim
 ) -> None:
-    """A claim can be corrected until it has a volume. `admission/storage.py` checks the size."""
+    """A claim can be corrected until it has a volume.
+
+    `admission/steps/storage.py` checks the size."""
     if not old.spec.volume_name:
         return
     was, now = old.spec, new.spec

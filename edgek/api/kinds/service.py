@@ -1,7 +1,7 @@
 """Service (v1): a stable address and DNS name for a set of pods.
 
 Checks that need the cluster (does it have IPv6, is the address free) are in
-`admission/service_addresses.py`.
+`admission/steps/service_addresses.py`.
 
 Source: k8s.io/kubernetes/pkg/apis/core/validation and pkg/registry/core/service/strategy.go.
 """

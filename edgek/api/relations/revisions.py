@@ -15,8 +15,9 @@ CAUSE = "kubernetes.io/change-cause"
 HASH = "pod-template-hash"
 STAMP = "edgek.dev/config-version"  # as in `api/stored/restarts.py`; no spec has it
 DIGESTS = "edgek.dev/image-digests"  # as in `api/stored/digests.py`; no spec has it
-RESTORE_IMAGES = "edgek.dev/restore-images"  # asks for the digests of a stamp: `admission/undo.py`
-RESTORE_DATA = "edgek.dev/restore-data"  # asks for the data of this revision: `admission/undo.py`
+# `admission/steps/undo.py` reads these two.
+RESTORE_IMAGES = "edgek.dev/restore-images"  # asks for the digests of a stamp
+RESTORE_DATA = "edgek.dev/restore-data"  # asks for the data of this revision
 OWN_PREFIX = "edgek.dev/"
 UNGRANTED = "edgek.dev/compose-ungranted"  # as in `api/podspec/options.py`; it describes a template
 BOOKKEEPING = frozenset(

@@ -1,6 +1,6 @@
 """A person's decisions about an open update: to accept it, or to extend its deadline.
 
-A client asks with an annotation on any member, which `admission/decisions.py` turns into a record.
+A client asks with an annotation on any member, and `admission/steps/decisions.py` records that.
 Each names its attempt by number, so that it never applies to a later one.
 """
 

@@ -21,7 +21,7 @@ def after(client: Client, outcomes: Sequence[Doc]) -> list[str]:
 
 
 def lines(client: Client, claims: Sequence[Doc]) -> list[str]:
-    """Return the warnings of `explain/renames.py` that name these claims."""
+    """Return the warnings of `explain/volumes/renames.py` that name these claims."""
     try:
         causes = client.get("/apis/edgek.dev/v1/status")["causes"]
     except Failure:  # The objects are stored, so the command has succeeded.

@@ -102,7 +102,7 @@ class Answer:
 
 @frozen
 class Known:
-    """The response to Query, Learn, Release and any request for a different epoch."""
+    """The response to EpochQuery, Learn, Release and any request for a different epoch."""
 
     epoch: Epoch
 

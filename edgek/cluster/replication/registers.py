@@ -9,7 +9,7 @@ removal) and a stamp, which is the HLC timestamp and dot of the write that set i
 one write share one stamp. `replaced` is the causal context: the highest dot that the register has
 seen from each *other* origin. Earlier dots of the value's own origin are implied, because an origin
 writes sequentially. `losers` are concurrent values that `merge.py` ranked lower. A later write
-replaces them all, and moves people's edits among them to the register LOST (`store/lost_edits.py`).
+replaces them all, and moves people's edits among them to the register LOST (`edits/lost_edits.py`).
 
 The encoding is JSON with a shared table of stamps: {"uid", "n", "born", "gen": {origin: count},
 "marks": [[wall_ms, counter, node, epoch, seq]], "regs": {name: [value, stamp index, replaced?,

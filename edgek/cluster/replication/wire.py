@@ -13,7 +13,7 @@ can add messages. An unknown version ends the stream.
     Want, Unwant subscribe to a log from a given seq, or unsubscribe
     Entries      consecutive entries of one log
     Status       in-memory statuses
-    WantSnapshot, Snapshot, SnapshotAck    all records, in batches, with a window
+    WantSnapshot, SnapshotBatch, SnapshotAck    all records, in batches, with a window
     Trace, Traced  hashes of one log, used to locate a fork
     Compare, Compared, Repair    digests of objects
     Ping, Pong, Bye
@@ -64,9 +64,9 @@ class Hello:
     node: str
     origin: str
     positions: Mapping[str, At] = field(factory=dict)
-    collected: Mapping[str, int] = field(factory=dict)  # see `Source.collected`
+    collected: Mapping[str, int] = field(factory=dict)  # see `ReplicationSource.collected`
     version: str = ""  # edgek's version, for display only
-    floor: int = 0  # see `Source.floor`
+    floor: int = 0  # see `ReplicationSource.floor`
     awaited: Awaited | None = None  # None: not stated
 
 
@@ -74,7 +74,7 @@ class Hello:
 class Have:
     positions: Mapping[str, At]
     links: tuple[str, ...] | None = None  # nodes that the sender has a stream with; None: unchanged
-    floor: int = 0  # see `Source.floor`; 0: as before
+    floor: int = 0  # see `ReplicationSource.floor`; 0: as before
     awaited: Awaited | None = None  # None: unchanged
 
 

@@ -2,8 +2,9 @@
 
 Starting a StatefulSet's pod, starting a Job's run and choosing a claim's volume are such decisions.
 Two sides of a partition must not both make them, so each such object records one home node
-(`admission/home.py`). The home node owns the object and all its dependents (`runtime/sharding.py`).
-While it is unreachable, another node keeps the status current but decides nothing.
+(`admission/steps/home.py`). The home node owns the object and all its dependents
+(`runtime/sharding.py`). While it is unreachable, another node keeps the status current but decides
+nothing.
 
     the home node decides       unless the members that it cannot reach are a majority, and so may
                                 have replaced it. That does not apply to an object that a minority

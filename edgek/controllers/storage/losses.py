@@ -1,7 +1,7 @@
 """Records the writes that a claim went on without. The functions are pure.
 
 Each loss is an annotation of its own, so that losses from both sides of a partition merge, and a
-dismissal (`admission/storage.py`) removes only those that the dismissing node knew.
+dismissal (`admission/steps/storage.py`) removes only those that the dismissing node knew.
 """
 
 from __future__ import annotations

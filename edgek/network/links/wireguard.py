@@ -1,4 +1,4 @@
-"""Keeps the WireGuard device `edgek-wg` in line with a `Plan`: its key, port, peers and MTU.
+"""Keeps the WireGuard device `edgek-wg` in line with a `RoutePlan`: its key, port, peers and MTU.
 
 Creating the device loads the kernel module, or fails with EOPNOTSUPP if there is none. A peer's
 endpoint is set only when membership reports a new one; in between, the kernel follows the peer's

@@ -23,7 +23,7 @@ class Problem:
     message: str
     remedy: str = ""
     port: int = HTTP
-    about: ObjectKey | None = field(default=None, kw_only=True, eq=False)  # as in `Settled`
+    about: ObjectKey | None = field(default=None, kw_only=True, eq=False)  # as in `Verdict`
 
     def __str__(self) -> str:
         return f"{self.message}; {self.remedy}" if self.remedy else self.message

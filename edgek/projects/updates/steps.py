@@ -72,7 +72,7 @@ class Do(Enum):
 
 @frozen
 class Item:
-    """One of a pod's volumes in a Step."""
+    """One of a pod's volumes in a VolumeStep."""
 
     claim: str
     volume: PersistentVolume

@@ -57,7 +57,7 @@ async def serve(handle: Handle, context: Context, route: Route, request: Request
 
 
 async def _save(caller: Caller, path: str, base: str, text: str) -> Doc | None:
-    """Returns None if the object was written meanwhile, perhaps only its status. Raises Refused."""
+    """Returns None if the object or only its status was written meanwhile. Raises EditRefused."""
     live = await caller.ask("GET", path)
     patch, newer = await _compute(_compare, live, base, text)
     if newer:
@@ -83,7 +83,7 @@ async def _save(caller: Caller, path: str, base: str, text: str) -> Doc | None:
 
 
 def _compare(live: Doc, base: str, text: str) -> tuple[Doc, Doc | None]:
-    """The user's patch, and the answer if `base` is out of date. Raises Refused."""
+    """The user's patch, and the answer if `base` is out of date. Raises EditRefused."""
     before, now = editing.read(base)[0], editing.editable(live)
     if before.get("kind") != live["kind"]:
         raise BadRequest(f"read body: base must be the text of this {live['kind']}")

@@ -1,7 +1,7 @@
 """Reopens a group's passed update when a person undoes it with its data. The functions are pure.
 
-`admission/undo.py` records the request on one member. The leader then rolls the group back as if
-the update had failed, or adds its refusal to the request, so that none takes effect later.
+`admission/steps/undo.py` records the request on one member. The leader then rolls the group back as
+if the update had failed, or adds its refusal to the request, so that none takes effect later.
 """
 
 from __future__ import annotations
