@@ -58,7 +58,7 @@ CODES = {
     "sources.gitsource.applier": 1,
     "network.ingress.failures": 4,
     "network.lan": 1,
-    "network.port_keeper": 2,
+    "network.ports.port_keeper": 2,
     "pods.host.hostpath_advice": 1,
     "server.native.handlers": 1,
     "storage.copies.snapshots": 1,
