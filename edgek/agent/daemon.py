@@ -68,6 +68,7 @@ from edgek.host.facts.facts import read_facts
 from edgek.host.facts.grants import Grants
 from edgek.host.facts.health import STORE, HealthRegistry, PartHealth
 from edgek.host.facts.pressure import read_left
+from edgek.host.install import acceptance
 from edgek.host.runtime.exec.nsexec import Zygote, open_zygote
 from edgek.host.runtime.podman import keyring
 from edgek.images.manager import Peers as ImagePeers
@@ -209,6 +210,12 @@ async def _agent(config: Config, who: Identity) -> None:
 
                     workers.start_soon(periodic.run, agent.config, who.cluster_id, agent.health)
                 agent.announce_ready(workers, store)
+        except Exception:
+            # The pods run on while `install` puts the previous version back. If the others took
+            # this host for away meanwhile, they would remove their routes to it.
+            if not acceptance.is_accepted():
+                await agent.cluster.pause()
+            raise
         finally:
             agent.notifier.stopping()
 
@@ -323,9 +330,9 @@ class _Agent:
             handlers[transfers.VOLUMES] = partial(transfers.serve_volumes, self._volumes)
         await infra.start(peers.run, handlers)
         await infra.start(cluster.run)
+        self.on_stop.append(cluster.pause)
         infra.start_soon(self._probe_ports)
         await infra.start(levels.run, store, membership, health)
-        self.on_stop.append(cluster.pause)
         await infra.start(leases.run)
         self.on_stop.append(leases.renew)
         if config.discovery:

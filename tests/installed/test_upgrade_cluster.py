@@ -137,7 +137,6 @@ def test_a_rolling_upgrade_loses_no_request_and_a_failed_one_is_undone(three):
     before = level_in_use(desk)
     assert before < LEVEL_MIN
 
-    # An agent that crashes announces no restart, so the others take its host for away meanwhile.
     releases.fail_to_upgrade(attic)
     assert [level_in_use(host) for host in hosts] == [before] * 3
     desk.settle()
