@@ -210,6 +210,7 @@ def add_program(fresh: Path, site: Path) -> None:
 
 def _try(fresh: Path) -> None:
     modules = "edgek.agent.daemon, edgek.cli.root, podman, pyroute2, yaml, h2, wsproto"
+    modules += ", inotify_simple, edgek.util.httpcore_parts"
     modules += ", edgek.controllers.certificates.acme.child, lexicon.client"
     modules += ", edgek.controllers.certificates.acme.records"
     run(fresh / "bin" / "python", "-IB", "-c", f"import {modules}")

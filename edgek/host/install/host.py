@@ -99,6 +99,7 @@ def install(
         before = Before(units.installed(), ledger.programs())
         record.make_directory(MANIFESTS)
         _doubt_unchecked(record, report, ready)
+        ledger.rename_modules(record.at(VENV))
         _install_program(record, report)
         ledger.repair(report)
         limits.raise_all(record)

@@ -135,8 +135,16 @@ def programs() -> dict[Path, bytes]:
     return found
 
 
+def rename_modules(venv: Path) -> None:
+    """Replace the name `edgek.install` in those files, which this version lacks, if the installed
+    one has the new name too. The grants then work with either version, also after a power cut."""
+    if any(venv.glob("lib/python*/site-packages/edgek/host/install")):
+        old, new = b" -m edgek.install.", b" -m edgek.host.install."
+        put_back({path: it.replace(old, new) for path, it in programs().items() if old in it})
+
+
 def put_back(contents: Mapping[Path, bytes]) -> None:
-    """Undo what `repair` did to these files, for a version whose modules have other names."""
+    """Give these files that content, as for a version whose modules have other names."""
     for path, content in contents.items():
         if path.is_file():  # An unfinished grant has been removed.
             atomic.write(path, content, mode=0o644)

@@ -199,6 +199,47 @@ def test_the_units_of_grants_are_those_of_the_version_that_stays(
     assert (machine.installed(), unit.read_text()) == (kept, kept)
 
 
+@pytest.mark.parametrize(
+    ("has", "named"), [("host/install", "edgek.host.install"), ("install", "edgek.install")]
+)
+def test_at_the_switch_the_grants_name_modules_that_both_versions_have_if_there_are_any(
+    tmp_path, monkeypatch, has, named
+):
+    machine, unit = Machine(tmp_path, monkeypatch), tmp_path / "grant.service"
+    (machine.record.at(VENV) / "lib/python3/site-packages/edgek" / has).mkdir(parents=True)
+    line = "ExecStart=python -I -m {}.grants.folder mount /srv"
+    released = line.format("edgek.install")
+    kind = GrantType(name="unit", apply=lambda _, files: files.write(unit, released))
+    monkeypatch.setattr(ledger, "TYPES", [kind])
+    monkeypatch.setattr(ledger, "exclusive", contextlib.nullcontext)
+    ledger.give(Grant(type="unit"))
+
+    def power_cut(*_):
+        raise SystemExit
+
+    monkeypatch.setattr(host, "exclusive", contextlib.nullcontext)
+    monkeypatch.setattr(host, "InstallRecord", lambda: machine.record)
+    monkeypatch.setattr(host, "STATE", tmp_path)
+    monkeypatch.setattr(host.supervised, "ensure_user", lambda state: None)
+    monkeypatch.setattr(packages, "missing", lambda extra: [])
+    monkeypatch.setattr(units, "installed", dict)
+    monkeypatch.setattr(environment, "ensure", power_cut)
+    with pytest.raises(SystemExit):
+        host.install(print, print)
+    assert unit.read_text() == line.format(named)
+
+
+@pytest.mark.parametrize("library", ["httpcore", "inotify_simple"])
+def test_an_environment_that_lacks_a_library_is_not_taken(tmp_path, library):
+    (tmp_path / "bin").mkdir()
+    python = tmp_path / "bin/python"
+    lacks = f"import sys; sys.modules[{library!r}] = None"
+    python.write_text(f'#!/bin/sh\nexec {sys.executable} -c "{lacks}; $3"\n')
+    python.chmod(0o755)
+    with pytest.raises(InstallError, match=f"ModuleNotFoundError.*{library}"):
+        environment._try(tmp_path)
+
+
 @pytest.mark.parametrize("works", [True, False])
 def test_the_new_agent_is_accepted_only_when_no_rollback_can_follow(tmp_path, monkeypatch, works):
     """The agent asks after each rename, and whenever the installer starts or checks an agent."""
