@@ -90,6 +90,18 @@ async def test_until_install_accepts_the_agent_its_record_and_store_stay(autojum
         assert health.parts[levels.INSTALL_PART].ok
 
 
+async def test_a_lock_out_that_a_full_disk_has_refused_is_written_later(autojump_clock):
+    answers = [False]
+    async with keeping(lambda: answers[-1], LEVEL_MIN) as (store, _, _):
+        store.refuse("the disk is full")
+        answers.append(True)
+        await trio.sleep(60)
+        assert not has_lock_out(store.get(member("n1")))
+        store.refuse("")
+        await trio.sleep(2 * levels.RETRY_S)
+        assert has_lock_out(store.get(member("n1")))
+
+
 async def test_a_downgrade_is_recorded_by_whoever_sees_it(autojump_clock):
     async with keeping() as (store, members, health):
         for stale in ({"state": State.DEAD}, {"restarting": True}, {"node_id": "another"}):

@@ -1,0 +1,178 @@
+"""Hosts are upgraded in any order, while upgrades are undone, links are cut and disks are full.
+
+Each host has a real store, and this version's hosts run `agent/peers/levels.py` and the admission
+step. The hosts run the previous release at first, or an older one whose agents are stopped.
+
+Checked throughout
+    undone     a host that `install` has not accepted has a store that its previous version opens
+After everything has healed and every host is upgraded
+    locked     every Member has this level and the lock-out, and every store has at least LEVEL_MIN
+    admitted   every host admits a feature of this level
+    rest       no Member has a conflict, and nothing more is written
+"""
+
+from contextlib import suppress
+from itertools import permutations
+from random import Random
+from types import SimpleNamespace
+
+import pytest
+import trio
+import trio.testing
+
+from edgek.agent.peers import levels
+from edgek.api import codec
+from edgek.api.levels import ANNOTATION, LEVEL, LEVEL_MIN, has_lock_out
+from edgek.api.meta import ObjectKey
+from edgek.cluster.membership import Peer, State
+from edgek.cluster.replication.foreign import Adopt
+from edgek.cluster.store.api import Create, Replace
+from edgek.cluster.store.layout import node_id
+from edgek.config import Config
+from edgek.controllers.admission.request import AdmissionRequest, Denied
+from edgek.controllers.admission.steps import feature_level
+from edgek.errors import StoreUnavailable
+from edgek.host.facts.health import HealthRegistry
+from tests.fakes.store import MemoryStore
+from tests.simulation.cluster.agent import START
+from tests.simulation.seeds import seeds
+from tests.support.cluster.peerkit import Members
+
+ACTS = 80
+NEWER = {"volumes": [{"name": "a", "hostPath": {"path": "/dev/0:1"}}]}
+
+
+class Host:
+    def __init__(self, name: str, previous: int) -> None:
+        self.name, self.previous = name, previous
+        self.level = previous  # of the installed program
+        self.is_accepted = self.is_cut_off = False
+        self.store = MemoryStore(
+            cluster_id="sim", node_key=name, clock=lambda: START + trio.current_time()
+        )
+        self.members = Members(Peer(name=name, node_id=node_id(name)))
+        self.agent = trio.CancelScope()
+
+    @property
+    def is_reachable(self) -> bool:
+        return self.level >= LEVEL_MIN and not self.is_cut_off
+
+    async def run(self, scope: trio.CancelScope) -> None:
+        with scope:
+            await levels.run(self.store, self.members, HealthRegistry(), lambda: self.is_accepted)
+
+    def restart(self, nursery: trio.Nursery, level: int) -> None:
+        self.agent.cancel()
+        self.level, self.agent = level, trio.CancelScope()
+        if level == LEVEL:
+            nursery.start_soon(self.run, self.agent)
+
+    def use_newer_feature(self, name: str) -> None:
+        """Raises Denied and StoreUnavailable."""
+        doc = {"kind": "Pod", "metadata": {"name": name, "namespace": "default"}, "spec": NEWER}
+        members = [codec.structure_lenient(it) for it in self.store.list("Member").docs]
+        view = SimpleNamespace(list=lambda _: members)
+        feature_level.check(AdmissionRequest(doc, None, view, Config(node_name=self.name)))
+        self.store.commit_now([Create(ObjectKey("Pod", "default", name), doc)])
+
+    def label(self, name: str, value: str) -> None:
+        old = self.store.get(key := ObjectKey("Member", "", name))
+        meta = old["metadata"]
+        labels = {**meta.get("labels", {}), self.name: value}
+        new = {**old, "metadata": {**meta, "labels": labels}}
+        self.store.commit_now([Replace(key, new, base=old)])
+
+    def replicate_to(self, other: "Host") -> None:
+        replica = self.store.replica
+        for origin in sorted(replica.positions().keys() - {other.store.replica.origin}):
+            after = other.store.replica.position(origin).seq
+            if rows := replica.entries(origin, after, count_max=1000, bytes_max=1 << 20):
+                other.store.commit_now([Adopt(origin, tuple(rows))])
+
+
+def meet(source: Host, target: Host) -> None:
+    """The target hears of the source by gossip, and gets its objects if it may."""
+    is_heard = source.is_reachable and target.is_reachable
+    state = State.ALIVE if is_heard else State.DEAD
+    peer = Peer(name=source.name, node_id=node_id(source.name), level=source.level, state=state)
+    target.members.show(peer)
+    if is_heard and target.level >= levels.required(source.store):
+        with suppress(StoreUnavailable):
+            source.replicate_to(target)
+
+
+def found(rng: Random) -> list[Host]:
+    previous = rng.choice((1, LEVEL_MIN - 1, LEVEL_MIN, LEVEL_MIN))
+    hosts = [Host(f"n{number}", previous) for number in range(rng.randint(1, 4))]
+    annotations = {ANNOTATION: str(previous)} if previous > 1 else {}
+    for host in hosts:
+        doc = {"metadata": {"annotations": annotations}, "spec": {"nodeID": node_id(host.name)}}
+        hosts[0].store.commit_now([Create(ObjectKey("Member", "", host.name), doc)])
+    for host in hosts[1:]:
+        hosts[0].replicate_to(host)
+    return hosts
+
+
+def act(rng: Random, nursery: trio.Nursery, hosts: list[Host], number: int) -> None:
+    host = rng.choice(hosts)
+    what = rng.choice(("install", "install", "use", "use", "crash", "label", "link", "disk"))
+    if what == "link":
+        host.is_cut_off = rng.random() < 0.3
+    elif what == "disk":
+        host.store.refuse("the disk is full" if rng.random() < 0.3 else "")
+    elif what == "label" and host.level >= LEVEL_MIN:
+        host.label(rng.choice(hosts).name, str(number))
+    elif host.level < LEVEL:
+        host.restart(nursery, LEVEL if what == "install" else host.level)
+    elif what == "use":
+        host.use_newer_feature(f"pod-{number}")
+    elif what == "crash":
+        host.restart(nursery, LEVEL)
+    elif not host.is_accepted and rng.random() < 0.4:
+        host.restart(nursery, host.previous)
+    else:
+        host.is_accepted = True
+
+
+async def calm(hosts: list[Host]) -> None:
+    for _ in range(4):
+        for source, target in permutations(hosts, 2):
+            meet(source, target)
+        await trio.sleep(2 * levels.RETRY_S)
+
+
+async def live(seed: int) -> None:
+    rng = Random(f"upgrades {seed}")
+    hosts = found(rng)
+    async with trio.open_nursery() as nursery:
+        for number in range(ACTS):
+            with suppress(Denied, StoreUnavailable):
+                act(rng, nursery, hosts, number)
+            await trio.sleep(rng.choice((0.01, 1.1, 6.1)))
+            for source, target in permutations(hosts, 2):
+                if rng.random() < 0.5:
+                    meet(source, target)
+            for host in hosts:
+                assert host.is_accepted or host.store.level <= host.previous, "undone"
+
+        for host in hosts:
+            host.is_accepted, host.is_cut_off = True, False
+            host.store.refuse("")
+            if host.level < LEVEL:
+                host.restart(nursery, LEVEL)
+        await calm(hosts)
+        revisions = [host.store.revision() for host in hosts]
+        await calm(hosts)
+        assert [host.store.revision() for host in hosts] == revisions, "rest"
+        for host in hosts:
+            assert not list(host.store.replica.all_conflicts()), "rest"
+            assert host.store.level >= LEVEL_MIN, "locked"
+            for member in host.store.list("Member").docs:
+                assert (levels.recorded(member), has_lock_out(member)) == (LEVEL, True), "locked"
+            host.use_newer_feature(f"last-{host.name}")
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("seed", seeds(100))
+def test_an_upgrade_can_be_undone_until_it_is_accepted_and_then_locks_older_agents_out(seed):
+    trio.run(live, seed, clock=trio.testing.MockClock(autojump_threshold=0))
