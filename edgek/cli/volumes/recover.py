@@ -240,11 +240,11 @@ def _choose(listing: Item, source: str, node: str) -> Item:
 
 
 def _newest_replica(replicas: list[Item]) -> list[Item]:
-    """Return the newest usable replica alone. Return all if there is none, or if it is in doubt:
-    the list then has another one first."""
+    """Return the newest replica alone. Return all if it is unusable, or if it is in doubt: the list
+    then has another one first."""
     usable = [item for item in replicas if not _why_unusable(item)]
-    newest = max(usable, key=lambda item: (item["epoch"], item["time"]), default=None)
-    return [newest] if newest and newest is usable[0] else replicas
+    newest = max(replicas, key=lambda item: (item["epoch"], item["time"] or ""), default=None)
+    return usable[:1] if usable and newest is usable[0] else replicas
 
 
 def _report(done: Item, place: FilesAddress, form: str) -> None:

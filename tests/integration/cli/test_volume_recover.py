@@ -83,7 +83,8 @@ def test_a_terminal_is_asked(posted, monkeypatch, answers, paths):
     [
         ({}, {"time": EARLIER}, ["replica-0"]),
         ({"epoch": 2, "time": EARLIER}, {}, ["replica-0"]),
-        ({"time": EARLIER}, {"reachable": False}, ["replica-0"]),
+        ({}, {"time": EARLIER, "reachable": False}, ["replica-0"]),
+        ({"time": EARLIER}, {"reachable": False}, []),
         ({"time": EARLIER}, {"standing": "Doubtful"}, []),
         ({}, {"kind": "snapshot", "name": "replica"}, []),
     ],
