@@ -285,12 +285,15 @@ def test_a_member_that_has_completed_counts_as_ready():
     assert bench.state().phase == "Passed"
 
 
-def test_a_stored_record_is_read_and_written_as_it_was():
+def test_a_stored_record_is_written_again_with_all_its_values():
     text = (FIXTURES / "groups/v1.json").read_text()
     update = merged({f"{PREFIX}n1": text})
     assert (update.group.phase, update.group.claims) == ("Probation", ("tables",))
     assert [t.spec.containers[0].image for t in update.templates()] == ["web:1", "web:2"]
-    assert json.loads(update.text()) == json.loads(text)
+    written, stored = json.loads(update.text()), json.loads(text)
+    added = {name: written["group"].pop(name) for name in written["group"].keys() - stored["group"]}
+    assert written == stored
+    assert not any(added.values())
 
 
 def test_a_member_that_was_broken_before_is_not_judged():
