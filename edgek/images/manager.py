@@ -96,7 +96,7 @@ class Shared(Protocol):
     def holders(self, id: str) -> list[str]: ...
 
 
-class Guard(Protocol):
+class LayerGuard(Protocol):
     """Keeps new images off damaged layers, as `repair.Repair` does."""
 
     async def before_import(
@@ -131,7 +131,7 @@ class Images:
         self._ensuring: dict[trio.CancelScope, str] = {}  # calls of `ensure`, and for which image
         self.pulled: Callable[[], None] = lambda: None  # called after each pull
         self.rate_limits: RateLimits | None = None  # It asks registries, so only for a real Podman.
-        self.guard: Guard | None = None  # only for a real Podman
+        self.guard: LayerGuard | None = None  # only for a real Podman
         self._runtime = runtime
         self._pulls = Pulls(runtime, pulls_max)
         # for local images, so they never queue behind downloads

@@ -53,7 +53,7 @@ from edgek.network.nftables.render import (
     ready_nodes,
     relay_port,
 )
-from edgek.network.policy.compiler import Guard
+from edgek.network.policy.compiler import PolicyGuard
 from edgek.util.tasks.timeslice import TimeSlice
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ class ChangeTracker:
         self._routes = routes
         self._dns_ip = config.dns_address
         dns_ips = filter(None, (self._dns_ip, ipv6_of(ipv6_prefix, self._dns_ip)))
-        self._guard = Guard(config.node_name, config.pod_cidr, dns_ips, config.dns_port)
+        self._guard = PolicyGuard(config.node_name, config.pod_cidr, dns_ips, config.dns_port)
         self.view: View | None = None  # who is there; None: everybody
         self.links_dirty = True  # something that links or routes depend on may have changed
         self.open_dirty = True  # `open` has changed

@@ -19,7 +19,7 @@ from edgek.network.nftables import expressions as nft
 from edgek.network.nftables.expressions import Chain, Compare, Meta, Rule
 from edgek.network.nftables.headers import Family
 from edgek.network.nftables.rules import ANNOUNCED
-from edgek.network.policy.compiler import Guard
+from edgek.network.policy.compiler import PolicyGuard
 
 LABEL = "edgek.dev/multicast"  # With "true", a namespace's pods are a group.
 PODS_MAX = 100  # A larger group gets no copies.
@@ -46,15 +46,15 @@ def groups(pods: Iterable[Pod], snapshot: Snapshot) -> dict[str, list[Pod]]:
     return found
 
 
-def policies(snapshot: Snapshot) -> Guard:
+def policies(snapshot: Snapshot) -> PolicyGuard:
     """Return the snapshot's policies, to be asked about the pods of any host."""
-    guard = Guard("", "0.0.0.0/0", (), 0)
+    guard = PolicyGuard("", "0.0.0.0/0", (), 0)
     guard.reload(snapshot.list(NetworkPolicy), snapshot.list(Namespace), ())
     return guard
 
 
 def program(
-    every: Iterable[Sequence[Pod]], guard: Guard, me: str, gateways: Mapping[str, str]
+    every: Iterable[Sequence[Pod]], guard: PolicyGuard, me: str, gateways: Mapping[str, str]
 ) -> nft.Program | None:
     """Return None if this host copies nothing. `gateways` has the other hosts that take part."""
     targets: dict[tuple[str, bool], set[str]] = {}  # by the sender, and whether it is local

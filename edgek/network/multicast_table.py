@@ -17,7 +17,7 @@ from edgek.network.addresses.ipam import gateway
 from edgek.network.links.host import host_end
 from edgek.network.links.peers import TUNNEL_DEVICE
 from edgek.network.nftables.kernel import KernelTable
-from edgek.network.route_plan import How, Route
+from edgek.network.route_plan import How, KernelRoute
 
 _REMEDY = "If it lacks the module nft_dup_ipv4, install that and restart the agent"
 
@@ -28,7 +28,7 @@ class MulticastTable:
         self._refusal = ""
         self.planned_for: object = None  # None if the kernel's table is not known
 
-    def keep(self, snapshot: Snapshot, routes: Set[Route]) -> str:
+    def keep(self, snapshot: Snapshot, routes: Set[KernelRoute]) -> str:
         """Return what this host does not copy, or ""."""
         me = self._config.node_name
         mine = multicast.groups(snapshot.on_node(me), snapshot)
@@ -52,7 +52,7 @@ class MulticastTable:
         return self._refusal or "; ".join(filter(None, limits))
 
     def _other_hosts(
-        self, pods: Iterable[Pod], snapshot: Snapshot, routes: Set[Route]
+        self, pods: Iterable[Pod], snapshot: Snapshot, routes: Set[KernelRoute]
     ) -> tuple[dict[str, str], list[str]]:
         """Return the gateways of those that get copies, and the names of the encrypted ones."""
         hosts = {pod.spec.node_name for pod in pods} - {self._config.node_name}
@@ -67,7 +67,7 @@ class MulticastTable:
         return gateways, encrypted
 
 
-def _too_large(groups: Iterable[Sequence[Pod]], me: str, routes: Set[Route]) -> str:
+def _too_large(groups: Iterable[Sequence[Pod]], me: str, routes: Set[KernelRoute]) -> str:
     """Name the pods that are older than the tunnel. The kernel does not fragment a copy for it."""
     is_tunnelled = any(route.how is How.TUNNEL and ":" not in route.block for route in routes)
     limit = mtu(TUNNEL_DEVICE) if is_tunnelled else 0

@@ -108,7 +108,7 @@ class Interface:
 
 
 @frozen
-class Route:
+class KernelRoute:
     """`via`: the next hop, "" without one; `index`: the device's, 0 for one of our own."""
 
     block: str
@@ -133,7 +133,7 @@ class RoutePlan:
     `own_key` is "" without that device. `plain` lists the peers that could not be encrypted to.
     Packets from the pod blocks in `encrypted_only` are accepted only through WireGuard."""
 
-    routes: frozenset[Route] = frozenset()
+    routes: frozenset[KernelRoute] = frozenset()
     entries: frozenset[ForwardingEntry] = frozenset()
     device: ForwardingEntry | None = None
     ends: frozenset[str] = frozenset()
@@ -194,7 +194,7 @@ def plan(
         own_key,
         ipv6,
         taken={own_block: "this node"},
-        routes={Route(str(IPv4Network(pod_cidr)), How.UNREACHABLE)},
+        routes={KernelRoute(str(IPv4Network(pod_cidr)), How.UNREACHABLE)},
     )
     if len(known) > PEERS_MAX:
         text = f"{len(known)} members, more than {PEERS_MAX}: the last have no routes"
@@ -229,15 +229,15 @@ def on_segment(
     return [(index, link) for index, link in links if there in link.network and there != link.ip]
 
 
-def ipv6_routes(routes: Iterable[Route], prefix: str) -> frozenset[Route]:
+def ipv6_routes(routes: Iterable[KernelRoute], prefix: str) -> frozenset[KernelRoute]:
     """The IPv6 routes that correspond to these IPv4 routes."""
     found = set()
     for route in routes:
         block, how = dualstack.ipv6_block_of(prefix, route.block), route.how
         if how in (How.DIRECT, How.TUNNEL):
-            found.add(Route(block, How.TUNNEL, hop(inner(route.block))))
+            found.add(KernelRoute(block, How.TUNNEL, hop(inner(route.block))))
         else:
-            found.add(Route(block, how))
+            found.add(KernelRoute(block, how))
     return frozenset(found)
 
 
@@ -270,7 +270,7 @@ class _Chosen:
     own_key: str
     ipv6: bool
     taken: dict[str, str]  # block -> whose
-    routes: set[Route]
+    routes: set[KernelRoute]
     entries: set[ForwardingEntry] = field(factory=set)
     wg_peers: dict[str, WireGuardPeer] = field(factory=dict)  # by key
     problems: list[str] = field(factory=list)
@@ -292,17 +292,17 @@ class _Chosen:
         if peer.need is EncryptionNeed.REQUIRED:
             self.encrypted_only.add(peer.block)
         if not peer.live or peer.address == self.own_address != "":
-            self.routes.add(Route(peer.block, How.UNREACHABLE))
+            self.routes.add(KernelRoute(peer.block, How.UNREACHABLE))
         elif not peer.address:
-            self.routes.add(Route(peer.block, How.UNREACHABLE))
+            self.routes.add(KernelRoute(peer.block, How.UNREACHABLE))
             self.problems.append(f"{peer.name} has no address yet: its pods are unreachable")
         elif can_encrypt and not stays_clear:
-            self.routes.add(Route(peer.block, How.ENCRYPTED))
+            self.routes.add(KernelRoute(peer.block, How.ENCRYPTED))
         elif self.encryption is Encryption.REQUIRE:
-            self.routes.add(Route(peer.block, How.UNREACHABLE))
+            self.routes.add(KernelRoute(peer.block, How.UNREACHABLE))
             self._say(self.problems, peer, "unreachable: network_encryption is require")
         elif peer.need in (EncryptionNeed.REQUIRED, EncryptionNeed.SWITCHING):
-            self.routes.add(Route(peer.block, How.UNREACHABLE))
+            self.routes.add(KernelRoute(peer.block, How.UNREACHABLE))
             self._say(self.problems, peer, "unreachable: the network between the hosts is public")
         else:
             self._in_the_clear(peer)
@@ -327,9 +327,9 @@ class _Chosen:
         near = on_segment(peer.address, self.links)
         if near:
             index, _ = max(near, key=lambda n: (n[1].network.prefixlen, -n[0]))
-            self.routes.add(Route(peer.block, How.DIRECT, peer.address, index))
+            self.routes.add(KernelRoute(peer.block, How.DIRECT, peer.address, index))
         else:
-            self.routes.add(Route(peer.block, How.TUNNEL, inner(peer.block)))
+            self.routes.add(KernelRoute(peer.block, How.TUNNEL, inner(peer.block)))
         if self.ipv6 or not near:
             self.entries.add(ForwardingEntry(inner(peer.block), mac(peer.block), peer.address))
 

@@ -22,12 +22,12 @@ from edgek.server.http.messages import Answer, Handler, Reply, Request
 from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.native import handlers as native
 from edgek.server.rest import answers, bodies, discovery, patch, read, write
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.writers import writer_of
 
 log = logging.getLogger(__name__)
 
-Verb = Callable[[Context, Route, Request], Awaitable[Answer]]
+Verb = Callable[[Context, ApiRoute, Request], Awaitable[Answer]]
 _ACTING_FOR = frozenset(
     (PRINCIPAL_HEADER, "impersonate-user", "impersonate-group", "impersonate-uid")
 )
@@ -53,7 +53,7 @@ def make_handler(context: Context) -> Handler:
 async def handle(context: Context, request: Request) -> Answer:
     """Authenticates, authorizes and serves a request. It never raises, and the connection handles
     the errors of a stream that has already started."""
-    route: Route | None = None
+    route: ApiRoute | None = None
     # The socket's clients and the members themselves may do everything.
     guarded = bool(request.peer.address) or not _ACTING_FOR.isdisjoint(request.headers)
     known = not request.peer.address
@@ -81,7 +81,7 @@ async def handle(context: Context, request: Request) -> Answer:
     return answer
 
 
-async def dispatch(context: Context, route: Route, request: Request) -> Answer:
+async def dispatch(context: Context, route: ApiRoute, request: Request) -> Answer:
     """Serves a request that is already authorized."""
     if route.page:
         return discovery.page(route, request)
@@ -112,7 +112,7 @@ def _refuse_cross_origin(request: Request) -> None:
 
 
 async def _with_duplicate_keys(
-    verb: Verb, context: Context, route: Route, request: Request
+    verb: Verb, context: Context, route: ApiRoute, request: Request
 ) -> Answer:
     """Runs the verb, and warns about keys that the body of a write has twice."""
     writes = route.verb in ("create", "replace", "patch")
@@ -123,7 +123,7 @@ async def _with_duplicate_keys(
     return answer
 
 
-def _verb(route: Route, request: Request) -> Verb:
+def _verb(route: ApiRoute, request: Request) -> Verb:
     if route.verb not in _COMMON:
         return _occasional(route.verb)
     serve = _of_resource(route, request)
@@ -134,7 +134,7 @@ def _verb(route: Route, request: Request) -> Verb:
     return partial(_presenting, serve) if route.subresource or route.verb in _WRITES else serve
 
 
-def _of_resource(route: Route, request: Request) -> Verb:
+def _of_resource(route: ApiRoute, request: Request) -> Verb:
     serve: Verb
     is_apply = route.verb == "patch" and media_type(request) == APPLY
     if route.verb == "list" and request.method == "GET" and request.query.flag("watch"):
@@ -271,7 +271,7 @@ def _of_container(verb: str) -> Verb:
 
 def _converting(version: str) -> Verb:
     """The verb of another API version, which wraps that of the stored version."""
-    serve: Callable[[answers.VerbOf, Context, Route, Request], Awaitable[Answer]]
+    serve: Callable[[answers.VerbOf, Context, ApiRoute, Request], Awaitable[Answer]]
     match version:
         case "hpa_v1":
             from edgek.server.rest.views.hpa_v1 import serve
@@ -286,11 +286,11 @@ def _converting(version: str) -> Verb:
     return partial(serve, _verb)
 
 
-async def _presenting(verb: Verb, context: Context, route: Route, request: Request) -> Answer:
+async def _presenting(verb: Verb, context: Context, route: ApiRoute, request: Request) -> Answer:
     return answers.presented(await verb(context, route, request))
 
 
-def _is_default_account(route: Route) -> bool:
+def _is_default_account(route: ApiRoute) -> bool:
     return (
         route.name == "default" and route.kind is not None and route.kind.name == "ServiceAccount"
     )

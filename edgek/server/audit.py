@@ -12,7 +12,7 @@ import logging
 import orjson
 
 from edgek.server.http.messages import Answer, Reply, Request, Upgrade
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.writers import user_of
 
 log = logging.getLogger("edgek.audit")
@@ -46,7 +46,7 @@ def unauthenticated(request: Request, status: int, now: float) -> None:
         log.warning("refused: user=- from=%s method=%.16s path=%.300s status=%d", *what)
 
 
-def record(route: Route | None, request: Request, answer: Answer) -> None:
+def record(route: ApiRoute | None, request: Request, answer: Answer) -> None:
     status = answer.status if isinstance(answer, Reply) else 0
     # An edit writes with a request of its own, which is logged.
     asks = route is None or route.verb in ("access", "tokenreview", "edit")
@@ -73,7 +73,7 @@ def record(route: Route | None, request: Request, answer: Answer) -> None:
     log.log(level, "%s: user=%r from=%s method=%s path=%.600s status=%s%s", *what)
 
 
-def _objects(route: Route, answer: Reply) -> str:
+def _objects(route: ApiRoute, answer: Reply) -> str:
     """The objects that were written, if the path does not name them."""
     if route.verb == "create":
         return str(orjson.loads(answer.body).get("metadata", {}).get("name", ""))

@@ -26,7 +26,7 @@ from edgek.errors import EdgekError, Forbidden, UnknownRoute
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.rest.events.cluster_events import others
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.status.printers import autoscalers
 
@@ -36,7 +36,7 @@ WATCH_S = 1.0  # The loops read their sensors this often.
 ANSWER_BYTES_MAX = 16 << 20
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     match route.rest:
         case ("loops",):
             key = ObjectKey(*(request.query.get(part) for part in ObjectKey._fields))

@@ -25,7 +25,7 @@ from edgek.controllers.admission.batch import Batch
 from edgek.errors import BadRequest, NotFound, UnknownRoute
 from edgek.server.http.messages import Request
 from edgek.server.port import Port
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.statuses import resource
 from edgek.status.printers import describe_storage
 from edgek.util.classes import frozen
@@ -112,16 +112,16 @@ def admission(context: Context, documents: Iterable[object] = ()) -> Batch:
     return Batch(context.store, context.config, context.cache, documents, rights=context.rights)
 
 
-def kind_of(route: Route) -> Kind:
+def kind_of(route: ApiRoute) -> Kind:
     assert route.kind is not None, "resource routes carry their kind"
     return route.kind
 
 
-def key_of(route: Route) -> ObjectKey:
+def key_of(route: ApiRoute) -> ObjectKey:
     return ObjectKey(kind_of(route).name, route.namespace, route.name)
 
 
-def named(route: Route) -> tuple[Kind, ObjectKey]:
+def named(route: ApiRoute) -> tuple[Kind, ObjectKey]:
     """The object of a path that ends in KIND/NAMESPACE/NAME, with "-" for no namespace."""
     if len(route.rest) != 3:
         raise UnknownRoute()
@@ -135,7 +135,7 @@ def not_found(kind: Kind, name: str) -> NotFound:
     return NotFound(f'{resource(kind)} "{name}" not found')
 
 
-def fetch(context: Context, route: Route) -> Document:
+def fetch(context: Context, route: ApiRoute) -> Document:
     """The object the route names. Raises NotFound."""
     found = context.store.get(key_of(route))
     if found is None:
@@ -143,7 +143,7 @@ def fetch(context: Context, route: Route) -> Document:
     return found
 
 
-def fetch_pod(context: Context, route: Route) -> Pod:
+def fetch_pod(context: Context, route: ApiRoute) -> Pod:
     pod = codec.structure_lenient(fetch(context, route))
     assert isinstance(pod, Pod)
     return pod

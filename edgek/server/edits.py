@@ -20,7 +20,7 @@ from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request
 from edgek.server.http.negotiate import media_type
 from edgek.server.rest.bodies import read_body, read_yaml
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 # Their handlers change nothing before their one commit. Others commit what they had planned.
 _REPEATABLE = ("create", "replace", "patch", "delete", "deletecollection", "eviction", "native")
@@ -28,9 +28,9 @@ _VERSION_PLACES = (("metadata",), ("preconditions",), ("deleteOptions", "precond
 
 
 async def serve(
-    verb: Callable[[Context, Route, Request], Awaitable[Answer]],
+    verb: Callable[[Context, ApiRoute, Request], Awaitable[Answer]],
     context: Context,
-    route: Route,
+    route: ApiRoute,
     request: Request,
 ) -> Answer:
     """Run the verb, and again each time that an object changes while it waits for its turn."""

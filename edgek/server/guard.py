@@ -23,7 +23,7 @@ from edgek.server import permissions
 from edgek.server.authentication import authenticate
 from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request, Stream
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.util import progress
 from edgek.util.tasks.nursery import tasks
 
@@ -46,9 +46,9 @@ def identify(context: Context, request: Request) -> Request:
 
 
 async def serve(
-    verb: Callable[[Context, Route, Request], Awaitable[Answer]],
+    verb: Callable[[Context, ApiRoute, Request], Awaitable[Answer]],
     context: Context,
-    route: Route,
+    route: ApiRoute,
     request: Request,
 ) -> Answer:
     """Run `verb` if the request's user may. Raises Forbidden."""

@@ -15,14 +15,14 @@ from edgek.errors import Forbidden
 from edgek.server.context import key_of, named
 from edgek.server.http.messages import Request
 from edgek.server.rest.selection import Selection
-from edgek.server.routes import METRICS, NATIVE_GROUP, REVIEWS, Route
+from edgek.server.routes import METRICS, NATIVE_GROUP, REVIEWS, ApiRoute
 
-Rule = Callable[[Route, Request, Rights], Iterable[Access]]
+Rule = Callable[[ApiRoute, Request, Rights], Iterable[Access]]
 
 _METHODS = {"GET": "get", "HEAD": "get", "POST": "create", "PUT": "update"}
 
 
-def authorize(route: Route, request: Request, rights: Rights) -> None:
+def authorize(route: ApiRoute, request: Request, rights: Rights) -> None:
     """Raises Forbidden."""
     if not rights.is_administrator:
         for access in RULES.get(route.native or route.verb, _administrator)(route, request, rights):
@@ -41,41 +41,41 @@ def _for_each_object(*_: object) -> tuple[Access, ...]:
     return ()
 
 
-def _path(_route: Route, request: Request, _rights: Rights) -> Iterator[Access]:
+def _path(_route: ApiRoute, request: Request, _rights: Rights) -> Iterator[Access]:
     yield Access("get", path=f"/{request.path.strip('/')}")
 
 
-def _object(route: Route, request: Request, _rights: Rights) -> Iterator[Access]:
+def _object(route: ApiRoute, request: Request, _rights: Rights) -> Iterator[Access]:
     verb = route.verb if route.verb == "deletecollection" else _verb(request)
     yield Access.to(verb, key_of(route), route.subresource)
 
 
-def _list(route: Route, request: Request, _rights: Rights) -> Iterator[Access]:
+def _list(route: ApiRoute, request: Request, _rights: Rights) -> Iterator[Access]:
     """A field selector for one name needs the permission only for that name."""
     verb = "watch" if request.method == "GET" and request.query.flag("watch") else "list"
     yield Access.to(verb, key_of(route)._replace(name=Selection.of(route, request.query).name))
 
 
-def _enter_pod(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
+def _enter_pod(route: ApiRoute, _request: Request, rights: Rights) -> Iterator[Access]:
     """A WebSocket is opened with GET, but reading a pod must not be enough to control it."""
     yield Access.to("create", key_of(route), route.subresource)
     powers.refuse(key_of(route), rights)
 
 
-def _attach(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
+def _attach(route: ApiRoute, request: Request, rights: Rights) -> Iterator[Access]:
     """A replay shows what is in the log."""
     yield from _enter_pod(route, request, rights)
     if request.query.flag("replay"):
         yield Access.to("get", key_of(route), "log")
 
 
-def _as_exec(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
+def _as_exec(route: ApiRoute, _request: Request, rights: Rights) -> Iterator[Access]:
     """Require the rights of exec, with which a client could signal the processes itself."""
     yield Access.to("create", key_of(route), "exec")
     powers.refuse(key_of(route), rights)
 
 
-def _proxy(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
+def _proxy(route: ApiRoute, request: Request, rights: Rights) -> Iterator[Access]:
     """The name in the path has the form [SCHEME:]NAME[:PORT]."""
     parts = route.name.split(":")
     key = key_of(route)._replace(name=parts[1] if len(parts) == 3 else parts[0])
@@ -83,38 +83,38 @@ def _proxy(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
     powers.refuse(key, rights)
 
 
-def _token(route: Route, _request: Request, rights: Rights) -> Iterator[Access]:
+def _token(route: ApiRoute, _request: Request, rights: Rights) -> Iterator[Access]:
     yield Access.to("create", key_of(route), "token")
     if reason := powers.of_account(route.namespace, route.name, rights):
         raise Forbidden(f'serviceaccounts "{route.name}" is forbidden: {reason}')
 
 
-def _explain(route: Route, _request: Request, _rights: Rights) -> Iterator[Access]:
+def _explain(route: ApiRoute, _request: Request, _rights: Rights) -> Iterator[Access]:
     yield Access.to("get", named(route)[1]) if len(route.rest) == 3 else ADMINISTER
 
 
-def _conflicts(_route: Route, request: Request, _rights: Rights) -> Iterator[Access]:
+def _conflicts(_route: ApiRoute, request: Request, _rights: Rights) -> Iterator[Access]:
     """A restore brings back a value that admission does not see."""
     if request.method == "POST":
         yield ADMINISTER
 
 
-def _loops(route: Route, _request: Request, _rights: Rights) -> Iterator[Access]:
+def _loops(route: ApiRoute, _request: Request, _rights: Rights) -> Iterator[Access]:
     yield Access("list", NATIVE_GROUP, "loops", route.rest[0] if route.rest else "")
 
 
-def _autoscaling(route: Route, _request: Request, _rights: Rights) -> Iterator[Access]:
+def _autoscaling(route: ApiRoute, _request: Request, _rights: Rights) -> Iterator[Access]:
     if route.rest != ("loops",):  # That list has only the autoscalers that the client may get.
         yield ADMINISTER
 
 
-def _metrics(route: Route, _request: Request, _rights: Rights) -> Iterator[Access]:
+def _metrics(route: ApiRoute, _request: Request, _rights: Rights) -> Iterator[Access]:
     inside = len(route.rest) > 2 and route.rest[0] == "namespaces"
     namespace, (resource, *name) = (route.rest[1], route.rest[2:]) if inside else ("", route.rest)
     yield Access("get" if name else "list", METRICS[0], resource, namespace, "/".join(name))
 
 
-def _review(route: Route, _request: Request, _rights: Rights) -> Iterator[Access]:
+def _review(route: ApiRoute, _request: Request, _rights: Rights) -> Iterator[Access]:
     yield Access("create", REVIEWS[route.rest[0]], route.rest[0], route.namespace)
 
 
@@ -122,7 +122,7 @@ def _token_review(*_: object) -> Iterator[Access]:
     yield Access("create", "authentication.k8s.io", "tokenreviews")
 
 
-def _images(_route: Route, request: Request, _rights: Rights) -> Iterator[Access]:
+def _images(_route: ApiRoute, request: Request, _rights: Rights) -> Iterator[Access]:
     """An imported image can replace the one that an administrator's pod runs."""
     yield Access("list", NATIVE_GROUP, "images") if _verb(request) == "get" else ADMINISTER
 
@@ -132,7 +132,7 @@ def _devices(*_: object) -> Iterator[Access]:
     yield Access("list", "", "nodes")
 
 
-def _volumes(route: Route, request: Request, rights: Rights) -> Iterator[Access]:
+def _volumes(route: ApiRoute, request: Request, rights: Rights) -> Iterator[Access]:
     query, action = request.query, "/".join(route.rest)
     verb = {"ls": "get", "du": "get", "download": "get", "upload": "update", "chown": "update"}
     verb |= {"rm": "update", "resume": "update"}

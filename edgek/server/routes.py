@@ -96,7 +96,7 @@ _BY_PATH = {(k.group, k.version, k.plural): k for k in KINDS.kinds}
 
 
 @frozen
-class Route:
+class ApiRoute:
     """A parsed request. `verb` selects the handler. A resource has a `kind`, discovery and health
     have a `page`, and edgek's own verbs have `native`; `rest` holds their further path segments.
     `namespace` is "" for all namespaces and for cluster-scoped kinds."""
@@ -113,17 +113,17 @@ class Route:
 
 
 @lru_cache(ROUTES_KEPT)
-def parse(method: str, path: str) -> Route:
+def parse(method: str, path: str) -> ApiRoute:
     """Raises NotFound for a path that leads nowhere, MethodNotAllowed for a wrong verb on it."""
     parts = tuple(unquote(p) for p in path.strip("/").split("/"))
     match parts:
         case ("api", "v1", "namespaces", namespace, "pods" | "services" as of, name, "proxy", *_):
             if namespace and name:  # The rest of the path is the pod's, and may be anything.
                 _allow(method, _PROXIED)
-                return Route("proxy", _BY_PATH["", "v1", of], namespace, name, "proxy")
+                return ApiRoute("proxy", _BY_PATH["", "v1", of], namespace, name, "proxy")
         case ("api", "v1", "nodes", name, "proxy", *_) if name:
             _allow(method, ("GET", "HEAD"))
-            return Route("nodeproxy", KINDS.by_name["Node"], "", name, "proxy", rest=parts[5:])
+            return ApiRoute("nodeproxy", KINDS.by_name["Node"], "", name, "proxy", rest=parts[5:])
     if len(parts) > SEGMENTS_MAX or "" in parts[:-1]:
         raise UnknownRoute()
     match parts:
@@ -135,13 +135,13 @@ def parse(method: str, path: str) -> Route:
             return _in_group(method, group, version, tuple(rest))
         case ("ui", *_):
             _allow(method, ("GET", "HEAD"))
-            return Route("ui")
+            return ApiRoute("ui")
         case ("metrics",) | ("metrics", "cadvisor"):
             _allow(method, ("GET", "HEAD"))
-            return Route("prometheus", rest=parts)
+            return ApiRoute("prometheus", rest=parts)
         case (page, *rest) if page in _PAGES:
             _allow(method, ("GET", "HEAD"))
-            return Route("page", page=page, rest=tuple(rest))
+            return ApiRoute("page", page=page, rest=tuple(rest))
         case _:
             raise UnknownRoute()
 
@@ -151,36 +151,36 @@ def is_upload(method: str, target: str) -> bool:
     return method == "POST" and target.partition("?")[0] in _UPLOADS
 
 
-def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
+def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> ApiRoute:
     """A path in edgek's own group, which has verbs as well as kinds."""
     match verb, *rest:
         case _ if verb in NATIVE_VERBS:
             _allow(method, _NATIVE.get(verb, ("GET", "HEAD")))
-            return Route("native", native=verb, rest=rest)
+            return ApiRoute("native", native=verb, rest=rest)
         case _ if verb in CLUSTER_VERBS:
-            return Route("cluster", native=verb, rest=rest)  # Its handler checks the method.
+            return ApiRoute("cluster", native=verb, rest=rest)  # Its handler checks the method.
         case ("dashboard", "link" | "login" | "watch" as part):
             methods = {"link": ("POST",), "login": ("POST", "DELETE"), "watch": ("GET",)}
             _allow(method, methods[part])
-            return Route("watches" if part == "watch" else "login", rest=rest)
+            return ApiRoute("watches" if part == "watch" else "login", rest=rest)
         case ("dashboard", "projects") | ("dashboard", "projects", _, "files" | "dismissal"):
             _allow(method, ("GET",))
-            return Route("projects", rest=rest[1:])
+            return ApiRoute("projects", rest=rest[1:])
         case ("projects", _, "move"):
             _allow(method, ("GET", "POST", "DELETE"))
-            return Route("project-move", rest=rest[:1])
+            return ApiRoute("project-move", rest=rest[:1])
         case ("projects", *_):
             _allow(method, ("GET", "POST", "DELETE"))
-            return Route("project", rest=rest)
+            return ApiRoute("project", rest=rest)
         case ("processes", namespace, pod, container):  # It needs the permission for exec.
             _allow(method, ("GET",))
-            return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(container,))
+            return ApiRoute(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(container,))
         case ("files", namespace, pod, action) if action in _FILE_VERBS:
             _allow(method, ("GET",))  # It needs the permission for exec too.
-            return Route(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(action,))
+            return ApiRoute(verb, KINDS.by_name["Pod"], namespace, pod, "exec", rest=(action,))
         case ("replacements", namespace, pod):  # It needs the permission for an eviction.
             _allow(method, ("POST",))
-            return Route(verb, KINDS.by_name["Pod"], namespace, pod, "eviction")
+            return ApiRoute(verb, KINDS.by_name["Pod"], namespace, pod, "eviction")
         case ("images",) if path == IMAGES:
             _allow(method, ("GET", "HEAD", "POST", "DELETE"))
         case ("rebalance",) | ("notify" | "drain", *_):
@@ -191,7 +191,7 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
             _allow(method, ("GET",))
         case ("updates", "pull" | "history" | "next" as part):
             _allow(method, ("GET",) if part == "next" else ("POST",))
-            return Route("pulls", rest=rest)
+            return ApiRoute("pulls", rest=rest)
         case ("data", "next-point" | "point-size" | "unportable"):
             _allow(method, ("GET",))
         case ("loops", *_):
@@ -202,20 +202,20 @@ def _native(method: str, path: str, verb: str, rest: tuple[str, ...]) -> Route:
             _allow(method, ("GET", "POST", "DELETE"))
         case _:
             return _resource(method, NATIVE_GROUP, "v1", (verb, *rest))
-    return Route(verb, rest=rest)
+    return ApiRoute(verb, rest=rest)
 
 
-def _in_group(method: str, group: str, version: str, rest: tuple[str, ...]) -> Route:
+def _in_group(method: str, group: str, version: str, rest: tuple[str, ...]) -> ApiRoute:
     """A path in another named group, whose objects may be computed or converted."""
     match group, version, *rest:
         case _ if (group, version) == METRICS:
             _allow(method, ("GET", "HEAD"))
-            return Route("metrics", rest=rest)
+            return ApiRoute("metrics", rest=rest)
         case (_, "v1", *scope, review) if REVIEWS.get(review) == group:
             return _review(method, scope, review)
         case ("authentication.k8s.io", "v1", "tokenreviews"):
             _allow(method, ("POST",))
-            return Route("tokenreview")
+            return ApiRoute("tokenreview")
         case _ if (group, version) == AUTOSCALING_V1:
             return evolve(_resource(method, group, "v2", rest), converted="hpa_v1")
         case _ if (group, version) == GATEWAY_V1BETA1:
@@ -226,19 +226,19 @@ def _in_group(method: str, group: str, version: str, rest: tuple[str, ...]) -> R
                 raise NotFound("the server could not find the requested resource")
             return evolve(route, converted="events_v1")
         case (*lease, name) if tuple(lease) == _NODE_LEASES and method == "GET":
-            return Route("get", KINDS.by_name["Node"], name=name, converted="node_lease")
+            return ApiRoute("get", KINDS.by_name["Node"], name=name, converted="node_lease")
     return _resource(method, group, version, rest)
 
 
-def _review(method: str, scope: list[str], review: str) -> Route:
+def _review(method: str, scope: list[str], review: str) -> ApiRoute:
     namespace = scope[-1] if scope else ""
     if scope != (["namespaces", namespace] if review.startswith("local") else []):
         raise NotFound("the server could not find the requested resource")
     _allow(method, ("POST",))
-    return Route("access", namespace=namespace, rest=(review,))
+    return ApiRoute("access", namespace=namespace, rest=(review,))
 
 
-def _resource(method: str, group: str, version: str, parts: tuple[str, ...]) -> Route:
+def _resource(method: str, group: str, version: str, parts: tuple[str, ...]) -> ApiRoute:
     namespace = ""
     if parts[0] == "namespaces" and len(parts) >= 3 and (group, version, parts[2]) in _BY_PATH:
         namespace, parts = parts[1], parts[2:]
@@ -257,29 +257,29 @@ def _resource(method: str, group: str, version: str, parts: tuple[str, ...]) -> 
     return _item(method, kind, namespace, name, subresource)
 
 
-def _collection(method: str, kind: Kind, namespace: str) -> Route:
+def _collection(method: str, kind: Kind, namespace: str) -> ApiRoute:
     _allow(method, _COLLECTION)
     verb = _COLLECTION[method]
     if verb == "create" and kind.namespaced and not namespace:
         raise MethodNotAllowed("create object: the path needs a namespace")
-    return Route(verb, kind, namespace)
+    return ApiRoute(verb, kind, namespace)
 
 
-def _item(method: str, kind: Kind, namespace: str, name: str, subresource: str) -> Route:
+def _item(method: str, kind: Kind, namespace: str, name: str, subresource: str) -> ApiRoute:
     if kind.name == "Pod" and subresource in _CONNECT:
         _allow(method, _CONNECT[subresource])
-        return Route(subresource, kind, namespace, name, subresource)
+        return ApiRoute(subresource, kind, namespace, name, subresource)
     if kind.name == "ServiceAccount" and subresource == "token":
         _allow(method, ("POST",))
-        return Route("token", kind, namespace, name, subresource)
+        return ApiRoute("token", kind, namespace, name, subresource)
     if kind.name == "Namespace" and subresource == "finalize":
         _allow(method, ("PUT",))
-        return Route("replace", kind, namespace, name, subresource)
+        return ApiRoute("replace", kind, namespace, name, subresource)
     has = {"status": kind.status, "scale": kind.scale, "ephemeralcontainers": kind.name == "Pod"}
     if subresource and not has.get(subresource):
         raise NotFound("the server could not find the requested resource")
     _allow(method, _ITEM if not subresource else ("GET", "HEAD", "PUT", "PATCH"))
-    return Route(_ITEM[method], kind, namespace, name, subresource)
+    return ApiRoute(_ITEM[method], kind, namespace, name, subresource)
 
 
 def _allow(method: str, methods: tuple[str, ...] | dict[str, str]) -> None:

@@ -40,7 +40,7 @@ _UFW_CHAIN = r"ufw6?-(user|after)-(input|output|forward)"
 _PROTOCOLS = {TCP: "tcp", UDP: "udp"}
 
 
-class Route(NamedTuple):
+class HostRoute(NamedTuple):
     network: IPv4Network
     device: str
     gateway: str
@@ -71,15 +71,15 @@ class Block(NamedTuple):
     by_policy: bool = False  # No rule drops it.
 
 
-def read_routes(peers: Sequence[str] = ()) -> list[Route]:
+def read_routes(peers: Sequence[str] = ()) -> list[HostRoute]:
     """Return the host's own IPv4 routes, the most specific first. A VPN may keep its routes to the
     `peers` in a table of its own."""
-    found = [Route(IPv4Network(p), vpn, "") for p in peers if p and (vpn := vpn_towards(p))]
+    found = [HostRoute(IPv4Network(p), vpn, "") for p in peers if p and (vpn := vpn_towards(p))]
     for line in Path("/proc/thread-self/net/route").read_text().splitlines()[1:]:
         device, target, gateway, *_, mask = line.split()[:8]
         if not device.startswith(("ek", "edgek", "*")):
             network = IPv4Network((_address(target), _address(mask)), strict=False)
-            found.append(Route(network, device, _address(gateway) if int(gateway, 16) else ""))
+            found.append(HostRoute(network, device, _address(gateway) if int(gateway, 16) else ""))
     return sorted(found, key=lambda route: -route.network.prefixlen)
 
 
@@ -87,15 +87,15 @@ def _address(hexadecimal: str) -> str:
     return str(IPv4Address(int(hexadecimal, 16).to_bytes(4, sys.byteorder)))
 
 
-def uplink(routes: Sequence[Route]) -> tuple[str, str]:
+def uplink(routes: Sequence[HostRoute]) -> tuple[str, str]:
     """Return the device of the host's widest route, and the address of a neighbour there."""
-    route = routes[-1] if routes else Route(IPv4Network("192.0.2.0/24"), "eth0", "")
+    route = routes[-1] if routes else HostRoute(IPv4Network("192.0.2.0/24"), "eth0", "")
     return route.device, route.gateway or str(route.network[-1] - 1)
 
 
 def flows(
     config: Config,
-    routes: Sequence[Route],
+    routes: Sequence[HostRoute],
     *,
     ipv6: bool,
     peers: Sequence[str] = (),

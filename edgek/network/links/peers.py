@@ -38,7 +38,7 @@ from edgek.network.route_plan import (
     ForwardingEntry,
     How,
     Interface,
-    Route,
+    KernelRoute,
     RoutePlan,
 )
 
@@ -235,7 +235,7 @@ class PeerLinks:
     # --- routes --------------------------------------------------------------------------------
 
     def _routes(
-        self, family: int, wanted: Iterable[Route], devices: Devices, source: str
+        self, family: int, wanted: Iterable[KernelRoute], devices: Devices, source: str
     ) -> list[str]:
         standing: dict[str, list[Any]] = {}
         usual = None if family == socket.AF_INET else IPV6_PRIORITY  # of routes as we make them
@@ -255,7 +255,7 @@ class PeerLinks:
                 self._delete(route)
         return problems
 
-    def _put(self, route: Route, devices: Devices, source: str) -> None:
+    def _put(self, route: KernelRoute, devices: Devices, source: str) -> None:
         how: dict[str, Any] = {"dst": route.block, "proto": RTPROT_PEER}
         if route.how is How.UNREACHABLE:
             how |= {"type": RTN_UNREACHABLE}
@@ -280,7 +280,7 @@ class PeerLinks:
         self._links.do("sweep route", destination(route), "route", "del", **how)
 
 
-def _matches(have: Any, want: Route, devices: Devices, source: str) -> bool:
+def _matches(have: Any, want: KernelRoute, devices: Devices, source: str) -> bool:
     if want.how is How.UNREACHABLE:
         return bool(have["type"] == RTN_UNREACHABLE)
     return (have["type"], have.get_attr("RTA_GATEWAY"), have.get_attr("RTA_OIF")) == (
@@ -290,8 +290,8 @@ def _matches(have: Any, want: Route, devices: Devices, source: str) -> bool:
     ) and have.get_attr("RTA_PREFSRC") == source
 
 
-def _closed(route: Route) -> Route:
-    return Route(route.block, How.UNREACHABLE) if route.how is How.ENCRYPTED else route
+def _closed(route: KernelRoute) -> KernelRoute:
+    return KernelRoute(route.block, How.UNREACHABLE) if route.how is How.ENCRYPTED else route
 
 
 def _leads_to_neighbours(link: Any) -> bool:

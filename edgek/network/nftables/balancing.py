@@ -50,7 +50,7 @@ class Hold(IntEnum):
     WAKING = 2  # They are dropped.
 
 
-class Guard(IntEnum):
+class SourceGuard(IntEnum):
     """Under which address `sources` lists the clients that a port serves."""
 
     NONE = 0  # It serves every client.
@@ -61,11 +61,11 @@ class Guard(IntEnum):
 _GUARD_SUFFIXES = ("", "-guarded", "-guarded-node-port")
 
 
-def hold_chain_id(hold: Hold, guard: Guard = Guard.NONE) -> int:
+def hold_chain_id(hold: Hold, guard: SourceGuard = SourceGuard.NONE) -> int:
     return hold << _HOLD_AT | guard << _GUARDED_AT
 
 
-def chain_id(count: int, affinity_s: int = 0, guard: Guard = Guard.NONE) -> int:
+def chain_id(count: int, affinity_s: int = 0, guard: SourceGuard = SourceGuard.NONE) -> int:
     """Encode the endpoint count, the affinity timeout (0 for none) and the guard."""
     return count | affinity_s << _AFFINITY_AT | guard << _GUARDED_AT
 
@@ -86,16 +86,16 @@ def chain_id_of(chain: str) -> int | None:
     found = re.fullmatch(rf"(?:(asleep|waking)|n([0-9]+)(?:-([0-9]+)s)?)({suffixes})", chain)
     if found is None:
         return None
-    guard = Guard(_GUARD_SUFFIXES.index(found[4]))
+    guard = SourceGuard(_GUARD_SUFFIXES.index(found[4]))
     if found[1]:
         return hold_chain_id(Hold[found[1].upper()], guard)
     return chain_id(int(found[2]), int(found[3] or 0), guard)
 
 
-def _parts(chain_id: int) -> tuple[int, int, Guard]:
+def _parts(chain_id: int) -> tuple[int, int, SourceGuard]:
     """Count, seconds, guard."""
     seconds = (chain_id & (1 << _GUARDED_AT) - 1) >> _AFFINITY_AT
-    return chain_id & (1 << _AFFINITY_AT) - 1, seconds, Guard(chain_id >> _GUARDED_AT & 3)
+    return chain_id & (1 << _AFFINITY_AT) - 1, seconds, SourceGuard(chain_id >> _GUARDED_AT & 3)
 
 
 def count_chain(chain_id: int, prefix: bytes = b"") -> Chain:
@@ -138,12 +138,12 @@ def to_endpoint(f: Family, count: int) -> tuple[Step, ...]:
     return (*port, Lookup("endpoints", at, into=to), *f.dnat(to, to + 1))
 
 
-def _source_filter(f: Family, guard: Guard) -> Iterator[Rule]:
+def _source_filter(f: Family, guard: SourceGuard) -> Iterator[Rule]:
     """At a LoadBalancer's address, a client that is not translated is refused by
     `rules._refused_external`. At any other it would reach the host's own programs, so it is
     dropped."""
     address = f.external(1) if f.ipv6 else f.key(f.target, 1)
-    if guard is Guard.NODE_PORT:
+    if guard is SourceGuard.NODE_PORT:
         address = (Load(1, NODE_PORT_ADDRESS),)
     port = (Meta("l4proto", 2), Payload("transport", 2, 2, 3))
     if f.ipv6:
@@ -151,7 +151,7 @@ def _source_filter(f: Family, guard: Guard) -> Iterator[Rule]:
     else:
         client = Payload("network", f.source, 4, 4), Lookup("sources", 1, negate=True)
     may_not = (*address, *port, *client)
-    if guard is Guard.ADDRESS:
+    if guard is SourceGuard.ADDRESS:
         yield Rule("client that may not", (*f.only, *f.is_balanced(), *may_not, Return()))
     yield Rule("client that may not, at any other address", (*f.only, *may_not, Drop()))
 

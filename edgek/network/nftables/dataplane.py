@@ -28,7 +28,7 @@ from edgek.network.nftables.render import (
     stale_flows,
 )
 from edgek.network.nftables.table import Installed, Table
-from edgek.network.route_plan import Neighbour, Route
+from edgek.network.route_plan import KernelRoute, Neighbour
 
 RESYNCS_MAX = 5  # in a row: someone else keeps changing our table; then say so and back off
 
@@ -68,7 +68,7 @@ class Dataplane:
         self.foresee: Callable[[Pod], str] = lambda _: ""  # the same for one that is yet to come
         # Takes a pod, and those of its published ports that are open only by IPv4.
         self.note_ipv4_only: Callable[[ObjectKey, frozenset[int]], None] = lambda *_: None
-        self.routed: tuple[tuple[Neighbour, ...], frozenset[Route]] = (), frozenset()
+        self.routed: tuple[tuple[Neighbour, ...], frozenset[KernelRoute]] = (), frozenset()
         self._table = table
         self._program = program
         self._clock = clock

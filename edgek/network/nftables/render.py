@@ -37,7 +37,7 @@ from edgek.api.kinds.service import (
 )
 from edgek.api.machinery.dualstack import IPV6, origin
 from edgek.api.pod import Pod
-from edgek.network.nftables.balancing import Guard, Hold, chain_id, chain_of, hold_chain_id
+from edgek.network.nftables.balancing import Hold, SourceGuard, chain_id, chain_of, hold_chain_id
 from edgek.network.nftables.expressions import (
     AFFINE,
     ENDPOINTS,
@@ -82,9 +82,13 @@ class Port:
     @property
     def chain_id(self) -> int:
         """The id of its balancing chain, or 0 if it refuses connections."""
-        guard = Guard.NONE
+        guard = SourceGuard.NONE
         if self.sources:
-            guard = Guard.NODE_PORT if self.key.startswith(NODE_PORT_ADDRESS) else Guard.ADDRESS
+            guard = (
+                SourceGuard.NODE_PORT
+                if self.key.startswith(NODE_PORT_ADDRESS)
+                else SourceGuard.ADDRESS
+            )
         if self.hold:
             return hold_chain_id(self.hold, guard)
         count = len(self.targets) // TARGET_BYTES

@@ -130,7 +130,7 @@ class _Policies:
         return text
 
 
-class Guard:
+class PolicyGuard:
     """What this node must enforce. Tell it what changed, then `write`. `dns_ips`: the DNS Service's
     address, and its IPv6 one if it has one."""
 

@@ -23,7 +23,7 @@ from edgek.projects.compose.draft import dns_name
 from edgek.projects.compose.needs import HostNeed
 from edgek.projects.compose.project import Project
 from edgek.projects.compose.reading.variables import SECRET_NAME
-from edgek.projects.compose.trust import Guard, is_within, resolve_trusted
+from edgek.projects.compose.trust import FolderGuard, is_within, resolve_trusted
 from edgek.projects.membership import compose_project
 
 _READS = (needs.READ, needs.VARIABLE)
@@ -57,7 +57,7 @@ class Consent:
         self._mounted = self._writable(cluster.users, cluster.claims) if cluster else {*granted}
         folder = resolve_trusted(folder, self._mounted)
         self._record = exposure.read_record(cluster.node, folder) if cluster else None
-        self.guard = Guard(folder, self._mounted | self._once_writable(folder), self._ask)
+        self.guard = FolderGuard(folder, self._mounted | self._once_writable(folder), self._ask)
         self._unproven: set[HostNeed] = set()  # what a project without a record may always have had
         self._has_project = False
         if self._record:

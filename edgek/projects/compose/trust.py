@@ -44,7 +44,7 @@ def resolve_trusted(path: str, writable: Collection[str]) -> str:
 
 
 @define
-class Guard:
+class FolderGuard:
     """Checks one folder during one command. Paths are as `resolve_trusted` returns them."""
 
     folder: str

@@ -39,7 +39,7 @@ from edgek.server.backup import transfers
 from edgek.server.context import Context, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
 from edgek.server.rest.bodies import read_fields, read_number, read_text
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.server.volumes import answers
 from edgek.server.volumes.answers import Records, is_elsewhere, pacer_of, recorded, subject_of
@@ -62,7 +62,7 @@ HEAD_S = forward.ANSWER_TIMEOUT_S - 10
 _CHUNK_BYTES = 64 << 10
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     handler = _HANDLERS.get((request.method, route.rest[0]))
     if handler is None:
         raise UnknownRoute()

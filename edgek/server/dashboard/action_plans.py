@@ -18,10 +18,10 @@ from edgek.server.context import Context, named, not_found
 from edgek.server.dashboard.caller import Caller, Handle
 from edgek.server.dashboard.drain import described, planned
 from edgek.server.http.messages import Query, Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 
-async def serve(handle: Handle, context: Context, route: Route, request: Request) -> Reply:
+async def serve(handle: Handle, context: Context, route: ApiRoute, request: Request) -> Reply:
     kind, key = named(route)
     doc = context.store.get(key)
     if doc is None:

@@ -18,7 +18,7 @@ from edgek.errors import BadRequest, EdgekError
 from edgek.server.context import Context, named
 from edgek.server.dashboard.caller import Caller, Handle, path_of
 from edgek.server.http.messages import Query, Request, Send, Stream
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 TIMEOUT_S = 300.0  # the default of `edgek drain`
 
@@ -35,7 +35,7 @@ class _Deadline:
         self._end += by_s
 
 
-async def serve(handle: Handle, context: Context, route: Route, request: Request) -> Stream:
+async def serve(handle: Handle, context: Context, route: ApiRoute, request: Request) -> Stream:
     kind, key = named(route)
     if kind.name != "Node":
         raise BadRequest(f"drain node: expected a Node, got a {kind.name}")

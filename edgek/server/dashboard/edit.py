@@ -30,14 +30,14 @@ from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import read_fields, read_text
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX
 from edgek.server.rest.write import conflict
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.util.safe_text import yaml_text
 
 T = TypeVar("T")
 _THREADS = trio.CapacityLimiter(1)
 
 
-async def serve(handle: Handle, context: Context, route: Route, request: Request) -> Reply:
+async def serve(handle: Handle, context: Context, route: ApiRoute, request: Request) -> Reply:
     kind, key = named(route)
     context.require("patch", key)
     if kind.name == "Secret" and not request.query.flag("reveal"):

@@ -10,7 +10,7 @@ from pathlib import Path
 from edgek.errors import NotFound
 from edgek.server.context import Context
 from edgek.server.http.messages import TEXT, Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 FOLDER = Path(__file__).with_name("static")
 TYPES = {
@@ -48,7 +48,7 @@ def _compressed(file: Path) -> tuple[bytes, str]:
     return gzip.compress(content, 6, mtime=0), f'W/"{hashlib.sha256(content).hexdigest()[:20]}"'
 
 
-async def serve(_context: Context, _route: Route, request: Request) -> Reply:
+async def serve(_context: Context, _route: ApiRoute, request: Request) -> Reply:
     if request.path == "/ui":
         return Reply(301, headers=(("location", "/ui/"),))
     file = _files().get(request.path)

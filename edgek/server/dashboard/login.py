@@ -16,7 +16,7 @@ from edgek.server.dashboard import lasting, link_port
 from edgek.server.dashboard.sessions import CODE_S, RELAYED_HEADER, Sessions, token_of
 from edgek.server.http.messages import Reply, Request
 from edgek.server.port import Port
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.writers import user_of
 
 SESSION_S = 12 * 3600
@@ -35,7 +35,7 @@ def user_of_session(context: Context, token: str) -> Principal:
     return lasting.user_of(context, token) or sessions_of(context).user_of(token)
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     """`link` makes a code for the client's own identity, and `login` redeems it or logs out.
 
     With `?open=true`, a client of the socket gets a code too, and the port is opened for it.

@@ -30,14 +30,14 @@ from edgek.server.context import Context, caught_up
 from edgek.server.dashboard import dismissal, project_data
 from edgek.server.http.messages import Reply, Request
 from edgek.server.moment import moment
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.reports import project_reports as reports
 from edgek.util.classes import evolve
 from edgek.util.tasks.sliced import Sliced, mapping
 from edgek.util.tasks.timeslice import in_turns
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     await caught_up(context)
     match route.rest:
         case (name, "files"):

@@ -31,7 +31,7 @@ from edgek.errors import BadRequest, Compacted, EdgekError, Forbidden, TooManyRe
 from edgek.server import permissions, routes, statuses
 from edgek.server.context import Context, kind_of
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Socket, Stream, Upgrade
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 PROTOCOL = "watch.edgek.dev"
 SUBSCRIPTIONS_MAX = 100
@@ -45,10 +45,12 @@ _WATCH = (("watch", "true"), ("sendInitialEvents", "true"), ("hosts", "true"))
 
 Message = dict[str, Any]
 Outbox = trio.MemorySendChannel[Message]
-Dispatch = Callable[[Context, Route, Request], Awaitable[Answer]]  # serves an authorized request
+Dispatch = Callable[[Context, ApiRoute, Request], Awaitable[Answer]]  # serves an authorized request
 
 
-async def serve(dispatch: Dispatch, context: Context, _route: Route, request: Request) -> Upgrade:
+async def serve(
+    dispatch: Dispatch, context: Context, _route: ApiRoute, request: Request
+) -> Upgrade:
     if request.header("upgrade").lower() != "websocket" or not request.header("sec-websocket-key"):
         raise BadRequest(f"watch collections: expected a WebSocket with the protocol {PROTOCOL}")
     return Upgrade(_Page(dispatch, context, request).run, PROTOCOL)
@@ -142,7 +144,7 @@ class _Subscription:
     async def _send(self, **message: Any) -> None:
         await self._outbox.send({"id": self._number, **message})
 
-    async def _follow(self, route: Route, request: Request) -> None:
+    async def _follow(self, route: ApiRoute, request: Request) -> None:
         """Returns when it is time to list again."""
         if route.native == "status" and not route.rest:
             await self._watch(route, request, self._send_status)
@@ -153,7 +155,7 @@ class _Subscription:
         else:
             raise BadRequest("subscribe: expected the path of a collection, or of the status")
 
-    async def _watch(self, route: Route, request: Request, send: Send) -> None:
+    async def _watch(self, route: ApiRoute, request: Request, send: Send) -> None:
         watching = evolve(request, query=Query((*request.query.pairs, *_WATCH)))
         with suppress(Compacted):
             answer = await self._dispatch(self._context, route, watching)
@@ -165,7 +167,7 @@ class _Subscription:
         for line in lines.splitlines():
             await self._send(value=orjson.loads(line))
 
-    async def _collection(self, route: Route, request: Request) -> None:
+    async def _collection(self, route: ApiRoute, request: Request) -> None:
         visible = _visible(self._context.rights, route, request)
         is_events, writes = kind_of(route).name == "Event", 0
 
@@ -190,7 +192,7 @@ class _Subscription:
                 deleted=[name for name, e in part if e["type"] == "DELETED"],
             )
 
-    async def _metrics(self, route: Route, request: Request) -> None:
+    async def _metrics(self, route: ApiRoute, request: Request) -> None:
         if self._context.rights is not None:
             permissions.authorize(route, request, self._context.rights)
         answer = await self._dispatch(self._context, route, request)
@@ -233,7 +235,9 @@ def _all_rules(rights: Rights | None) -> object:
     return everywhere, {at: rules for at, rules in own.items() if rules != everywhere}
 
 
-def _visible(rights: Rights | None, route: Route, request: Request) -> Callable[[Document], bool]:
+def _visible(
+    rights: Rights | None, route: ApiRoute, request: Request
+) -> Callable[[Document], bool]:
     """Which objects of a collection the user may see. Raises Forbidden if there can be none."""
     if rights is None:
         return lambda _: True

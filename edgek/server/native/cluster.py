@@ -35,13 +35,13 @@ from edgek.errors import BadRequest, Conflict, NotFound, Unavailable, UnknownRou
 from edgek.server.context import ClusterAdministration, Context, admission, commit
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.bodies import read_fields, read_flag, read_number, read_text
-from edgek.server.routes import Route, not_allowed
+from edgek.server.routes import ApiRoute, not_allowed
 
 TTL_S_DEFAULT = 86_400
 JOINED_S_MAX, PROBE_S_MAX = 30, 45  # Clients give up on an agent that is silent for a minute.
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     method = "GET" if request.method == "HEAD" else request.method
     if route.native == "credentials":
         from edgek.server.native import users

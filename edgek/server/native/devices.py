@@ -15,10 +15,10 @@ from edgek.host.install.system import InstallError
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.metrics import Gathering
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 
-async def serve(context: Context, _route: Route, request: Request) -> Answer:
+async def serve(context: Context, _route: ApiRoute, request: Request) -> Answer:
     gathering, me = Gathering(context, request), context.config.node_name
     asked = request.query.all("node") or (me, *gathering.silent)
     silent = gathering.silent = {n: why for n, why in gathering.silent.items() if n in asked}

@@ -46,7 +46,7 @@ from edgek.server.rest.allocation_wait import all_addressed
 from edgek.server.rest.bodies import read_body
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.read import list_in_turns, lookup
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.statuses import of_error, warning_headers
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers.describe import describe
@@ -62,7 +62,7 @@ PROBE_S = 2.0  # `why` waits this long for a new probe of the pods' paths.
 STATUS_QUIET_S = 5.0  # It also checks this often, because time alone can make objects Unsettled.
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     match route.native, route.rest:
         case "apply", ():
             with memory.bulk():

@@ -27,11 +27,11 @@ from edgek.projects.updates.triggers import start_update
 from edgek.server.context import Context, caught_up, commit_edit, dry_run
 from edgek.server.http.messages import Reply, Request
 from edgek.server.retries import with_retries
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.reports.newer_images import Problems, item
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     await caught_up(context)
     if route.rest == ("versions",):
         return Reply.json({"newerVersions": await _newer_versions(context, request)})

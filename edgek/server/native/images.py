@@ -14,10 +14,10 @@ from __future__ import annotations
 from edgek.errors import BadRequest
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 
-async def serve(context: Context, _route: Route, request: Request) -> Answer:
+async def serve(context: Context, _route: ApiRoute, request: Request) -> Answer:
     if context.images is None:
         raise BadRequest("this host is a witness: it runs no pods and keeps no images")
     store = await context.images()

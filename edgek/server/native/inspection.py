@@ -30,7 +30,7 @@ from edgek.server.http.messages import Answer, Reply, Request, Send, Stream
 from edgek.server.moment import Moment, moment
 from edgek.server.native import handlers, insight
 from edgek.server.rest.read import lookup
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.behaviours.registry import judging
 from edgek.util.safe_text import yaml_text
 from edgek.util.tasks.sliced import Sliced
@@ -48,7 +48,7 @@ _CYCLES = {
 }
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     kind, key = named(route)
     await caught_up(context)
     if not request.query.flag("watch"):

@@ -26,7 +26,7 @@ from edgek.server.moment import moment
 from edgek.server.rest.events import cluster_events
 from edgek.server.rest.read import list_in_turns
 from edgek.server.rest.selection import Selection
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.behaviours.registry import behaviour_of, judging
 from edgek.status.explain import loops
 from edgek.status.explain.loops import Action, ControlLoop, DescribeLoop
@@ -36,7 +36,7 @@ from edgek.util.tasks.timeslice import TimeSlice, in_turns
 VERDICTS = "edgek-settledness"  # This component's Events are about a loop, but not its actions.
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     if len(route.rest) > 1:
         raise UnknownRoute()
     namespace = route.rest[0] if route.rest else ""

@@ -10,12 +10,12 @@ from edgek.api.kinds.notifier import KIND, Notifier
 from edgek.errors import UnknownRoute
 from edgek.server.context import Context, caught_up, not_found
 from edgek.server.http.messages import Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.notifications import messages, record, sending
 from edgek.status.notifications.receiver import NotDelivered, heartbeat_of, receiver_of
 
 
-async def serve(context: Context, route: Route, _request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, _request: Request) -> Reply:
     """Sends it and a heartbeat from this node, once. Raises UnusableSecret or NotDelivered."""
     if len(route.rest) != 2:
         raise UnknownRoute()

@@ -8,13 +8,13 @@ import trio
 from edgek.host.facts import usage
 from edgek.server.context import Context, fetch_pod
 from edgek.server.http.messages import Answer, Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 
 ANSWER_BYTES_MAX = 8 << 20
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     """List a container's processes. One that does not run has none. Raises NotFound."""
     pod = fetch_pod(context, route)
     if node := forward.elsewhere(context, request, pod):

@@ -33,7 +33,7 @@ from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Call, Reply, Request
 from edgek.server.moment import moment
 from edgek.server.native import cadvisor
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.status.behaviours.registry import judging_all
 from edgek.util.classes import evolve, frozen
@@ -60,7 +60,7 @@ class Family:
         return "counter" if self.name.endswith("_total") else "gauge"
 
 
-async def serve(context: Context, route: Route, _request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, _request: Request) -> Reply:
     """Accepts the permission that kubelet asks for, or else the one that the API server does."""
     of_node = Access.to("get", ObjectKey(Node.KIND, "", context.config.node_name), "metrics")
     if context.rights is not None and not context.rights.allows(of_node):
@@ -69,7 +69,7 @@ async def serve(context: Context, route: Route, _request: Request) -> Reply:
     return await _page(context, route.rest)
 
 
-async def proxy(context: Context, route: Route, request: Request) -> Reply:
+async def proxy(context: Context, route: ApiRoute, request: Request) -> Reply:
     """Serves nodes/proxy. It leads only to the metrics, so it gives no way into a node's pods."""
     name, _, port = route.name.removeprefix("https:").partition(":")
     fetch(context, evolve(route, name=name))

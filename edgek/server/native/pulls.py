@@ -31,7 +31,7 @@ from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.image_updates import require_rollback_rights
 from edgek.server.native.recovery.missing_images import logins_for
 from edgek.server.native.recovery.projects import begin_history
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.server.volumes.answers import is_elsewhere
 
@@ -39,7 +39,7 @@ ANSWER_BYTES_MAX = 1 << 20
 _POLICIES = ("Always", "IfNotPresent", "Never")
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     query = request.query
     service = ObjectKey(Deployment.KIND, query.get("namespace"), query.get("service"))
     if not service.namespace:

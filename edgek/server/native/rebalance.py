@@ -16,11 +16,11 @@ from edgek.controllers.workloads import rebalancing
 from edgek.errors import Conflict, NotFound
 from edgek.server.context import Context, caught_up, commit_edit, dry_run
 from edgek.server.http.messages import Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.util.tasks.timeslice import TimeSlice
 
 
-async def serve(context: Context, _route: Route, request: Request) -> Reply:
+async def serve(context: Context, _route: ApiRoute, request: Request) -> Reply:
     await caught_up(context)
     snapshot, now, is_dry = context.cache.snapshot, context.now(), dry_run(request)
     waiting, wait_s = rebalancing.waiting(snapshot, now)

@@ -22,7 +22,7 @@ from edgek.controllers.workloads.drain_moves import Decision
 from edgek.errors import AlreadyExists, Conflict
 from edgek.server.context import Context, admission, caught_up, commit, dry_run, fetch_pod, key_of
 from edgek.server.http.messages import Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 _GONE: Replacement = {
     "state": "Gone",
@@ -36,7 +36,7 @@ _GONE: Replacement = {
 }
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     is_dry = dry_run(request)
     await caught_up(context)
     snapshot, key = context.cache.snapshot, key_of(route)

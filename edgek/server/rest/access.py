@@ -12,13 +12,13 @@ from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import read_body
 from edgek.server.rest.discovery import REVIEW_KINDS
-from edgek.server.routes import REVIEWS, Route
+from edgek.server.routes import REVIEWS, ApiRoute
 
 T = TypeVar("T")
 _KINDS = {f"{kind.lower()}s": kind for kinds in REVIEW_KINDS.values() for kind in kinds}
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     """Raises BadRequest for a body that is no review."""
     review, plural, user = await read_body(request), route.rest[0], request.user
     if not isinstance(review, dict):

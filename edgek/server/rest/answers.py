@@ -11,9 +11,9 @@ from attrs import evolve
 from edgek.server.context import Context
 from edgek.server.http.messages import JSON, Answer, Reply, Request, Send, Stream
 from edgek.server.rest.rollouts import answered
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
-VerbOf = Callable[[Route, Request], Callable[[Context, Route, Request], Awaitable[Answer]]]
+VerbOf = Callable[[ApiRoute, Request], Callable[[Context, ApiRoute, Request], Awaitable[Answer]]]
 Convert = Callable[[dict[str, Any]], dict[str, Any]]
 
 

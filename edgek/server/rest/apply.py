@@ -51,7 +51,7 @@ from edgek.server.rest.write import (
     conflict,
     own_metadata,
 )
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.writers import MANAGER_CHARS_MAX
 from edgek.util.classes import frozen
 from edgek.util.tasks.timeslice import offload
@@ -71,7 +71,7 @@ class _Conflicts(Exception):
     """Other managers own fields that an apply would change. The argument is the Status."""
 
 
-async def apply(context: Context, route: Route, request: Request) -> Reply:
+async def apply(context: Context, route: ApiRoute, request: Request) -> Reply:
     kind, options = kind_of(route), _options(context, route, request)
     doc = ensure_object(await read_yaml(request.body), kind)
     check_name(own_metadata(doc, kind, route.namespace), route)
@@ -97,7 +97,7 @@ async def apply(context: Context, route: Route, request: Request) -> Reply:
     raise conflict(kind, route.name)
 
 
-async def apply_scale(context: Context, route: Route, request: Request) -> Reply:
+async def apply_scale(context: Context, route: ApiRoute, request: Request) -> Reply:
     options, doc = _options(context, route, request), await read_yaml(request.body)
     if not isinstance(doc, dict) or not isinstance(doc.setdefault("metadata", {}), dict):
         raise BadRequest("read body: expected a Scale")
@@ -126,7 +126,7 @@ async def apply_scale(context: Context, route: Route, request: Request) -> Reply
     raise conflict(kind_of(route), route.name)
 
 
-def _options(context: Context, route: Route, request: Request) -> _Options:
+def _options(context: Context, route: ApiRoute, request: Request) -> _Options:
     name = request.query.get("fieldManager")
     if not name or len(name) > MANAGER_CHARS_MAX or not name.isprintable():
         why = f"expected at most {MANAGER_CHARS_MAX} printable characters"
@@ -137,13 +137,13 @@ def _options(context: Context, route: Route, request: Request) -> _Options:
     return _Options(manager, force, dry_run(request), times.epoch_to_wire(context.now()))
 
 
-def _check_preconditions(doc: Document, old: Document, route: Route) -> None:
+def _check_preconditions(doc: Document, old: Document, route: ApiRoute) -> None:
     check_identity(doc["metadata"], old, route, kind_of(route))
     if revision_of(doc) not in (None, revision_of(old)):
         raise conflict(kind_of(route), route.name)
 
 
-async def _create(context: Context, route: Route, doc: Document, options: _Options) -> Reply:
+async def _create(context: Context, route: ApiRoute, doc: Document, options: _Options) -> Reply:
     batch = admission(context)
     new = await batch.admit(doc, None, apply=True)
     entries = await offload(partial(_entries, {}, None, new, _config(doc), options), doc)
@@ -155,7 +155,7 @@ async def _create(context: Context, route: Route, doc: Document, options: _Optio
 
 
 async def _update(
-    context: Context, route: Route, old: Document, doc: Document, options: _Options
+    context: Context, route: ApiRoute, old: Document, doc: Document, options: _Options
 ) -> Reply:
     batch, config = admission(context), _config(doc)
     spec = config.get("spec")

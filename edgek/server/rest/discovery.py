@@ -13,7 +13,14 @@ from edgek.api.registry import KINDS, Kind
 from edgek.errors import NotFound
 from edgek.server.http.messages import JSON, TEXT, Reply, Request
 from edgek.server.http.negotiate import aggregated
-from edgek.server.routes import ACCESS, AUTOSCALING_V1, EVENTS_V1, GATEWAY_V1BETA1, METRICS, Route
+from edgek.server.routes import (
+    ACCESS,
+    AUTOSCALING_V1,
+    EVENTS_V1,
+    GATEWAY_V1BETA1,
+    METRICS,
+    ApiRoute,
+)
 
 # The Kubernetes API whose shape we speak: clients compare minor versions, and refuse or warn.
 KUBERNETES_VERSION = ("1", "34")
@@ -53,7 +60,7 @@ _POD_EXTRA = (
 )
 
 
-def page(route: Route, request: Request) -> Reply:
+def page(route: ApiRoute, request: Request) -> Reply:
     """Raises NotFound."""
     match (route.page, *route.rest):
         case ("version",) | ("version", ""):

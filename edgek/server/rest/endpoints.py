@@ -18,13 +18,13 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document, Event, EventType, Listing, Revision, Store, Watcher
 from edgek.errors import Forbidden
 from edgek.server.context import Context, key_of
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 KIND, SERVICE, SLICE = "Endpoints", "Service", "EndpointSlice"
 APPLY_SET_LABEL = "applyset.kubernetes.io/part-of"  # kubectl would prune an object that has it.
 
 
-def context_for(context: Context, route: Route) -> Context:
+def context_for(context: Context, route: ApiRoute) -> Context:
     """Returns the context for a request about Endpoints. Raises Forbidden."""
     if route.verb in ("get", "list"):
         return viewing(context)

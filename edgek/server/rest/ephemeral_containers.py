@@ -28,7 +28,7 @@ from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import conflict, known_fields, preview
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.statuses import warning_headers
 from edgek.util.tasks.timeslice import offload
 
@@ -36,7 +36,7 @@ FIELD = "ephemeralContainers"
 DEBUGGERS_MAX = 16  # of one pod; they stay for its life
 
 
-async def ephemeral_containers(context: Context, route: Route, request: Request) -> Reply:
+async def ephemeral_containers(context: Context, route: ApiRoute, request: Request) -> Reply:
     """Raises Invalid, Forbidden (by the namespace's security level), Conflict."""
     kind = kind_of(route)
     for _ in range(PATCH_ATTEMPTS_MAX):

@@ -26,7 +26,7 @@ from edgek.host.facts.usage import Measured, Use
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.rest.events.cluster_events import others
-from edgek.server.routes import METRICS, Route
+from edgek.server.routes import METRICS, ApiRoute
 from edgek.server.streams import forward
 
 ANSWER_S = 4.0  # a member measures for a second; a busy host answers late
@@ -36,7 +36,7 @@ API_VERSION = "/".join(METRICS)
 SUMMED = {"edgek.dev/memory": "summed-from-processes"}
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     """Raises NotFound."""
     match route.rest:
         case ("nodes",):

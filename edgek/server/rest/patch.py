@@ -39,7 +39,7 @@ from edgek.server.rest.write import (
     own_metadata,
     preview,
 )
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.statuses import warning_headers
 from edgek.server.writers import manager_of
 from edgek.util.tasks.timeslice import offload
@@ -51,7 +51,7 @@ MERGE = "application/merge-patch+json"
 JSON_PATCH = "application/json-patch+json"
 
 
-async def patch(context: Context, route: Route, request: Request) -> Reply:
+async def patch(context: Context, route: ApiRoute, request: Request) -> Reply:
     kind = kind_of(route)
     for _ in range(PATCH_ATTEMPTS_MAX):
         old = fetch_to_change(context, route)

@@ -40,7 +40,7 @@ from edgek.server.rest.events.merge_events import EVENTS_MAX, last_seen, newest
 from edgek.server.rest.rollouts import answered
 from edgek.server.rest.selection import Selection, continue_token, read_token
 from edgek.server.rest.sorting import sort_by
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.behaviours.registry import behaviour_of, preparing
 from edgek.status.printers import tables
 from edgek.status.printers.texttable import Style, TextTable
@@ -51,7 +51,7 @@ PAGE = 500  # objects read at once while a selector is looking for its limit
 API_SERVICE_KINDS = ("Service", "Endpoints", "EndpointSlice")
 
 
-async def get(context: Context, route: Route, request: Request) -> Reply:
+async def get(context: Context, route: ApiRoute, request: Request) -> Reply:
     kind = kind_of(route)
     doc = shown(context, await _find(context, route, request))
     (doc,) = await _with_readings(context, route, request, [doc])
@@ -67,7 +67,7 @@ async def get(context: Context, route: Route, request: Request) -> Reply:
     return Reply.json(doc)
 
 
-async def _find(context: Context, route: Route, request: Request) -> Document:
+async def _find(context: Context, route: ApiRoute, request: Request) -> Document:
     """Raises NotFound."""
     try:
         return fetch(context, route)
@@ -119,7 +119,7 @@ def lookup(context: Context, key: ObjectKey) -> Document | None:
 
 
 async def _with_readings(
-    context: Context, route: Route, request: Request, docs: list[Document]
+    context: Context, route: ApiRoute, request: Request, docs: list[Document]
 ) -> list[Document]:
     if not docs or kind_of(route).name != "HorizontalPodAutoscaler":
         return docs
@@ -164,7 +164,7 @@ def as_list(kind: str, version: str, meta: Document, items: Sequence[Document]) 
     return {"kind": f"{kind}List", "apiVersion": version, "metadata": meta, "items": items}
 
 
-async def list_(context: Context, route: Route, request: Request) -> Answer:
+async def list_(context: Context, route: ApiRoute, request: Request) -> Answer:
     kind, query = kind_of(route), request.query
     selection = Selection.of(route, query).within(context.rights, "list")
     want = wanted(request)

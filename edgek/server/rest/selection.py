@@ -17,7 +17,7 @@ from edgek.cluster.store.api import Document, Event, EventType
 from edgek.errors import BadRequest
 from edgek.server.context import kind_of, parse_revision
 from edgek.server.http.messages import Query
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.util.classes import evolve, frozen
 
 if TYPE_CHECKING:
@@ -39,7 +39,7 @@ class Selection:
     omits_history: bool = False
 
     @classmethod
-    def of(cls, route: Route, query: Query) -> Selection:
+    def of(cls, route: ApiRoute, query: Query) -> Selection:
         """Raises BadRequest for a selector that cannot be read."""
         kind = kind_of(route)
         fields = parse_field_selector(query.get("fieldSelector"), kind.cls)

@@ -34,9 +34,9 @@ from edgek.server.context import (
 from edgek.server.http.messages import Answer, Query, Reply, Request
 from edgek.server.http.negotiate import APPLY
 from edgek.server.rest.bodies import read_body
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
-Verb = Callable[[Context, Route, Request], Awaitable[Answer]]
+Verb = Callable[[Context, ApiRoute, Request], Awaitable[Answer]]
 
 AUDIENCES_MAX, AUDIENCE_CHARS_MAX = 16, 256  # so that every token fits into a request's header
 _VERSION = "authentication.k8s.io/v1"
@@ -75,7 +75,7 @@ class _WithDefault:
         return getattr(self._store, name)
 
 
-async def change_default(verb: Verb, context: Context, route: Route, request: Request) -> Answer:
+async def change_default(verb: Verb, context: Context, route: ApiRoute, request: Request) -> Answer:
     """Serve a write to a `default`. If it is not stored, the result of a dry run is created,
     so a request that is refused or changes nothing leaves nothing behind."""
     key = key_of(route)
@@ -99,7 +99,7 @@ async def change_default(verb: Verb, context: Context, route: Route, request: Re
     return Reply.json(written.doc, 200, answer.headers)
 
 
-async def request_token(context: Context, route: Route, request: Request) -> Reply:
+async def request_token(context: Context, route: ApiRoute, request: Request) -> Reply:
     """Raises NotFound, BadRequest, Invalid, or Conflict if the bound object has another uid."""
     spec = await _spec(request, {"audiences", "expirationSeconds", "boundObjectRef"})
     uid = tokens.account_uid(context.store, route.namespace, route.name)
@@ -129,7 +129,7 @@ async def request_token(context: Context, route: Route, request: Request) -> Rep
     )
 
 
-async def review_token(context: Context, _route: Route, request: Request) -> Reply:
+async def review_token(context: Context, _route: ApiRoute, request: Request) -> Reply:
     """Raises BadRequest. A token that is not valid is an answer, not an error."""
     spec = await _spec(request, {"token", "audiences"})
     if not isinstance(spec.get("token"), str) or not spec["token"]:
@@ -169,7 +169,9 @@ def _audiences(spec: Mapping[str, Any]) -> list[str]:
     return asked
 
 
-def _bound(context: Context, route: Route, spec: Mapping[str, Any]) -> tuple[ObjectKey, str] | None:
+def _bound(
+    context: Context, route: ApiRoute, spec: Mapping[str, Any]
+) -> tuple[ObjectKey, str] | None:
     ref = spec.get("boundObjectRef")
     if ref is None:
         return None

@@ -37,12 +37,12 @@ from edgek.server.rest import status_metadata
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.patch import PATCH_ATTEMPTS_MAX, patched
 from edgek.server.rest.write import DeleteOptions, check_identity, conflict, known_fields, preview
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.writers import manager_of
 from edgek.util.tasks.timeslice import offload
 
 
-async def status(context: Context, route: Route, request: Request) -> Reply:
+async def status(context: Context, route: ApiRoute, request: Request) -> Reply:
     """GET, PUT or PATCH of the status. Of the rest, only labels and annotations are written."""
     if route.verb == "get":
         return Reply.json(fetch(context, route))
@@ -81,7 +81,7 @@ async def status(context: Context, route: Route, request: Request) -> Reply:
     raise conflict(kind, route.name)
 
 
-async def scale(context: Context, route: Route, request: Request) -> Reply:
+async def scale(context: Context, route: ApiRoute, request: Request) -> Reply:
     """GET, PUT or PATCH of autoscaling/v1 Scale; stamps only the `scale` register."""
     kind = kind_of(route)
     for _ in range(PATCH_ATTEMPTS_MAX):
@@ -115,7 +115,7 @@ async def scale(context: Context, route: Route, request: Request) -> Reply:
     raise conflict(kind, route.name)
 
 
-async def finalize(context: Context, route: Route, request: Request) -> Reply:
+async def finalize(context: Context, route: ApiRoute, request: Request) -> Reply:
     """Sets a Namespace's spec.finalizers, and makes the same change in metadata.finalizers, which
     is what delays a deletion. The built-in finalizer can be removed only during a deletion.
     As in Kubernetes, that leaves behind whatever the namespace still has."""
@@ -139,7 +139,7 @@ async def finalize(context: Context, route: Route, request: Request) -> Reply:
     return Reply.json(written.doc)
 
 
-async def evict(context: Context, route: Route, request: Request) -> Reply:
+async def evict(context: Context, route: ApiRoute, request: Request) -> Reply:
     """Deletes a pod if its disruption budget allows it, and updates the budget in the same
     transaction. Raises BudgetSpent otherwise."""
     body = await read_body(request) if request.body.strip() else {}
@@ -206,7 +206,7 @@ def _selector(selector: Any) -> str:
     return selector_text(codec.structure_as(LabelSelector, selector)) if selector else ""
 
 
-async def _changed(old: Document, request: Request, route: Route) -> dict[str, Any]:
+async def _changed(old: Document, request: Request, route: ApiRoute) -> dict[str, Any]:
     if route.verb == "replace":
         return ensure_object(await read_body(request, old=old), kind_of(route))
     return await patched(kind_of(route), old, request)
@@ -219,7 +219,7 @@ def _with_status(old: Document, status: Any) -> Document:
     return codec.unstructure(codec.structure({**old, "metadata": meta, "status": status}))
 
 
-def _expected(doc: dict[str, Any], old: Document, route: Route) -> Any:
+def _expected(doc: dict[str, Any], old: Document, route: ApiRoute) -> Any:
     """The revision the write is conditional on. Raises Conflict when the client's is outdated."""
     if not isinstance(doc, dict) or not isinstance(doc.get("metadata", {}), dict):
         raise BadRequest("read body: metadata must be an object")

@@ -31,7 +31,7 @@ from edgek.server.rest.events.merge_events import EVENTS_MAX, SeenEvents, newest
 from edgek.server.rest.read import as_row, columns_of, select_all
 from edgek.server.rest.rollouts import answered
 from edgek.server.rest.selection import Selection
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.behaviours.registry import behaviour_of
 from edgek.status.printers import tables
 from edgek.status.printers.tables import as_metadata
@@ -44,7 +44,7 @@ EVENTS_PER_WRITE = 500  # initial events sent in one piece
 CONTENT_TYPE = "application/json;stream=watch"
 
 
-async def watch(context: Context, route: Route, request: Request) -> Stream:
+async def watch(context: Context, route: ApiRoute, request: Request) -> Stream:
     """Raises Compacted (410) when the asked revision is no longer kept, or never was ours."""
     query = request.query
     selection = Selection.of(route, query).within(context.rights, "watch")

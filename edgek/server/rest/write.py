@@ -44,7 +44,7 @@ from edgek.server.rest.allocation_wait import addressed
 from edgek.server.rest.bodies import ensure_object, read_body
 from edgek.server.rest.read import as_list, select_all, unstored
 from edgek.server.rest.selection import Selection
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.writers import manager_of
 from edgek.util.classes import frozen
 from edgek.util.tasks.timeslice import offload
@@ -68,7 +68,7 @@ _ANSWERED_WHOLE = (
 _GRACE_DEFAULT_S = 30  # of a Pod, where the manifest does not say
 
 
-async def create(context: Context, route: Route, request: Request) -> Reply:
+async def create(context: Context, route: ApiRoute, request: Request) -> Reply:
     kind = kind_of(route)
     doc = ensure_object(await read_body(request), kind)
     meta = own_metadata(doc, kind, route.namespace)
@@ -87,7 +87,7 @@ async def create(context: Context, route: Route, request: Request) -> Reply:
     raise AssertionError("the loop returns or raises")
 
 
-async def _create(context: Context, route: Route, request: Request, doc: Document) -> Reply:
+async def _create(context: Context, route: ApiRoute, request: Request, doc: Document) -> Reply:
     kind = kind_of(route)
     batch = admission(context)
     doc, batch.warnings = await known_fields(request, kind, doc)
@@ -107,7 +107,7 @@ async def _create(context: Context, route: Route, request: Request, doc: Documen
     return Reply.json(await addressed(context, written.doc), 201, headers)
 
 
-async def replace(context: Context, route: Route, request: Request) -> Reply:
+async def replace(context: Context, route: ApiRoute, request: Request) -> Reply:
     kind, old = kind_of(route), fetch_to_change(context, route)
     doc = ensure_object(await read_body(request, old=old), kind)
     meta = own_metadata(doc, kind, route.namespace)
@@ -137,7 +137,7 @@ async def replace(context: Context, route: Route, request: Request) -> Reply:
     return Reply.json(await addressed(context, written.doc), 200, headers)
 
 
-async def delete(context: Context, route: Route, request: Request) -> Reply:
+async def delete(context: Context, route: ApiRoute, request: Request) -> Reply:
     kind = kind_of(route)
     doc = fetch_to_change(context, route)
     _refuse_running_host(context, doc)
@@ -164,7 +164,7 @@ async def delete(context: Context, route: Route, request: Request) -> Reply:
     return Reply.json(shown, 200, headers)
 
 
-def fetch_to_change(context: Context, route: Route) -> Document:
+def fetch_to_change(context: Context, route: ApiRoute) -> Document:
     """Raises NotFound, or Forbidden for an object that can be read but is not stored. After
     NotFound, kubectl would wait for ever for such an object to go away."""
     try:
@@ -226,7 +226,7 @@ def _discarded(obj: Object, snapshot: Snapshot) -> Iterator[str]:
             yield from _discarded(part, snapshot)
 
 
-async def delete_collection(context: Context, route: Route, request: Request) -> Reply:
+async def delete_collection(context: Context, route: ApiRoute, request: Request) -> Reply:
     kind = kind_of(route)
     options = await DeleteOptions.of(request)
     for attempt in range(DELETE_ATTEMPTS_MAX):
@@ -369,7 +369,7 @@ def own_metadata(doc: dict[str, Any], kind: Kind, namespace: str) -> dict[str, A
     return meta
 
 
-def check_name(meta: dict[str, Any], route: Route) -> None:
+def check_name(meta: dict[str, Any], route: ApiRoute) -> None:
     """Fills in the path's name. Raises BadRequest if the body has another."""
     if meta.setdefault("name", route.name) != route.name:
         raise BadRequest(
@@ -378,7 +378,7 @@ def check_name(meta: dict[str, Any], route: Route) -> None:
         )
 
 
-def check_identity(meta: dict[str, Any], old: Document, route: Route, kind: Kind) -> None:
+def check_identity(meta: dict[str, Any], old: Document, route: ApiRoute, kind: Kind) -> None:
     """Like `check_name`, and raises Conflict if the body has another uid than `old`."""
     check_name(meta, route)
     uid = meta.get("uid")

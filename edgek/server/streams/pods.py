@@ -38,7 +38,7 @@ from edgek.errors import BadRequest, EdgekError, PeerUnavailable
 from edgek.host.runtime.exec.overrides import Overrides, rules_of
 from edgek.server.context import Context, fetch_pod
 from edgek.server.http.messages import TEXT, Answer, Query, Request, Send, Socket, Stream, Upgrade
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward, remote_command
 from edgek.server.streams.pod_io import ExecSession
 from edgek.status.printers.ages import seconds_of
@@ -52,7 +52,7 @@ VARIABLES_TIMEOUT_S = 30.0
 DEFAULT_CONTAINER = "kubectl.kubernetes.io/default-container"
 
 
-async def log(context: Context, route: Route, request: Request) -> Answer:
+async def log(context: Context, route: ApiRoute, request: Request) -> Answer:
     if request.header("upgrade").lower() != "websocket":
         return _log(context, route, request)
     subprotocol = subprotocol_of(request, LOG_PROTOCOLS)
@@ -99,7 +99,7 @@ async def _send_only(produce: Callable[[Socket], Awaitable[None]], socket: Socke
         nursery.cancel_scope.cancel()
 
 
-def _log(context: Context, route: Route, request: Request) -> Stream:
+def _log(context: Context, route: ApiRoute, request: Request) -> Stream:
     query = request.query
     pod, container = pod_and_container(context, route, query)
     since = _since(query, context.now())
@@ -135,7 +135,7 @@ def _switched_off(pod: Pod, node: str) -> PeerUnavailable:
     return PeerUnavailable(message, hint=hint)
 
 
-async def exec_(context: Context, route: Route, request: Request) -> Answer:
+async def exec_(context: Context, route: ApiRoute, request: Request) -> Answer:
     query = request.query
     pod, container = pod_and_container(context, route, query)
     argv = query.all("program") or query.all("command")
@@ -196,7 +196,7 @@ def user_rules(context: Context, pod: Pod, container: str) -> Overrides:
     return evolve(rules, non_root=rules.non_root or is_restricted)
 
 
-async def attach(context: Context, route: Route, request: Request) -> Answer:
+async def attach(context: Context, route: ApiRoute, request: Request) -> Answer:
     """Like exec, but connects to the container's main process."""
     pod, container = pod_and_container(context, route, request.query)
     options = Streams.of(request.query)
@@ -329,7 +329,7 @@ def subprotocol_of(request: Request, supported: tuple[str, ...] = SUBPROTOCOLS) 
     raise BadRequest(f"reach pod: offer one of the subprotocols {names}")
 
 
-def pod_and_container(context: Context, route: Route, query: Query) -> tuple[Pod, str]:
+def pod_and_container(context: Context, route: ApiRoute, query: Query) -> tuple[Pod, str]:
     """Raises BadRequest if the container is unknown or ambiguous, or the pod has no node."""
     pod = fetch_pod(context, route)
     name = pod.metadata.name

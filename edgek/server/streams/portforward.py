@@ -24,7 +24,7 @@ from edgek.api.kinds.pod_state import is_terminal
 from edgek.errors import BadRequest, EdgekError, NotFound, PeerUnavailable
 from edgek.server.context import Context, fetch_pod
 from edgek.server.http.messages import Answer, Query, Request, Socket, Upgrade
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward, spdy
 from edgek.server.streams.pods import subprotocol_of
 from edgek.server.streams.tunnel import Dial, Tunnel, port_number
@@ -37,7 +37,7 @@ PORTS_MAX = 32  # in one query
 _SPDY_HEADERS = spdy.upgrade_headers(SPDY)
 
 
-async def port_forward(context: Context, route: Route, request: Request) -> Answer:
+async def port_forward(context: Context, route: ApiRoute, request: Request) -> Answer:
     pod = fetch_pod(context, route)
     direct = request.header("upgrade").lower() == "spdy/3.1"
     subprotocol = TUNNELLED if direct else subprotocol_of(request, (TUNNELLED, V4, V5, ""))

@@ -24,7 +24,7 @@ from edgek.cluster.store.api import Document
 from edgek.errors import BadRequest, EdgekError, Forbidden, NotFound, Unsupported
 from edgek.server.context import Context, fetch, kind_of, shown
 from edgek.server.http.messages import Answer, Headers, Reply, Request, Send, Stream
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams.tunnel import port_number
 from edgek.util.classes import evolve, frozen
 from edgek.util.net.http_client import Connection, HTTPError, authority, unverified_tls
@@ -66,7 +66,7 @@ class ProxyTarget:
         return authority(self.address, self.port)
 
 
-async def proxy(context: Context, route: Route, request: Request) -> Answer:
+async def proxy(context: Context, route: ApiRoute, request: Request) -> Answer:
     if request.header("upgrade").lower().startswith(("websocket", "spdy")):
         raise Unsupported("proxy request: upgrades are not supported", hint="use port-forward")
     target = _target(context, route)
@@ -79,7 +79,7 @@ async def proxy(context: Context, route: Route, request: Request) -> Answer:
     return Stream(exchange.produce, head=lambda: exchange.head)
 
 
-def _target(context: Context, route: Route) -> ProxyTarget:
+def _target(context: Context, route: ApiRoute) -> ProxyTarget:
     match route.name.split(":"):
         case [name]:
             scheme, port = "http", ""

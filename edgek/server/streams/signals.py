@@ -9,14 +9,14 @@ from __future__ import annotations
 from edgek.errors import BadRequest
 from edgek.server.context import Context, dry_run, fetch_pod
 from edgek.server.http.messages import Reply, Request
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.util.signal_names import signal_number
 
 GRACE_S_MAX = 365 * 86400
 
 
-async def serve(context: Context, route: Route, request: Request) -> Reply:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     pod = fetch_pod(context, route)
     if dry_run(request):
         raise BadRequest(f"pods/{route.verb} has no dry run")

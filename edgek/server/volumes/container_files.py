@@ -15,7 +15,7 @@ from edgek.cluster.cache import claims
 from edgek.errors import EdgekError
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Request, Socket, Upgrade
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.server.streams.pods import pod_and_container, subprotocol_of, user_rules
 from edgek.server.volumes.sessions import relay
@@ -23,7 +23,7 @@ from edgek.storage.operations.context import node_volumes
 from edgek.util.classes import evolve
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     subprotocol = subprotocol_of(request)
     pod, container = pod_and_container(context, route, request.query)
     if node := forward.elsewhere(context, request, pod):

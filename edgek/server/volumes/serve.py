@@ -41,7 +41,7 @@ from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.rest.events import cluster_events
 from edgek.server.retries import with_retries
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.server.volumes import answers, sessions
 from edgek.server.volumes.answers import Records, claim_of, is_elsewhere, recorded, subject_of
@@ -52,7 +52,7 @@ from edgek.storage.operations.context import Items, Others, gather, is_administr
 ANSWER_BYTES_MAX, REPLICA_BYTES_MAX, RECORD_BYTES_MAX = 4 << 20, 65_536, 1 << 20
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     await caught_up(context)
     query = request.query
     match request.method, route.rest:

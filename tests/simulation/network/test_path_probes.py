@@ -15,7 +15,7 @@ from edgek.cluster.membership import Peer, State, View
 from edgek.host.facts.health import PATHS, HealthRegistry
 from edgek.network import path_trial
 from edgek.network.path_probe import LOSES_LARGE, NAT, NO_PATH
-from edgek.network.route_plan import How, Neighbour, Route
+from edgek.network.route_plan import How, KernelRoute, Neighbour
 from edgek.status.explain.hosts.paths import faults_of
 from tests.simulation.seeds import seeds
 
@@ -39,7 +39,7 @@ class Site:
         self.health, self._listeners = HealthRegistry(), []
         self.peers = {f"n{n}": Peer(name=f"n{n}", node_id=str(n)) for n in range(1, peers + 1)}
         around = [Neighbour(n, f"10.42.{n[1]}.0/24", f"10.0.{n[1]}.5", True) for n in self.peers]
-        self.routed = around, {Route(each.block, How.TUNNEL) for each in around}
+        self.routed = around, {KernelRoute(each.block, How.TUNNEL) for each in around}
 
     @property
     def view(self):
@@ -56,7 +56,7 @@ class Site:
         """Give a peer another route, as the dataplane does."""
         around = [each for each in self.routed[0] if each.name != name]
         around.append(Neighbour(name, block, address, True))
-        self.routed = around, {Route(each.block, How.TUNNEL) for each in around}
+        self.routed = around, {KernelRoute(each.block, How.TUNNEL) for each in around}
         self._listeners[-2]()
 
     async def is_answered(self, block, wait_s, targets, size=0, *, tcp=False):

@@ -13,7 +13,7 @@ from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.expressions import TCP
 from edgek.network.nftables.render import dns_ports, hairpins
 from edgek.network.nftables.rules import program
-from edgek.network.policy.compiler import Guard
+from edgek.network.policy.compiler import PolicyGuard
 from tests.fakes.nftables import FakeTable, Packet
 
 PREFIX = "fd65:6467:6b::/96"
@@ -67,7 +67,7 @@ class GuardedTable:
     def __init__(self, *policies, pods=PODS):
         self.blocks = "IPBlock" in str(policies)  # say something of one family
         self.desired = DesiredState()
-        self.guard = Guard("n1", "10.42.0.0/16", (DNS, ipv6_of(PREFIX, DNS)), 5533)
+        self.guard = PolicyGuard("n1", "10.42.0.0/16", (DNS, ipv6_of(PREFIX, DNS)), 5533)
         self.guard.serve_dns(GATEWAY)
         self.desired.put(ObjectKey("", "", "dns"), dns_ports(DNS, GATEWAY, 5533))
         self.desired.set_elements("hairpins", hairpins([WEB, DB, OTHER], GATEWAY))

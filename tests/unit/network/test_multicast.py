@@ -15,7 +15,7 @@ from edgek.api.kinds.node import MULTICAST_COPIED
 from edgek.api.meta import Condition, ObjectMeta
 from edgek.network import multicast
 from edgek.network.nftables.expressions import UDP, Compare, Jump, Load
-from edgek.network.policy.compiler import Guard
+from edgek.network.policy.compiler import PolicyGuard
 from edgek.status.behaviours.pod_why import _multicast
 from tests.support.network.nethost_child import ToldCache
 from tests.support.network.policies import NAMESPACES, GuardedTable, grouped, pod, policy
@@ -24,7 +24,7 @@ GATEWAYS = {f"n{n}": f"10.42.{n}.1" for n in (1, 2, 3)}
 
 
 def guard_of(*policies):
-    guard = Guard("n1", "10.42.0.0/16", (), 0)
+    guard = PolicyGuard("n1", "10.42.0.0/16", (), 0)
     guard.reload(policies, NAMESPACES, ())
     return guard
 

@@ -9,7 +9,13 @@ import pytest
 
 from edgek.api.machinery.dualstack import ipv6_of, origin
 from edgek.api.meta import ObjectKey
-from edgek.network.nftables.balancing import Guard, chain_id, chain_id_of, chain_of, count_chain
+from edgek.network.nftables.balancing import (
+    SourceGuard,
+    chain_id,
+    chain_id_of,
+    chain_of,
+    count_chain,
+)
 from edgek.network.nftables.dataplane import Dataplane
 from edgek.network.nftables.desired_state import DesiredState
 from edgek.network.nftables.expressions import (
@@ -405,7 +411,7 @@ def external(address: str, pod: str = A) -> Port:
 
 
 @pytest.mark.parametrize("seconds", [0, 1, 10_800, 86_400])
-@pytest.mark.parametrize("guard", Guard)
+@pytest.mark.parametrize("guard", SourceGuard)
 def test_a_way_is_what_its_chain_is_called(seconds, guard):
     for count in (1, 1024):
         made = chain_id(count, seconds, guard)

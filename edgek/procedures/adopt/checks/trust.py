@@ -10,7 +10,7 @@ from edgek.procedures.docker.docker import Container
 from edgek.projects.compose import needs
 from edgek.projects.compose.needs import HostNeed, Mount
 from edgek.projects.compose.project import Project
-from edgek.projects.compose.trust import Guard, resolve_trusted
+from edgek.projects.compose.trust import FolderGuard, resolve_trusted
 
 
 def doubts(
@@ -30,7 +30,7 @@ def doubts(
     real = set(map(os.path.realpath, named)) - {"/"}
     writable = {resolve_trusted(path, real) for path in named} - {"/"}
     new: list[HostNeed] = []
-    guard = Guard(resolve_trusted(project.folder, writable), writable, new.extend)
+    guard = FolderGuard(resolve_trusted(project.folder, writable), writable, new.extend)
     guard.note_definition(project.path(".env"))
     for file in () if own else (*project.options["filename"], *project.options["env-file"]):
         guard.note_definition(file)

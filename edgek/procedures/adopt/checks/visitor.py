@@ -51,7 +51,7 @@ _NOT_HTTP = (53, 139, 389, 445, 515, 636, 853, 1883, 5432, 5672, 6379, 8883, 910
 _UNKNOWN_NAME = "edgek-adopt.invalid"
 
 
-class Route(NamedTuple):
+class VisitedRoute(NamedTuple):
     scheme: str  # "tcp", "http" or "https"
     address: str  # "" for the host's own
     port: int
@@ -67,7 +67,7 @@ class Route(NamedTuple):
 
 
 class Check(NamedTuple):
-    route: Route
+    route: VisitedRoute
     before: int  # its answer
     may_be_lost: bool = False  # It may lead to a container that does not move.
 
@@ -83,16 +83,16 @@ def _own_address() -> str:
     return "127.0.0.1"
 
 
-def _target(route: Route) -> str:
+def _target(route: VisitedRoute) -> str:
     """Return the address to connect to."""
     return "::1" if route.address == "::" else route.address or _own_address()
 
 
-def ask(route: Route, timeout_s: float = ANSWER_S) -> int:
+def ask(route: VisitedRoute, timeout_s: float = ANSWER_S) -> int:
     return _ask_port(route) if route.scheme == "tcp" else _ask_http(route, timeout_s)[0]
 
 
-def _ask_port(route: Route) -> int:
+def _ask_port(route: VisitedRoute) -> int:
     """Connect without sending anything. Return OPEN for a greeting, or else SILENT or NONE."""
     with suppress(OSError), socket.create_connection((_target(route), route.port), CONNECT_S) as to:
         to.settimeout(HOLD_S)
@@ -112,7 +112,7 @@ def _tls() -> ssl.SSLContext:
     return context
 
 
-def _ask_http(route: Route, timeout_s: float) -> tuple[int, str]:
+def _ask_http(route: VisitedRoute, timeout_s: float) -> tuple[int, str]:
     """Return the status of a GET request, and the headers that tell one site from another."""
     address = _target(route)
     with (
@@ -143,18 +143,20 @@ def is_as_before(before: int, now: int) -> bool:
     return now in ((401, 403, 429) if before in (401, 403) else (before, 429))
 
 
-def _survey_port(address: str, port: int, inside: int, names: Collection[str]) -> dict[Route, int]:
+def _survey_port(
+    address: str, port: int, inside: int, names: Collection[str]
+) -> dict[VisitedRoute, int]:
     """Return the answer of a port, and of each host name that it treats as a site of its own.
 
     A trial request shows whether the port speaks HTTPS or HTTP.
     `inside` is the container's port."""
-    plain = Route("tcp", address, port)
+    plain = VisitedRoute("tcp", address, port)
     first = _ask_port(plain)
     if first != SILENT or inside in _NOT_HTTP:
         return {} if first == NONE else {plain: first}
     # A server of HTTPS answers plain HTTP with 400, and a proxy may need a name for its handshake.
     for scheme in ("https", "http"):
-        own = Route(scheme, address, port)
+        own = VisitedRoute(scheme, address, port)
         answer = ask(own, ANSWER_S if (scheme, inside) in _USUAL else SILENT_S)
         if answer != NONE:
             break
@@ -163,8 +165,8 @@ def _survey_port(address: str, port: int, inside: int, names: Collection[str]) -
     if own.scheme == "tcp" and not names:
         return {own: answer}
     scheme = "https" if own.scheme == "tcp" or answer == 400 else own.scheme
-    unknown = _ask_http(Route(scheme, address, port, _UNKNOWN_NAME), SILENT_S)
-    named = [Route(scheme, address, port, name) for name in sorted(names)[:NAMES_MAX]]
+    unknown = _ask_http(VisitedRoute(scheme, address, port, _UNKNOWN_NAME), SILENT_S)
+    named = [VisitedRoute(scheme, address, port, name) for name in sorted(names)[:NAMES_MAX]]
     with ThreadPoolExecutor(8) as pool:
         timeout_s = SILENT_S if own.scheme == "tcp" else ANSWER_S
         answers = list(pool.map(lambda route: _ask_http(route, timeout_s), named))
@@ -178,7 +180,7 @@ def _survey_port(address: str, port: int, inside: int, names: Collection[str]) -
 def survey(
     moving: Sequence[Container],
     staying: Sequence[Container],
-    more: Iterable[Route] = (),
+    more: Iterable[VisitedRoute] = (),
     gone: Sequence[Container] = (),
 ) -> list[Check]:
     """Return the ports and routes that answer now, twice alike.
@@ -222,7 +224,7 @@ def load(files: Iterable[Path]) -> list[Check]:
     for file in files:
         with suppress(OSError, ValueError, KeyError, TypeError):
             for row in json.loads(file.read_bytes())["routes"]:
-                route = Route(*(row[field] for field in Route._fields))
+                route = VisitedRoute(*(row[field] for field in VisitedRoute._fields))
                 found[route] = Check(route, row["answer"], row["mayBeLost"])
     return list(found.values())
 

@@ -13,7 +13,7 @@ from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.host.install import packages
 from edgek.procedures.adopt.checks import routes
-from edgek.procedures.adopt.checks.visitor import Check, Route
+from edgek.procedures.adopt.checks.visitor import Check, VisitedRoute
 from edgek.procedures.adopt.common import cluster, messages
 from edgek.procedures.adopt.project import images
 from edgek.procedures.adopt.project.plan import ProjectPlan
@@ -204,14 +204,14 @@ def doubts_about_undo(
                 yield f"The routes of {', '.join(others)} need the ports that Traefik gets back."
 
 
-def label_routes(moving: Sequence[Container]) -> list[Route]:
+def label_routes(moving: Sequence[Container]) -> list[VisitedRoute]:
     """Return the host names and paths of the routers in labels, for the visitor to ask."""
     routing = _routing(moving)
     if routing is None:
         return []
     ports = _proxy_ports()
     return [
-        Route("https" if port == 443 else "http", "", ports[port], match.host, match.path)
+        VisitedRoute("https" if port == 443 else "http", "", ports[port], match.host, match.path)
         for router in routing.routers
         for match in router.matches()
         for port in access.served_ports(router)
@@ -248,7 +248,7 @@ def _routing(moving: Sequence[Container]) -> Routing | None:
     return None
 
 
-def _both_serve(routing: Routing, route: Route) -> bool:
+def _both_serve(routing: Routing, route: VisitedRoute) -> bool:
     """Return whether Traefik and edgek's proxy both give a request to a router in labels."""
     port = 443 if route.scheme == "https" else 80
     if route.port != _proxy_ports()[port]:  # Traefik speaks TLS on every port.

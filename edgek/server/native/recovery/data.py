@@ -41,7 +41,7 @@ from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.native.insight import DATA_KINDS, visible_places
 from edgek.server.native.recovery import next_point
 from edgek.server.rest.events import cluster_events
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.status.explain.volumes.unprotected import in_compose
 from edgek.status.printers.ages import human
@@ -55,7 +55,7 @@ _HEAD = ("NAMESPACE", "KIND", "PLACE", "USED BY", "NODE", "SIZE", "SNAPSHOT", "R
 _COMPOSE_HEAD = tuple({"NAMESPACE": "PROJECT", "NODE": "HOST"}.get(it, it) for it in _HEAD)
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     if route.rest:
         return await next_point.serve(context, route, request)
     if namespace := request.query.get("namespace"):

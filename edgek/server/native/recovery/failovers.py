@@ -28,7 +28,7 @@ from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request
 from edgek.server.retries import with_retries
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.status.reports import failover_reports as reports
 from edgek.storage.operations.replicas import require_current
@@ -37,7 +37,7 @@ from edgek.util.classes import evolve
 PLAN_BYTES = 4 << 20  # at most, in the answer of another node
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     await caught_up(context)
     (lost,) = route.rest
     snapshot = context.cache.snapshot

@@ -21,12 +21,12 @@ from edgek.server.context import Context, caught_up
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.insight import DATA_KINDS, may_see_data
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.status.explain.updates import next_point
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     project = request.query.get("namespace")
     if not project:
         raise BadRequest("describe a restore point: the query needs namespace=NAME")

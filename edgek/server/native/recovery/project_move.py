@@ -40,12 +40,12 @@ from edgek.projects.wording import has_compose
 from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Reply, Request
 from edgek.server.retries import with_retries
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.status.reports import project_reports as reports
 from edgek.storage.operations.move import await_sizes
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     await caught_up(context)
     project = route.rest[0]
     snapshot = context.cache.snapshot

@@ -56,7 +56,7 @@ from edgek.server.context import Context, caught_up, commit, dry_run
 from edgek.server.http.messages import Answer, Query, Reply, Request, Send, Stream
 from edgek.server.http.slow_answer import slow_answer
 from edgek.server.native.insight import DATA_KINDS
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 from edgek.server.streams import forward
 from edgek.status.reports import project_reports as reports
 from edgek.status.reports import starts
@@ -70,7 +70,7 @@ STARTS_PAUSE_S = 0.05  # The stream of starts collects changes for at least this
 STARTS_QUIET_S = 0.5  # It has a line this often, because time alone can end a wait.
 
 
-async def serve(context: Context, route: Route, request: Request) -> Answer:
+async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     await caught_up(context)
     answer: object
     match request.method, *route.rest:
@@ -103,7 +103,9 @@ async def serve(context: Context, route: Route, request: Request) -> Answer:
     return Reply.json(answer)
 
 
-async def _serve_data(context: Context, project: Project, route: Route, request: Request) -> Answer:
+async def _serve_data(
+    context: Context, project: Project, route: ApiRoute, request: Request
+) -> Answer:
     """Serve the routes that reach the files of a point."""
     from edgek.server.volumes import other_points, point_files
 

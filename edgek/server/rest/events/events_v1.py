@@ -15,7 +15,7 @@ from edgek.server.http.negotiate import APPLY, media_type
 from edgek.server.rest.answers import VerbOf, converted
 from edgek.server.rest.bodies import read_body, read_yaml
 from edgek.server.rest.patch import patched
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 VERSION = "events.k8s.io/v1"
 _TO_CORE = {
@@ -30,7 +30,7 @@ _TO_CORE = {
 _FROM_CORE = {core: name for name, core in _TO_CORE.items()}
 
 
-async def serve(verb_of: VerbOf, context: Context, route: Route, request: Request) -> Answer:
+async def serve(verb_of: VerbOf, context: Context, route: ApiRoute, request: Request) -> Answer:
     if route.verb in ("create", "replace", "patch"):
         route, request = await _as_core(context, route, request)
     pairs = ((k, _selector(v) if k == "fieldSelector" else v) for k, v in request.query.pairs)
@@ -43,7 +43,7 @@ def _selector(text: str) -> str:
     return ",".join(t.replace("reportingController", "reportingComponent", 1) for t in terms)
 
 
-async def _as_core(context: Context, route: Route, request: Request) -> tuple[Route, Request]:
+async def _as_core(context: Context, route: ApiRoute, request: Request) -> tuple[ApiRoute, Request]:
     media = media_type(request)
     if route.verb != "patch":
         doc, media = await read_body(request), JSON

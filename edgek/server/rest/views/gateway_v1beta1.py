@@ -13,10 +13,10 @@ from edgek.server.http.messages import JSON, Answer, Request
 from edgek.server.http.negotiate import media_type
 from edgek.server.rest.answers import VerbOf, converted
 from edgek.server.rest.bodies import read_body, read_yaml
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 
-async def serve(verb_of: VerbOf, context: Context, route: Route, request: Request) -> Answer:
+async def serve(verb_of: VerbOf, context: Context, route: ApiRoute, request: Request) -> Answer:
     is_apply = media_type(request).startswith("application/apply-patch")
     if is_apply or route.verb in ("create", "replace"):
         doc = await (read_yaml(request.body) if is_apply else read_body(request))

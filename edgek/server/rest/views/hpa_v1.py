@@ -18,16 +18,16 @@ from edgek.server.http.negotiate import media_type
 from edgek.server.rest.answers import VerbOf, converted
 from edgek.server.rest.bodies import read_body, read_yaml
 from edgek.server.rest.patch import patched
-from edgek.server.routes import MethodNotAllowed, Route
+from edgek.server.routes import ApiRoute, MethodNotAllowed
 
 
-async def serve(verb_of: VerbOf, context: Context, route: Route, request: Request) -> Answer:
+async def serve(verb_of: VerbOf, context: Context, route: ApiRoute, request: Request) -> Answer:
     if route.verb in ("create", "replace", "patch"):
         route, request = await _as_v2(context, route, request)
     return converted(await verb_of(route, request)(context, route, request), _to_v1)
 
 
-async def _as_v2(context: Context, route: Route, request: Request) -> tuple[Route, Request]:
+async def _as_v2(context: Context, route: ApiRoute, request: Request) -> tuple[ApiRoute, Request]:
     if route.subresource:
         raise MethodNotAllowed("write status: use autoscaling/v2")
     media = media_type(request)

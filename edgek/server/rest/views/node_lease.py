@@ -6,10 +6,10 @@ from edgek.api.machinery import times
 from edgek.server.context import Context, fetch
 from edgek.server.http.messages import Reply, Request
 from edgek.server.rest.answers import VerbOf
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 
-async def serve(_verb_of: VerbOf, context: Context, route: Route, _request: Request) -> Reply:
+async def serve(_verb_of: VerbOf, context: Context, route: ApiRoute, _request: Request) -> Reply:
     """It counts as renewed for as long as this node can reach the other. Raises NotFound."""
     created = fetch(context, route)["metadata"]["creationTimestamp"]
     away = context.cache.presence.away.get(route.name)

@@ -19,7 +19,7 @@ from edgek.network.links import peers as peerlinks
 from edgek.network.links.host import DUMP_TRIES, NODE_DEVICE, Links, host_end
 from edgek.network.links.peers import PeerLinks
 from edgek.network.links.pods import PodNetwork
-from edgek.network.route_plan import How, Route, RoutePlan
+from edgek.network.route_plan import How, KernelRoute, RoutePlan
 from tests.support.network.netns import Echo, Pod, ask, python_in, skip_unless_possible, topology
 
 pytestmark = pytest.mark.netns
@@ -318,7 +318,7 @@ def test_routes_to_peers_stay_where_the_kernel_has_no_ipv6(net, links, monkeypat
     monkeypatch.setattr(peerlinks, "socket", unknown)
     links.ensure_node(BLOCK, SERVICES)
     peers = PeerLinks(links)
-    plan = RoutePlan(routes=frozenset({Route("10.42.0.0/16", How.UNREACHABLE)}))
+    plan = RoutePlan(routes=frozenset({KernelRoute("10.42.0.0/16", How.UNREACHABLE)}))
     peers.apply(plan, source="10.42.0.1")
     assert "unreachable 10.42.0.0/16" in net[0].sh("ip route")
     assert peers.remove()

@@ -18,8 +18,8 @@ from edgek.network.route_plan import (
     ForwardingEntry,
     How,
     Interface,
+    KernelRoute,
     Neighbour,
-    Route,
     RoutePlan,
     neighbours,
     plan,
@@ -69,8 +69,8 @@ def test_a_lone_node_plans_nothing() -> None:
 def test_a_peer_on_our_segment_is_reached_directly() -> None:
     found = planned(Neighbour("n2", "10.42.2.0/24", "192.0.2.2", True))
     assert found.routes == {
-        Route("10.42.2.0/24", How.DIRECT, "192.0.2.2", 2),
-        Route(CLUSTER, How.UNREACHABLE),
+        KernelRoute("10.42.2.0/24", How.DIRECT, "192.0.2.2", 2),
+        KernelRoute(CLUSTER, How.UNREACHABLE),
     }
     assert found.entries == frozenset()
     assert found.ends == {"192.0.2.1", "192.0.2.2"}
@@ -80,14 +80,14 @@ def test_a_peer_on_our_segment_is_reached_directly() -> None:
 
 def test_a_peer_beyond_a_router_is_reached_through_the_tunnel() -> None:
     found = planned(Neighbour("n2", "10.42.2.0/24", "198.51.100.2", True))
-    assert Route("10.42.2.0/24", How.TUNNEL, "10.42.2.0") in found.routes
+    assert KernelRoute("10.42.2.0/24", How.TUNNEL, "10.42.2.0") in found.routes
     assert found.entries == {ForwardingEntry("10.42.2.0", "02:ee:0a:2a:02:00", "198.51.100.2")}
 
 
 def test_the_narrowest_network_decides_the_device() -> None:
     links = (Interface(2, "192.0.0.1/16"), Interface(3, "192.0.2.1/24"))
     found = planned(Neighbour("n2", "10.42.2.0/24", "192.0.2.2", True), links=links)
-    assert Route("10.42.2.0/24", How.DIRECT, "192.0.2.2", 3) in found.routes
+    assert KernelRoute("10.42.2.0/24", How.DIRECT, "192.0.2.2", 3) in found.routes
 
 
 def test_ipv6_takes_the_tunnel_to_whoever_is_reached_in_the_clear() -> None:
@@ -100,10 +100,10 @@ def test_ipv6_takes_the_tunnel_to_whoever_is_reached_in_the_clear() -> None:
     assert found.routes == planned(*known).routes, "IPv4's are as ever"
     assert {e.outer for e in found.entries} == {"192.0.2.2", "198.51.100.3"}
     assert route_plan.ipv6_routes(found.routes, "fd65:6467:6b::/96") == {
-        Route("fd65:6467:6b::a2a:200/120", How.TUNNEL, "fe80::a2a:200"),
-        Route("fd65:6467:6b::a2a:300/120", How.TUNNEL, "fe80::a2a:300"),
-        Route("fd65:6467:6b::a2a:400/120", How.UNREACHABLE),
-        Route("fd65:6467:6b::a2a:0/112", How.UNREACHABLE),
+        KernelRoute("fd65:6467:6b::a2a:200/120", How.TUNNEL, "fe80::a2a:200"),
+        KernelRoute("fd65:6467:6b::a2a:300/120", How.TUNNEL, "fe80::a2a:300"),
+        KernelRoute("fd65:6467:6b::a2a:400/120", How.UNREACHABLE),
+        KernelRoute("fd65:6467:6b::a2a:0/112", How.UNREACHABLE),
     }
 
 
@@ -112,7 +112,7 @@ def test_ipv6_takes_the_tunnel_to_whoever_is_reached_in_the_clear() -> None:
 )
 def test_who_is_away_or_has_no_address_or_ours_is_unreachable(address: str, live: bool) -> None:
     found = planned(Neighbour("n2", "10.42.2.0/24", address, live))
-    assert Route("10.42.2.0/24", How.UNREACHABLE) in found.routes
+    assert KernelRoute("10.42.2.0/24", How.UNREACHABLE) in found.routes
     assert found.entries == frozenset()
     assert bool(found.problems) == (live and not address)
 

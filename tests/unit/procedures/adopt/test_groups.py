@@ -159,7 +159,7 @@ def test_a_group_that_is_not_ready_goes_back_as_one(host):
 
 
 def test_a_group_whose_route_does_not_answer_is_not_adopted(host, monkeypatch, capsys):
-    check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "blog.test"), 200)
+    check = visitor.Check(visitor.VisitedRoute("http", "127.0.0.1", 80, "blog.test"), 200)
     monkeypatch.setattr(visitor, "survey", lambda *_, **__: [check])
     monkeypatch.setattr(visitor, "PATIENCE_S", 0.01)
     monkeypatch.setattr(
@@ -173,7 +173,7 @@ def test_a_group_whose_route_does_not_answer_is_not_adopted(host, monkeypatch, c
 
 def test_the_way_back_ends_early_for_a_container_that_keeps_restarting(host, monkeypatch, capsys):
     host.adopt("solo")
-    check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "solo.test"), 200)
+    check = visitor.Check(visitor.VisitedRoute("http", "127.0.0.1", 80, "solo.test"), 200)
     monkeypatch.setattr(visitor, "survey", lambda *_, **__: [check])
     monkeypatch.setattr(visitor, "PATIENCE_S", 0.01)
     monkeypatch.setattr(visitor, "ask", lambda _: visitor.NONE)
@@ -185,7 +185,7 @@ def test_the_way_back_ends_early_for_a_container_that_keeps_restarting(host, mon
 
 def test_the_way_back_keeps_to_a_short_timeout(host, monkeypatch, capsys):
     host.adopt("solo")
-    check = visitor.Check(visitor.Route("http", "127.0.0.1", 80, "solo.test"), 200)
+    check = visitor.Check(visitor.VisitedRoute("http", "127.0.0.1", 80, "solo.test"), 200)
     monkeypatch.setattr(visitor, "survey", lambda *_, **__: [check])
     monkeypatch.setattr(visitor, "PATIENCE_S", float("inf"))
     monkeypatch.setattr(visitor, "ask", lambda _: visitor.NONE)

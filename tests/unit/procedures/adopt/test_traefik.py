@@ -13,7 +13,7 @@ from edgek.api.files.documents import Written
 from edgek.api.machinery.places import TextPosition
 from edgek.client.failure import Failure
 from edgek.procedures.adopt import shared_networks
-from edgek.procedures.adopt.checks.visitor import Check, Route
+from edgek.procedures.adopt.checks.visitor import Check, VisitedRoute
 from edgek.procedures.adopt.project.plan import Carried
 from edgek.procedures.adopt.traefik import certificates, configuration, replacement
 from edgek.procedures.docker.docker import LABEL, Container
@@ -277,12 +277,12 @@ def test_certificates_that_cannot_be_read_are_a_doubt(site, text):
 def test_the_visitor_compares_only_what_both_proxies_serve(site):
     ports = [("", 80, 80), ("", 443, 443), ("", 8080, 8080)]
     site.has(REDIRECT, ports=ports, app=OPEN)
-    kept = [Route("https", "", 443, "a.test"), Route("tcp", "", 5432)]
+    kept = [VisitedRoute("https", "", 443, "a.test"), VisitedRoute("tcp", "", 5432)]
     others = [
-        Route("http", "", 80, "a.test"),
-        Route("https", "", 80, "a.test"),
-        Route("https", "", 443, "nas.test"),
-        Route("http", "", 8080),
+        VisitedRoute("http", "", 80, "a.test"),
+        VisitedRoute("https", "", 80, "a.test"),
+        VisitedRoute("https", "", 443, "nas.test"),
+        VisitedRoute("http", "", 8080),
     ]
     checks = [Check(route, 200) for route in (*kept, *others)]
     assert [check.route for check in replacement.comparable(checks, site.every)] == kept

@@ -11,7 +11,7 @@ import pytest
 from edgek.cli.console import Terminal
 from edgek.client.failure import Failure
 from edgek.procedures.adopt.checks import routes, visitor
-from edgek.procedures.adopt.checks.visitor import NONE, OPEN, SILENT, Check, Route, Visitor
+from edgek.procedures.adopt.checks.visitor import NONE, OPEN, SILENT, Check, VisitedRoute, Visitor
 from tests.unit.procedures.adopt.docker_project import FIXTURE, site  # noqa: F401
 
 CADDYFILE = "blog.test, www.blog.test {\n reverse_proxy blog:80\n}\nhttp://dead.test {\n}\n"
@@ -38,7 +38,7 @@ def proxy():
 
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
         server.sites = {"blog.test": 200, "feeds.test": 401, "dead.test": 502}
-        server.route = lambda name: Route("http", "127.0.0.1", server.server_port, name)
+        server.route = lambda name: VisitedRoute("http", "127.0.0.1", server.server_port, name)
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         yield server
         server.shutdown()
@@ -98,7 +98,7 @@ def test_a_port_that_closes_each_connection_does_not_answer(greeting, answer, mo
     monkeypatch.setattr(visitor, "HOLD_S", 10)
     with socket.create_server(("127.0.0.1", 0)) as server:
         threading.Thread(target=serve).start()
-        assert visitor.ask(Route("tcp", *server.getsockname())) == answer
+        assert visitor.ask(VisitedRoute("tcp", *server.getsockname())) == answer
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from edgek.errors import Invalid
-from edgek.projects.compose.trust import Guard
+from edgek.projects.compose.trust import FolderGuard
 from tests.support.objects.compose import PORTS, web
 
 ADDRESS = "x-edgek: {address: 192.0.2.50}"
@@ -40,7 +40,7 @@ def test_anything_but_an_ipv4_address_is_refused(value):
 def test_a_new_address_in_a_file_that_a_service_can_write_needs_an_agreement():
     asked = []
     guard, project = (
-        Guard("/srv/app", ["/srv/app"], asked.append),
+        FolderGuard("/srv/app", ["/srv/app"], asked.append),
         SimpleNamespace(doc={"services": {}}),
     )
     for extension in ("", ADDRESS):

@@ -16,7 +16,7 @@ from edgek.server.http.negotiate import Wanted, wanted
 from edgek.server.rest.bodies import read_body
 from edgek.server.rest.selection import Selection, continue_token, read_token
 from edgek.server.rest.write import DeleteOptions, grace_of
-from edgek.server.routes import Route
+from edgek.server.routes import ApiRoute
 
 KEY = ObjectKey("Pod", "a", "x")
 OUT = {"metadata": {"name": "x", "labels": {}}}
@@ -24,7 +24,7 @@ IN = {"metadata": {"name": "x", "labels": {"app": "web"}}}
 
 
 def selection(query, namespace="a"):
-    return Selection.of(Route("list", KINDS.get("Pod"), namespace), Query.parse(query))
+    return Selection.of(ApiRoute("list", KINDS.get("Pod"), namespace), Query.parse(query))
 
 
 def event(type_, doc, prev):
