@@ -137,10 +137,10 @@ def test_a_rolling_upgrade_loses_no_request_and_a_failed_one_is_undone(three):
     before = level_in_use(desk)
     assert before < LEVEL_MIN
 
-    releases.fail_to_upgrade(attic)
-    assert [level_in_use(host) for host in hosts] == [before] * 3
-    desk.settle()
     with traffic(desk, f"{VENV}/bin/python"):
+        releases.fail_to_upgrade(attic)
+        assert [level_in_use(host) for host in hosts] == [before] * 3
+        desk.settle()
         attic.run(INSTALL)
         until_equal(lambda: [level_in_use(host) for host in hosts], [LEVEL_MIN] * 3)
         # The release keeps the lock-out through an edit, and finds no fault with it.

@@ -128,7 +128,9 @@ class Project:
         return State(objects, self.containers(), self.places(), own_files)
 
     def _files_on(self, host: Machine) -> list[Path]:
-        return [each for each in Path(host.drive.real(self.path)).glob("*") if each.is_file()]
+        """`places` has the writes of a service that mounts the whole folder."""
+        found = Path(host.drive.real(self.path)).glob("*")
+        return [each for each in found if each.is_file() and each.name != drive.CONTENT]
 
     def expect_as(self, before: State, when: str) -> None:
         """Its containers go on writing, so each place may have gained writes."""

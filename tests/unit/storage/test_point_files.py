@@ -170,7 +170,7 @@ def test_a_folder_that_is_partly_back_names_what_it_has_replaced(tmp_path, monke
     sessions = [run("put", volume, ".", until_b), run("read", point, ".")]
     monkeypatch.setattr(one_file, "session_at", lambda *_, **__: nullcontext(sessions.pop()))
     with pytest.raises(Failure, match="only partly back") as failure:
-        one_file._relay(source_of("."), {"size": 6}, Terminal())
+        one_file._relay(source_of("."), {"size": 6, "roomBytes": 6}, Terminal())
     kept = failure.value.hint.rpartition("data:")[2]
     assert [(volume / name).read_text() for name in ("a", f"{kept}/a")] == ["old", "new"]
 
