@@ -20,14 +20,17 @@ from tests.support.paths import ROOT
 MANUAL = sorted((ROOT / "edgek" / "docs").rglob("*.md"))
 OTHERS = [ROOT / "README.md", ROOT / "CHANGELOG.md", ROOT / "scripts/bench/README.md"]
 PAGES = pytest.mark.parametrize("page", [*OTHERS, *MANUAL], ids=lambda page: page.name)
-# The topics and aliases that the last release names, and those that are a feature's usual word.
+# The topics and aliases of all releases. One whose page is merged or renamed becomes an alias.
 RELEASED = """
     acme adding-a-kind adopt annotations architecture autoscaling backup certificates cli clusters
-    compose compose-keys configuration containers daemonsets dashboard devices failures fields
-    firewalls folders gateway git gpus grants helm host-state images ingress install jobs lan
-    limits logins loops manifests metrics monitoring networking notifications overlays performance
-    quotas recovery remote-access replicas roles security sensors shares snapshots statefulsets
-    text troubleshooting updates verdicts volumes workloads soak test-hosts tour
+    compatibility compose compose-keys compose-routes concepts configuration containers daemonsets
+    dashboard devices failures fields firewalls folders from-docker gateway git gpus grants helm
+    host-state image-updates images ingress install jobs kubernetes-clients lan limits logins
+    loops manifests metrics monitoring moving-to-kubernetes moving-volumes networking
+    notifications offsite overlays performance protecting-data python-apps quotas recovery
+    remote-access replicas roles scale-to-zero security sensors server-side-apply service-accounts
+    settledness shares snapshots statefulsets text troubleshooting updates verdicts volume-disks
+    volume-files volumes workloads restore-points soak test-hosts tour update-policies
 """
 
 
