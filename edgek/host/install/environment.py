@@ -17,6 +17,7 @@ import shutil
 import sys
 import sysconfig
 import tomllib
+from collections.abc import Callable
 from importlib import metadata
 from pathlib import Path
 
@@ -64,8 +65,10 @@ def is_ours(record: InstallRecord) -> bool:
     return (record.at(VENV) / STAMP).is_file()
 
 
-def ensure(record: InstallRecord) -> bool:
-    """Install or replace the environment unless it is up to date. Return whether it changed."""
+def ensure(record: InstallRecord, before_switch: Callable[[], None] = lambda: None) -> bool:
+    """Install or replace the environment unless it is up to date. Return whether it changed.
+
+    `before_switch` is called in either case, once nothing but the switch is left to do."""
     target = record.at(VENV)
     if target.exists() and not is_ours(record):
         raise InstallError(
@@ -80,6 +83,7 @@ def ensure(record: InstallRecord) -> bool:
         running_from_it = PACKAGE.resolve().is_relative_to(target.resolve())
         if running_from_it or (target / STAMP).read_text() == stamp:
             record.own(VENV)
+            before_switch()
             return False
     for path in (VENV, _FRESH, PREVIOUS_VENV):
         record.own(path)
@@ -93,6 +97,7 @@ def ensure(record: InstallRecord) -> bool:
             _build(python, fresh, site)
         (fresh / STAMP).write_text(stamp)
         run("sync", "--file-system", fresh)
+        before_switch()
         go_forward(record)
     finally:
         remove(fresh)

@@ -100,25 +100,37 @@ def install(
         record.make_directory(MANIFESTS)
         _doubt_unchecked(record, report, ready)
         ledger.rename_modules(record.at(VENV))
-        _install_program(record, report)
-        ledger.repair(report)
-        limits.raise_all(record)
-        network_managers.exclude_devices(record)
-        independence.protect_packages(record)
-        independence.keep_runc(record)
+        _install_program(record, report, partial(_prepare_host, record, contents))
         if environment.has_previous(record):
             _upgrade(record, contents, before, report, ready)
         else:
+            ledger.repair(report)
             _start(record, contents, report)
+
+
+def _prepare_host(record: InstallRecord, contents: Units) -> None:
+    """Do all that takes time before the program is switched. A running agent starts its helpers
+    from the installed program, and takes their failure for that of a disk. So its restart must
+    follow the switch at once."""
+    limits.raise_all(record)
+    network_managers.exclude_devices(record)
+    independence.protect_packages(record)
+    independence.keep_runc(record)
+    _load_units(record, contents)
+
+
+def _load_units(record: InstallRecord, contents: Units) -> None:
+    if has_systemd():
+        if (STATE / ".config").is_dir():  # `--root` and restored backups leave it to root.
+            run("chown", "-hR", f"{USER}:", STATE / ".config")
+        storage_driver.configure(STATE)
+        units.write(record, contents)
+        units.enable(record)
 
 
 def _start(record: InstallRecord, contents: Units, report: Report) -> None:
     if has_systemd():
         report("Starting edgek.service")
-        if (STATE / ".config").is_dir():  # `--root` and restored backups leave it to root.
-            run("chown", "-hR", f"{USER}:", STATE / ".config")
-        storage_driver.configure(STATE)
-        units.write(record, contents)
         units.start(record)
         units.set_up_watch(contents)
     else:
@@ -137,19 +149,27 @@ def _upgrade(
     ready: Callable[[], object],
 ) -> None:
     """Keep the new version only if its agent works, or if the previous one does not work either."""
-    if error := _attempt(record, contents, report, ready):
+
+    def start_new() -> None:
+        _start(record, contents, report)
+        ledger.repair(report)
+
+    if error := _attempt(start_new, report, ready):
         report("The new agent did not become ready. Putting the previous version back")
-        environment.go_back(record)
         try:
+            record.need_restart()
             ledger.put_back(before.grants)
             if has_systemd():
                 units.withdraw(path for path in contents if path not in before.units)
+            _load_units(record, before.units)
         except (InstallError, OSError) as problem:  # Its agent must start all the same.
             report(f"Not all units were put back. Run that version's `install` later: {problem}")
-        if again := _attempt(record, before.units, report, ready):
+        environment.go_back(record)
+        if again := _attempt(partial(_start, record, before.units, report), report, ready):
             environment.go_forward(record)  # Only it may be able to open the store by now.
             ledger.repair(report)
             with contextlib.suppress(InstallError):
+                _load_units(record, contents)
                 _start(record, contents, report)
             error += f"\nThe previous version failed too, so the new one stays installed. {again}"
         else:
@@ -162,18 +182,15 @@ def _upgrade(
 def _doubt_unchecked(record: InstallRecord, report: Report, ready: Callable[[], object]) -> None:
     """After an interrupted check, keep the previous version unless the installed one works."""
     if environment.has_previous(record) and not record.restart_needed:
-        record.need_restart(bool(_attempt(record, None, report, ready)))
+        record.need_restart(bool(_attempt(lambda: None, report, ready)))
 
 
-def _attempt(
-    record: InstallRecord, contents: Units | None, report: Report, ready: Callable[[], object]
-) -> str:
-    """Watch the installed version, started first with `contents`. Return why it fails, or ""."""
+def _attempt(start: Callable[[], None], report: Report, ready: Callable[[], object]) -> str:
+    """Call `start`, and watch the installed version. Return why it fails, or ""."""
     agent_pid = units.agent_pid if has_systemd() else partial(supervised.agent_pid, _SUPERVISED)
     began = time.time()
     try:
-        if contents is not None:
-            _start(record, contents, report)
+        start()
         report(f"Checking that the agent keeps running for {STEADY_S:g} seconds")
         first = agent_pid()
         time.sleep(STEADY_S)
@@ -218,9 +235,11 @@ def uninstall(report: Report, *, purge: bool, export: plain_volumes.Export | Non
             run("systemctl", "daemon-reload")
 
 
-def _install_program(record: InstallRecord, report: Report) -> None:
+def _install_program(
+    record: InstallRecord, report: Report, before_switch: Callable[[], None] = lambda: None
+) -> None:
     report(f"Installing the program in {record.at(VENV)}")
-    if not environment.ensure(record):
+    if not environment.ensure(record, before_switch):
         report("It is up to date.")
     record.link(SHARE, VENV / "share")
     packaged = record.at(PACKAGED_COMMAND)

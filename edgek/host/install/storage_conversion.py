@@ -39,7 +39,7 @@ def convert(report: Callable[[str], None]) -> bool:
             return False
         if not has_systemd():
             raise InstallError("Only a host with systemd can be converted. Nothing was changed.")
-        units.start(InstallRecord())  # An interrupted run may have left edgek stopped.
+        _start_edgek()  # An interrupted run may have left edgek stopped.
         report("Waiting for Podman")
         if _driver() == "vfs":
             _replace_layers(report)
@@ -82,7 +82,7 @@ def _replace_layers(report: Callable[[str], None]) -> None:
         storage_driver.write(STATE, settings)
     finally:
         report("Starting the pods")
-        units.start(InstallRecord())
+        _start_edgek()
 
 
 def _settings() -> str:
@@ -136,3 +136,9 @@ def _as_user(*argv: str | Path, timeout_s: int | None = None) -> str:
     if done.returncode != 0:
         raise InstallError(f"{done.stderr.strip()}\nNo image was lost. You can run this again.")
     return done.stdout
+
+
+def _start_edgek() -> None:
+    record = InstallRecord()
+    units.enable(record)
+    units.start(record)

@@ -76,8 +76,8 @@ def write(record: InstallRecord, contents: dict[Path, bytes]) -> None:
                 atomic.write(here, content, mode=0o666)
 
 
-def start(record: InstallRecord) -> None:
-    """Start the user manager and the units; restart the units if anything has changed."""
+def enable(record: InstallRecord) -> None:
+    """Start the user manager, and have systemd load and enable the units."""
     uid = pwd.getpwnam(USER).pw_uid
     # At shutdown the agent ends its pods, so it must be stopped before their user manager.
     write(record, {_ORDERING: f"[Unit]\nAfter=user@{uid}.service\n".encode()})
@@ -93,6 +93,10 @@ def start(record: InstallRecord) -> None:
         run(*_USER_MANAGER, "daemon-reload")
     run(*_USER_MANAGER, "enable", "--now", *_USER_SOCKETS)
     run("systemctl", "enable", *_ENABLED)
+
+
+def start(record: InstallRecord) -> None:
+    """Start the enabled units, or restart them if anything has changed."""
     for unit in _ENABLED:
         verb, began = "restart" if record.restart_needed else "start", time.time()
         if run("systemctl", verb, unit, check=False).returncode != 0:
@@ -100,7 +104,7 @@ def start(record: InstallRecord) -> None:
 
 
 def withdraw(paths: Iterable[Path]) -> None:
-    """Stop these units and remove their files, for a rollback. `start` then reloads systemd."""
+    """Stop these units and remove their files, for a rollback. `enable` then reloads systemd."""
     for path in paths:
         if path.parent == _SYSTEM:
             run("systemctl", "disable", "--now", path.name, check=False)

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -103,6 +104,7 @@ class Machine:
         monkeypatch.setattr(environment, "_stamp", lambda python: self.version)
         monkeypatch.setattr(environment, "run", lambda *argv: None)
         monkeypatch.setattr(host, "_start", self.start)
+        monkeypatch.setattr(host, "_load_units", lambda record, contents: None)
         monkeypatch.setattr(host, "STEADY_S", 0)
         monkeypatch.setattr(host, "has_systemd", lambda: True)
         monkeypatch.setattr(units, "log_end", lambda since: "it crashes")
@@ -138,7 +140,6 @@ class Machine:
         host._doubt_unchecked(self.record, print, ready)
         before = host.Before(OLD, ledger.programs())
         self.build(version)
-        ledger.repair(print)
         try:
             host._upgrade(self.record, NEW, before, print, ready)
         except InstallError as error:
@@ -227,6 +228,33 @@ def test_at_the_switch_the_grants_name_modules_that_both_versions_have_if_there_
     with pytest.raises(SystemExit):
         host.install(print, print)
     assert unit.read_text() == line.format(named)
+
+
+def test_the_restart_is_the_first_step_after_each_switch_of_the_program(tmp_path, monkeypatch):
+    machine, steps = Machine(tmp_path, monkeypatch), []
+
+    def note(module, name):
+        monkeypatch.setattr(module, name, lambda *_: steps.append((machine.installed(), name)))
+
+    note(host.limits, "raise_all")
+    note(host.network_managers, "exclude_devices")
+    note(host.independence, "protect_packages")
+    note(host.independence, "keep_runc")
+    note(ledger, "repair")
+    note(ledger, "put_back")
+    note(host, "_load_units")
+    note(host, "_start")
+    monkeypatch.setattr(host, "exclusive", contextlib.nullcontext)
+    monkeypatch.setattr(host, "InstallRecord", lambda: machine.record)
+    monkeypatch.setattr(host, "STATE", tmp_path)
+    monkeypatch.setattr(host.supervised, "ensure_user", lambda state: None)
+    monkeypatch.setattr(packages, "missing", lambda extra: [])
+    monkeypatch.setattr(units, "installed", dict)
+    machine.version, machine.broken = "2", {"2": "crashes"}
+    with pytest.raises(InstallError, match="undone"):
+        host.install(print, print)
+    after_switches = [step for earlier, step in pairwise(steps) if step[0] != earlier[0]]
+    assert after_switches == [("2", "_start"), ("1", "_start")]
 
 
 @pytest.mark.parametrize("library", ["httpcore", "inotify_simple"])
@@ -318,7 +346,7 @@ def test_missing_packages_are_named_for_the_package_manager(monkeypatch, manager
 def test_the_package_adds_no_link_in_usr_local_and_keeps_an_earlier_one(
     tmp_path, monkeypatch, is_upgrade
 ):
-    monkeypatch.setattr(environment, "ensure", lambda _record: True)
+    monkeypatch.setattr(environment, "ensure", lambda *_: True)
     root = tmp_path / "root"
     (root / "usr/bin").mkdir(parents=True)
     if is_upgrade:
