@@ -90,6 +90,12 @@ def has_lock_out(member: Mapping[str, Any]) -> bool:
     return bool(_values(member, "spec.template.spec.results"))
 
 
+def is_kept_out(member: Member) -> bool:
+    """A Member without a level does not count, since its host may have only just joined."""
+    annotations = member.metadata.annotations
+    return ANNOTATION in annotations and advertised(annotations) < LEVEL_MIN
+
+
 def lacking(level: int, members: Iterable[Member], me: str = "") -> list[str]:
     """The names of the members below a level, without `me` and those that are being removed."""
     return sorted(

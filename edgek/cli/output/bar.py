@@ -24,17 +24,20 @@ def progress_bar(phase: str = "", total: int | None = None) -> Iterator[Bar]:
         return
     with ExitStack() as drawn:
         current = (phase, total or 0)
-        bar = _draw(drawn, *current)
+        bar = _draw(drawn, *current) if phase or total else None
 
         def show(phase: str, done: int, total: int) -> None:
             nonlocal bar, current
-            if (phase, total) != current or done < bar.pos:  # click's bar only goes forward.
+            if bar is None or (phase, total) != current or done < bar.pos:  # It only goes forward.
                 drawn.close()
                 current = (phase, total)
                 bar = _draw(drawn, phase, total)
             bar.update(done - bar.pos)
 
-        yield Bar(lambda count: bar.update(count), show)
+        def advance(count: int) -> None:
+            show(current[0], count + (bar.pos if bar else 0), current[1])
+
+        yield Bar(advance, show)
 
 
 def _draw(drawn: ExitStack, phase: str, total: int) -> Any:

@@ -37,6 +37,12 @@ class VolumeVerbs(click.Group):
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(self.commands)
 
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name in ("restore", "promote") and not ctx.resilient_parsing:
+            # click would suggest `resume`, which has another job.
+            ctx.fail(f"No such command {cmd_name!r}. Did you mean 'recover'?")
+        return super().get_command(ctx, cmd_name)
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         width = max(map(len, self.commands))
         for title, verbs in SECTIONS.items():

@@ -85,7 +85,8 @@ def recover(
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
         require_consent(terminal, yes=yes)
     elif is_named and not listing["risk"] and _replaces_live(chosen, listing):
-        terminal.note(f"This stops the pods, and replaces the intact volume with {chosen['id']}.")
+        new = "an empty one" if source == EMPTY else escaped(_named(chosen))
+        terminal.note(f"This stops the pods, and replaces the intact volume with {new}.")
         if chosen.get("kind") == REPLICA:
             move = f"edgek volume move {place.namespace}/{place.name} {chosen['node']}"
             terminal.note(f"To change its host without losing data, run `{move}` instead.")
@@ -113,6 +114,10 @@ def recover(
             f"the data is not in place yet, and the claim's pods wait: {escaped(done['stalled'])}",
             f"the agent keeps trying; see: edgek why pvc/{place.name} -n {place.namespace}",
         )
+
+
+def _named(copy: Item) -> str:
+    return f"{copy['id']} ({copy['name']})" if copy["kind"] == "snapshot" else str(copy["id"])
 
 
 def _replaces_live(chosen: Item, listing: Item) -> bool:

@@ -62,7 +62,7 @@ def refuse(membership: Doc) -> None:
         "`node upgrade`. Then run this command again.",
         f"2. Stop the agents of all hosts first, with {stop}. Then run this version's `install` "
         "on each host, or on one and then `edgek node upgrade` there. Fenced pods then stop. "
-        "Other pods keep running, but pods without data may run twice until every host is "
-        "upgraded.",
+        "Other pods keep running. But until every host is upgraded, pods without data may run "
+        "twice, and requests between upgraded and stopped hosts fail.",
     )
     raise Failure("\n  ".join(lines))

@@ -96,6 +96,12 @@ def test_of_several_replicas_the_newest_is_taken(posted, monkeypatch, first, sec
     assert [path.partition("&")[0] for path in posted] == taken
 
 
+@pytest.mark.parametrize("verb", ["restore", "promote"])
+def test_the_usual_words_for_this_job_lead_to_it(verb, capsys):
+    assert run(["volume", verb, "data"]) == 2
+    assert "Did you mean 'recover'?" in capsys.readouterr().err
+
+
 def test_another_clusters_backup_is_marked_and_taken_only_by_name(posted, monkeypatch, capsys):
     def said(words, code):
         assert run(["volume", "recover", "data", *words.split()]) == code

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from edgek.api import levels
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import PART_TIME
@@ -92,6 +93,8 @@ def of_node(node: str, snapshot: Snapshot, now: float) -> Verdict:
     reason, facts = node_liveness.away_message(node, away) + goes_on, []
     how = " (it announced that it was leaving)" if away.left else ""
     happened = f"Host {node} is away since {away.when()}{how}{goes_on}"
+    if _is_kept_out(node, snapshot):
+        facts.append(f"Its edgek is older than {levels.PREVIOUS_RELEASE}, so it is kept out.")
     if projects:
         reason += f"; it has the data of {', '.join(projects)}"
         facts.append(f"It has the data of {', '.join(projects)}.")
@@ -110,11 +113,18 @@ def of_node(node: str, snapshot: Snapshot, now: float) -> Verdict:
     return Verdict(UNSETTLED, reason, max(0.0, now - away.since), remedy=steps, told=told)
 
 
+def _is_kept_out(node: str, snapshot: Snapshot) -> bool:
+    member = snapshot.get(Member, "", node)
+    return member is not None and levels.is_kept_out(member)
+
+
 def _ways_without(
     node: str, stranded: list[PersistentVolumeClaim], failover_helps: bool, snapshot: Snapshot
 ) -> Iterator[Step]:
     """Its claims are listed only as what an absent node affects, so its steps include theirs."""
     back = _BRING_BACK
+    if _is_kept_out(node, snapshot):
+        yield Step("switch it on if it is off, and upgrade it with", edgek("node", "upgrade"))
     failover = Step("switch it off and run", edgek("node", "failover", node))
     if node in snapshot.presence.off:
         yield back
