@@ -6,16 +6,16 @@ import json
 import pytest
 
 from edgek.api import levels
-from edgek.api.cluster import Member, MemberSpec
+from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds.node import DISKS_HAVE_ROOM, PART_TIME, PATH, USED_BY, USED_BY_CLAIM, USER
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.pod import Pod
-from edgek.api.meta import Condition, ObjectMeta
+from edgek.api.meta import Condition
 from edgek.cli.cluster import members
 from edgek.cluster.store.api import PutStatus
 from edgek.controllers.nodes import disk_pressure
-from edgek.controllers.runtime.writes import create, edit
+from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.status.behaviours.registry import summary
 from edgek.status.explain.hosts import shortages
 from edgek.status.words.translate import message_of
@@ -119,8 +119,8 @@ def test_the_owner_of_manifests_gets_one_step_for_an_absent_host():
 @pytest.mark.parametrize("level", [levels.LEVEL_MIN - 1, levels.LEVEL_MIN])
 def test_the_step_for_a_host_that_is_kept_out_is_its_upgrade(level):
     cluster = site()
-    meta = ObjectMeta(name="n2", annotations={levels.ANNOTATION: str(level)})
-    cluster.commit(create(Member(metadata=meta, spec=MemberSpec(node_id="n2"))))
+    member = cluster.snapshot.get(Member, "", "n2")
+    cluster.commit(*edit(member, with_annotations(member, {levels.ANNOTATION: str(level)})))
     cluster.away("n2")
     message = told(cluster)
     is_kept_out = level < levels.LEVEL_MIN
