@@ -38,8 +38,8 @@ from edgek.cluster.replication.wire import (
     Hello,
     Message,
     Ping,
+    Snapshot,
     SnapshotAck,
-    SnapshotBatch,
     Status,
     encode,
 )
@@ -339,7 +339,7 @@ class Session:
             out.cursor, count_max=SNAPSHOT_ITEMS, bytes_max=BATCH_BYTES
         )
         out.under_way += 1
-        return encode(SnapshotBatch(tuple(items), out.positions if out.cursor is None else None))
+        return encode(Snapshot(tuple(items), out.positions if out.cursor is None else None))
 
     def check_overrun(self) -> None:
         """Raises PeerError if the peer sends requests without reading the responses."""

@@ -20,7 +20,7 @@ from edgek.cluster.replication.foreign import START, Absorb, Cursor, ForeignWrit
 from edgek.cluster.replication.registers import uid_of
 from edgek.cluster.replication.session import BATCH_BYTES, SNAPSHOT_ITEMS, Outgoing, Session
 from edgek.cluster.replication.streams import Streams
-from edgek.cluster.replication.wire import At, SnapshotAck, SnapshotBatch, WantSnapshot
+from edgek.cluster.replication.wire import At, Snapshot, SnapshotAck, WantSnapshot
 
 SNAPSHOT_STALLED_S = 30.0
 PURGE_KEYS = 500  # of one write, when reseeding
@@ -122,7 +122,7 @@ class Snapshots:
 
     # --- taking --------------------------------------------------------------------------
 
-    def take(self, session: Session, snapshot: SnapshotBatch, now: float) -> Iterable[ForeignWrite]:
+    def take(self, session: Session, snapshot: Snapshot, now: float) -> Iterable[ForeignWrite]:
         incoming = self.incoming
         if incoming is None or incoming.peer != session.peer:
             return  # one that we no longer wait for

@@ -13,7 +13,7 @@ can add messages. An unknown version ends the stream.
     Want, Unwant subscribe to a log from a given seq, or unsubscribe
     Entries      consecutive entries of one log
     Status       in-memory statuses
-    WantSnapshot, SnapshotBatch, SnapshotAck    all records, in batches, with a window
+    WantSnapshot, Snapshot, SnapshotAck    all records, in batches, with a window
     Trace, Traced  hashes of one log, used to locate a fork
     Compare, Compared, Repair    digests of objects
     Ping, Pong, Bye
@@ -106,7 +106,7 @@ class WantSnapshot:
 
 
 @frozen
-class SnapshotBatch:
+class Snapshot:
     """`positions` (origin -> seq, whole hash): only with the last batch."""
 
     items: tuple[SnapshotItem, ...]
@@ -183,7 +183,7 @@ Message = (
     | Entries
     | Status
     | WantSnapshot
-    | SnapshotBatch
+    | Snapshot
     | SnapshotAck
     | Trace
     | Traced
@@ -439,7 +439,7 @@ def _load_entries(data: bytes) -> Entries:
     return Entries(origin, tuple(rows))
 
 
-def _dump_snapshot(m: SnapshotBatch) -> bytes:
+def _dump_snapshot(m: Snapshot) -> bytes:
     last: Any = None
     if m.positions is not None:
         last = {o: (seq, head.hex()) for o, (seq, head) in m.positions.items()}
@@ -450,7 +450,7 @@ def _dump_snapshot(m: SnapshotBatch) -> bytes:
     return b"".join(parts)
 
 
-def _load_snapshot(data: bytes) -> SnapshotBatch:
+def _load_snapshot(data: bytes) -> Snapshot:
     length = int.from_bytes(data[:4], "big")
     last = orjson.loads(_slice(data, 4, length))
     positions = None
@@ -465,11 +465,11 @@ def _load_snapshot(data: bytes) -> SnapshotBatch:
         body = _slice(data, at + key_len, body_len)
         items.append(SnapshotItem(key, body, bool(parked)))
         at += key_len + body_len
-    return SnapshotBatch(tuple(items), positions)
+    return Snapshot(tuple(items), positions)
 
 
 def _dump_repair(m: Repair) -> bytes:
-    return bytes([m.reply]) + _dump_snapshot(SnapshotBatch(m.items))
+    return bytes([m.reply]) + _dump_snapshot(Snapshot(m.items))
 
 
 def _load_repair(data: bytes) -> Repair:
@@ -513,7 +513,7 @@ _CODECS: dict[type, _Codec] = {
     Entries: (5, _dump_entries, _load_entries),
     Status: (6, _dump_status, _load_status),
     WantSnapshot: _json(7, WantSnapshot),
-    SnapshotBatch: (8, _dump_snapshot, _load_snapshot),
+    Snapshot: (8, _dump_snapshot, _load_snapshot),
     SnapshotAck: _json(9, SnapshotAck, batches=_seq),
     Trace: _json(10, Trace, origin=_text),
     Traced: (11, _dump_traced, _load_traced),

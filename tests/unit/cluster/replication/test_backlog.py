@@ -5,7 +5,7 @@ from itertools import permutations
 import pytest
 
 from edgek.cluster.replication.backlog import DISCARDS_MAX, Behind
-from edgek.cluster.replication.wire import At, Decoder, Have, Hello, SnapshotBatch, encode
+from edgek.cluster.replication.wire import At, Decoder, Have, Hello, Snapshot, encode
 from edgek.cluster.store.api import Create
 from edgek.cluster.store.layout import node_id
 from tests.unit.cluster.replication.nodes import PEER, THIRD, Node, deployment, entries_of, of
@@ -106,7 +106,7 @@ def test_half_a_snapshot_is_no_peers_present(third):
     node = Node()
     node.connect(PEER, awaited={})
     node.connect(THIRD, positions={third.replica.origin: At(900, b"12345678", base=500)})
-    node.hear(SnapshotBatch(tuple(items), None), peer=THIRD)
+    node.hear(Snapshot(tuple(items), None), peer=THIRD)
     node.exchange.disconnect(THIRD, node.now)
     assert node.exchange.backlog.behind is Behind.INTERRUPTED
 

@@ -34,7 +34,7 @@ from edgek.cluster.replication.wire import (
     Message,
     Ping,
     Pong,
-    SnapshotBatch,
+    Snapshot,
     Status,
     Trace,
     Unwant,
@@ -343,9 +343,9 @@ def test_a_snapshot_is_stored_whole_or_not_at_all(node, other, is_whole):
     other.commit_now([Create(deployment(), {"spec": {}})])
     items, _ = other.replica.snapshot((0, b""), count_max=10, bytes_max=1 << 20)
     node.connect(positions={f"{PEER}.1": At(900, b"12345678", base=500)})
-    node.hear(SnapshotBatch(tuple(items), None))
+    node.hear(Snapshot(tuple(items), None))
     if is_whole:
-        node.hear(SnapshotBatch((), {f"{PEER}.1": (900, b"12345678" * 4)}))
+        node.hear(Snapshot((), {f"{PEER}.1": (900, b"12345678" * 4)}))
     node.exchange.disconnect(PEER, node.now)
     assert node.exchange.backlog.behind is None
     assert (node.store.get(deployment()) is not None) == is_whole
@@ -355,9 +355,9 @@ def test_a_half_taken_snapshot_makes_nobody_current(node):
     origin = f"{PEER}.1"
     node.connect(positions={origin: At(900, b"12345678", base=500)})
     node.said()
-    node.hear(SnapshotBatch((), None))
+    node.hear(Snapshot((), None))
     assert not node.exchange.current
-    node.hear(SnapshotBatch((), {origin: (900, b"12345678" * 4)}))
+    node.hear(Snapshot((), {origin: (900, b"12345678" * 4)}))
     assert node.exchange.current
 
 
@@ -501,13 +501,13 @@ def test_a_snapshot_comes_in_a_window_of_batches_and_ends_with_positions(node, m
     node.connect(positions={origin: At(20)})
     node.said()
     node.hear(WantSnapshot())
-    batches = of(SnapshotBatch, node.said())
+    batches = of(Snapshot, node.said())
     assert len(batches) == SNAPSHOT_WINDOW
     from edgek.cluster.replication.wire import SnapshotAck
 
     while batches[-1].positions is None:
         node.hear(SnapshotAck(1))
-        fresh = of(SnapshotBatch, node.said())
+        fresh = of(Snapshot, node.said())
         assert len(fresh) == 1
         batches += fresh
     assert sum(len(b.items) for b in batches) == 20
@@ -580,7 +580,7 @@ def hand_over(node: Node, store: MemoryStore, peer: str) -> None:
     items, cursor = store.replica.snapshot(START, count_max=100, bytes_max=1 << 20)
     assert cursor is None
     positions = {o: (at.seq, at.head) for o, at in store.replica.positions().items()}
-    node.hear(SnapshotBatch(tuple(items), positions), peer=peer)
+    node.hear(Snapshot(tuple(items), positions), peer=peer)
 
 
 def test_entries_that_do_not_continue_what_is_here_are_replaced_by_a_snapshot():
@@ -659,7 +659,7 @@ def test_who_goes_on_with_entries_that_do_not_fit_is_dropped():
     there.commit_now([Create(deployment("later"), {"spec": {}})])
     node.hear(entries_of(there, 2), peer=THIRD)
     assert of(WantSnapshot, node.said(THIRD))
-    node.hear(SnapshotBatch((), {f"{THIRD}.1": (1, bytes(32))}), peer=THIRD)
+    node.hear(Snapshot((), {f"{THIRD}.1": (1, bytes(32))}), peer=THIRD)
     with pytest.raises(Diverged):
         node.hear(entries_of(there, 2), peer=THIRD)
 
@@ -732,7 +732,7 @@ def test_any_order_of_any_messages_leaves_it_standing(node, other):
                 entries_of(other),
                 Status(((deployment(), status("u", 3)),)),
                 WantSnapshot(),
-                SnapshotBatch((), {origin: (rng.randrange(9), bytes(32))}),
+                Snapshot((), {origin: (rng.randrange(9), bytes(32))}),
                 Trace(origin),
                 Ping(1),
             ]

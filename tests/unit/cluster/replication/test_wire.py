@@ -26,8 +26,8 @@ from edgek.cluster.replication.wire import (
     Ping,
     Pong,
     Repair,
+    Snapshot,
     SnapshotAck,
-    SnapshotBatch,
     Status,
     Trace,
     Traced,
@@ -89,7 +89,7 @@ messages: st.SearchStrategy[Message] = st.one_of(
         ),
     ),
     st.just(WantSnapshot()),
-    st.builds(SnapshotBatch, items, st.none() | st.dictionaries(origins, heads, max_size=2)),
+    st.builds(Snapshot, items, st.none() | st.dictionaries(origins, heads, max_size=2)),
     st.builds(SnapshotAck, seqs),
     st.builds(Trace, origins),
     st.builds(
