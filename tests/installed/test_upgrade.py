@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import subprocess
-from contextlib import contextmanager
 
 import pytest
 
@@ -12,11 +10,12 @@ from edgek import __version__
 from edgek.api.levels import LEVEL, LEVEL_MIN
 from edgek.host.install import sample
 from tests.installed.harness import cache, environments, releases
-from tests.installed.harness.host import AS_EDGEK, PATIENCE_S
+from tests.installed.harness.host import AS_EDGEK
+from tests.installed.harness.traffic import traffic
 from tests.support import release
 from tests.support.objects import queued_jobs
 from tests.support.paths import ROOT
-from tests.support.polling import until, until_equal
+from tests.support.polling import until_equal
 from tests.support.server.curl_login import Login
 
 LEDGER = f"""
@@ -41,30 +40,6 @@ def host(boot):
     host = boot("old")
     host.fetch_wheel()
     return host
-
-
-def connections_opened(host) -> int:
-    names, values = map(str.split, host.run("grep ^Tcp: /proc/net/snmp").splitlines())
-    return int(values[names.index("ActiveOpens")])
-
-
-@contextmanager
-def traffic(host, python):
-    """No request to hello fails during this block. It yields a list that then gets the answers."""
-    host.run("cat > load.py", (ROOT / "tests/support/load.py").read_text())
-    url = f"http://{host.service_address('hello')}/"
-    load = f"echo $$ > load.pid; exec {python} load.py {url} --rate 10 --seconds 600"
-    before, bodies = connections_opened(host), []
-    with subprocess.Popen(host.command("sh", "-c", load), stdout=subprocess.PIPE) as process:
-        try:
-            until(lambda: connections_opened(host) > before + 20, "the traffic", PATIENCE_S)
-            yield bodies
-        finally:
-            host.run("kill $(cat load.pid)")
-        result = json.load(process.stdout)
-    assert result["errors"] == {}
-    assert len(result["bodies"]) == 2, "both pods answered"
-    bodies += result["bodies"]
 
 
 def in_ledger(host, script):

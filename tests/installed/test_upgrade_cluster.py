@@ -12,7 +12,7 @@ from edgek.host.install import environment
 from edgek.host.install.system import VENV
 from tests.installed.harness import cache, environments, releases
 from tests.installed.harness.host import PATIENCE_S, Host
-from tests.installed.test_upgrade import traffic
+from tests.installed.harness.traffic import traffic
 from tests.support import release
 from tests.support.polling import until, until_equal
 
