@@ -76,6 +76,8 @@ def _seems_to_write(pod: Pod) -> bool:
 
 
 class Pods:
+    PULLS_CAN_FAIL = True
+
     def __init__(self, agent: Agent) -> None:
         self.agent = agent
         self.held = agent.machine.containers
@@ -119,7 +121,8 @@ class Pods:
     def _fetch(self, pod: Pod) -> None:
         """Answer a request for the next images. Some attempts fail."""
         if request := pod.metadata.annotations.get(NEXT_IMAGES):
-            error = " the registry is down" * (self.agent.world.rng.random() < FAILING)
+            is_unlucky = self.agent.world.rng.random() < FAILING
+            error = " the registry is down" if is_unlucky and self.PULLS_CAN_FAIL else ""
             answered = with_annotations(pod, {FETCHED: request.split()[0] + error})
             with suppress(EdgekError):
                 self.agent.commit(*edit(pod, answered), who="pods")

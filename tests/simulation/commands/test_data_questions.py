@@ -14,7 +14,6 @@ import pytest
 
 from edgek.cli.root import edgek
 from edgek.client import console
-from tests.simulation.cluster import pods
 from tests.simulation.commands.data_cases import copies, mounts, stopping, versions  # noqa: F401
 from tests.simulation.commands.data_cases.case import CASES
 from tests.simulation.commands.data_commands import SIMULATED
@@ -53,14 +52,6 @@ NEED_CONSENT = {
 @pytest.fixture
 def host_of_other(name):
     return CASES[name].host_of_other if name in CASES else "n2"
-
-
-@pytest.fixture(autouse=True)
-def _pulls_succeed(request, monkeypatch):
-    """`up` reports even a pull that fails only once. The shared site is set up before this."""
-    if "site" in request.fixturenames:
-        request.getfixturevalue("site")
-        monkeypatch.setattr(pods, "FAILING", 0.0)
 
 
 class Person:

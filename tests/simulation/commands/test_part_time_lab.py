@@ -7,7 +7,6 @@ from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.stored import digests, offers
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.projects.updates.triggers import start_update
-from tests.simulation.cluster import pods
 from tests.simulation.cluster.part_time import label
 from tests.simulation.cluster.world import small_limits
 from tests.simulation.commands import shell
@@ -51,8 +50,7 @@ class Lab:
 
 
 @pytest.fixture
-def lab(request, monkeypatch):
-    monkeypatch.setattr(pods, "FAILING", 0.0)  # `up` reports even a pull that fails only once.
+def lab(request):
     with small_limits():
         made = Lab(getattr(request, "param", BENCHES))
         yield made

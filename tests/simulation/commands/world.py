@@ -79,8 +79,12 @@ def grant(path: str) -> Grant:
     return Folder(Path(path), 0, (0,), (0,), "/", keeps_owners=True).grant()
 
 
+class ProjectPrograms(Programs):
+    PULLS_CAN_FAIL = False  # `up` reports even a pull that fails only once.
+
+
 class CommandWorld(WithBackups):
-    PODS, DATA = Programs, ProjectData
+    PODS, DATA = ProjectPrograms, ProjectData
     is_offline, behaves_as = False, ""
 
     def __init__(self) -> None:
