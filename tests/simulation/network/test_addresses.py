@@ -45,10 +45,10 @@ LAN, ELSEWHERE = Interface(2, "192.0.2.1/24", "eth0"), Interface(2, "198.51.100.
 class Devices:
     """A machine's announced addresses, in place of an Announcer. They outlive its agent."""
 
-    def __init__(self):
+    def __init__(self, is_older):
         self.addresses = frozenset()
         self.uplinks = (LAN,)
-        self.is_older = False  # Its agent neither reports networks nor reads them.
+        self.is_older = is_older  # Its agent neither reports networks nor reads them.
 
     def apply(self, addresses, uplinks, pool, **_):
         self.addresses = frozenset(a for a in addresses if a in Pool(pool) and uplink(a, uplinks))
@@ -106,9 +106,9 @@ def record_level(agent, level):
 
 
 class Lan:
-    def __init__(self, seed):
+    def __init__(self, seed, *, is_older=False):
         self.world = _fair(seed)
-        self.devices = {name: Devices() for name in self.world.machines}
+        self.devices = {name: Devices(is_older) for name in self.world.machines}
         self.tasks = {}
         for agent in self.world.agents:  # As `peers.levels` does.
             record_level(agent, LEVEL)
@@ -158,10 +158,10 @@ def balancer(agent, name, port, key="", address=""):
 
 
 @pytest.fixture
-def lan(seed, monkeypatch):
+def lan(request, seed, monkeypatch):
     monkeypatch.setattr(cluster_agent, "Alive", partial(Alive, extension=level_field(LEVEL)))
     with small_limits():
-        yield Lan(seed)
+        yield Lan(seed, **getattr(request, "param", {}))
 
 
 @pytest.mark.parametrize("seed", seeds(3))
@@ -271,12 +271,13 @@ def test_a_bridge_of_docker_with_the_lans_addresses_draws_none_and_changes_no_no
     assert task.reported == before
 
 
+@pytest.mark.parametrize("lan", [{"is_older": True}], indirect=True, ids=["older"])
 @pytest.mark.parametrize("seed", seeds(3))
-def test_the_last_upgrade_finds_a_host_for_dead_addresses_and_moves_no_other(lan):
+def test_an_upgrade_from_before_networks_finds_a_host_for_dead_addresses_and_moves_no_other(lan):
+    """Such a release does not run beside this one, so all hosts are upgraded together."""
     world = lan.world
-    far, older = world.rng.choice(sorted(lan.devices)), world.rng.choice(sorted(lan.devices))
-    lan.devices[far].uplinks, lan.devices[older].is_older = (ELSEWHERE,), True
-    record_level(world.machines[older].agent, 6)
+    far = world.rng.choice(sorted(lan.devices))
+    lan.devices[far].uplinks = (ELSEWHERE,)
     lan.run(5)
     pool = Pool((address_span(POOL),)).addresses("IPv4")
     dead = announced(pool, far, frozenset(lan.devices))
@@ -286,12 +287,10 @@ def test_the_last_upgrade_finds_a_host_for_dead_addresses_and_moves_no_other(lan
     working = lan.carriers()
     assert dead
     assert [len(names) for names in working.values()] == [1] * (8 - len(dead))
-    world.upgrade(world.machines[older], 3)
-    lan.run(1, unchanged=True)
-    lan.devices[older].is_older = False
-    lan.run(world.rng.uniform(4, 10), unchanged=True)
-    record_level(world.machines[older].agent, LEVEL)
-    for _ in range(int(30 / STEP_S)):
+    for name, machine in world.machines.items():
+        world.upgrade(machine, world.rng.uniform(1, 10))
+        lan.devices[name].is_older = False
+    for _ in range(int(60 / STEP_S)):
         lan.run(STEP_S)
         assert {address: lan.carriers().get(address) for address in working} == working
     assert len(lan.services()) == len(lan.carriers()) == 8
