@@ -1,4 +1,4 @@
-"""Small records open whole, and are written again as they were stored."""
+"""Small records open whole, and are written again with all that they say."""
 
 import json
 
@@ -47,6 +47,8 @@ def test_a_notifiers_record_without_output_keeps_its_texts():
     doc = stored("notifier/unquoted")
     record = notifier_record.decode(json.dumps(doc))
     assert [told.happened for told in record.open.values()] == ["Service web of shop is down."]
+    for repeated in ("unsettled", "cause", "recurring", "relapses"):  # Only 2026.12.1 read these.
+        del doc[repeated]
     assert json.loads(notifier_record.encode(record)) == doc
 
 
@@ -61,7 +63,10 @@ def test_an_update_names_the_members_whose_old_version_waits():
     doc = stored("groups/withdrawn")
     update = merged({f"{PREFIX}n1": json.dumps(doc)})
     assert update.group.withdrawn == ("7251ecc3-12aa-530c-b2bf-541b1ea3599c",)
-    assert json.loads(update.text()) == doc
+    written = json.loads(update.text())
+    added = {name: written["group"].pop(name) for name in written["group"].keys() - doc["group"]}
+    assert written == doc
+    assert not any(added.values())
 
 
 def test_a_replacement_names_the_chosen_backups_and_the_projects_that_wait():

@@ -127,7 +127,7 @@ def project(tmp_path):
 def test_changed_chooses_the_nearest_tests(project, touched, chosen, committed):
     project.write("edgek/network/dns/deep/old.py tests/unit/test_config.py")
     project.write("tests/unit/network/test_a.py")
-    project.write("tests/unit/network/links/test_a.py", "from edgek.util import outbound")
+    project.write("tests/unit/network/links/test_a.py", "from edgek.util.net import outbound")
     project.write("tests/simulation/commands/test_project_moves.py")
     for folder in ("unit", "shell", "integration"):
         project.write(f"tests/{folder}/network/dns/test_a.py")

@@ -80,7 +80,7 @@ def agent(tmp_path_factory, monkeypatch):
             f"{PODS}/g1/log": "honk",
             "/apis/edgek.dev/v1/describe/flocks/default/geese": "a flock",
             "/apis/edgek.dev/v1/why/flocks/default/geese": {
-                "settled": {"state": "Settled", "sinceSeconds": 3}, "lines": [],
+                "settled": {"state": "Settled", "sinceSeconds": 3}, "causes": [], "lines": [],
             },
             **{kind.path("default"): {"items": []} for kind in kinds.COMMON},
         }  # fmt: skip

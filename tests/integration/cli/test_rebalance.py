@@ -5,12 +5,13 @@ from collections import Counter
 
 import pytest
 
+from edgek.cluster.cache.node_liveness import Away, NodeLiveness
 from edgek.controllers.runtime import task as runtime
 from edgek.controllers.scheduler import controller as scheduler
 from edgek.controllers.workloads import deployment, moves, replicaset
 from tests.integration.cli.helpers import run_pods
 from tests.support.benches.spreading import SCRATCH, app, policy
-from tests.support.objects.memberkit import member, node
+from tests.support.objects.memberkit import node
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
 
@@ -53,5 +54,5 @@ async def test_it_lists_the_moves_and_makes_them_once(world, tmp_path):
     assert places(world) == {**before, ("web", "n1"): 2, ("web", "n2"): 2}
     assert (await edgek("events")).count("Moving pod web-") == 2
 
-    await world.store.commit([member("old")])
-    assert "no pod moves while members" in await edgek("rebalance", code=1)
+    world.cache.present(NodeLiveness(away={"n2": Away(time.time())}))
+    assert "no pod moves while members are unreachable: n2" in await edgek("rebalance", code=1)

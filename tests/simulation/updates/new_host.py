@@ -41,7 +41,7 @@ class NewHost:
         host = SimpleNamespace(name="new", ask=self._init)
         stand_ins = [
             (new_host, "Host", lambda *_: host),
-            (new_host, "Cluster", lambda *_: None),
+            (new_host, "ClusterQueries", lambda *_: None),
             (node_add, "install_if_needed", lambda _, __, found, ___: found),
             (node_add, "check_ports", lambda _: None),
             (node_add, "join", self._join),

@@ -36,7 +36,7 @@ def word(node):
 def calls(path):
     """Yield the line and the words of each command that the module builds."""
     source = path.read_text()
-    if not any(name in source for name in ("api.steps", "advice", "wording")):
+    if not any(name in source for name in ("api.remedies", "advice", "wording")):
         return
     module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
     nodes = list(ast.walk(ast.parse(source)))

@@ -17,7 +17,10 @@ ORDERED = {
 
 def outcome(monkeypatch, nodes, homes=()):
     """Return what the command prints, and why it fails."""
-    lost = {"node": "n2", "switchedOff": True, "takesOver": []}
+    lost = {
+        "node": "n2", "switchedOff": True, "takesOver": [], "addresses": [], "routesAt": [],
+        "displaced": [], "hasReturned": False,
+    }  # fmt: skip
     ordered, gone = {"projects": [{**ORDERED}]}, {"projects": [], "claimNodes": nodes}
     monkeypatch.setattr(failovers, "start", lambda *_: lost | ordered)
     monkeypatch.setattr(failovers, "progress", lambda *_: lost | gone)

@@ -57,10 +57,14 @@ def mounting(*, read_only=False, media=False):
     return bench
 
 
-def plan(bench, keep=()):
+def document(bench, keep=()):
     orders = reports.planned("n2", bench.snapshot, bench.now, keep)
     items = [reports.plan_item(node, order, (), bench.snapshot) for node, order in orders]
-    (item,) = reports.document("n2", items, bench.snapshot)["projects"]
+    return reports.document("n2", items, bench.snapshot)
+
+
+def plan(bench, keep=()):
+    (item,) = document(bench, keep)["projects"]
     return item
 
 
@@ -273,5 +277,5 @@ def test_the_plan_names_a_backup_that_may_be_newer_than_the_replica(age_s, is_ne
     bench.apply(manifest("BackupSchedule", "nightly", "edgek.dev/v1", spec=spec))
     status = {"lastSuccessTime": times.epoch_to_wire(bench.now - age_s)}
     bench.commit(PutStatus(ObjectKey("BackupSchedule", "", "nightly"), status))
-    text = "\n".join(plan_lines({"node": "n2", "projects": [plan(bench)], "takesOver": []}))
+    text = "\n".join(plan_lines(document(bench)))
     assert ("first run: edgek project restore default POINT" in text) == is_newer
