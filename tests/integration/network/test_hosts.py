@@ -311,26 +311,27 @@ def test_an_external_address_is_carried_by_one_host_and_moves_when_it_dies(
     assert ask(stranger, "tcp", external, NODE_PORT) == ("refused", "")
     assert ask(stranger, "tcp", own, 2222)[0] == "the"
     # it dies: link cut, and the others believe it dead
+    meet(hosts)
     hosts[first].space.sh("ip link set up0 down")
     rest = {n: h for n, h in hosts.items() if n != first}
-    live = {n: h.address for n, h in rest.items()}
-    for host in rest.values():
-        host.tell(live=live)
+    meet(rest)
     (second,) = carriers(rest, external)
     assert ask(stranger, "tcp", external, 80)[0] in rest
-    # it comes back: it is the one again, and the only one
+    # it comes back, and gives way to the host that serves the address
     hosts[first].tell(live={first: hosts[first].address})
     hosts[first].space.sh("ip link set up0 up")
     while "LOWER_UP" not in hosts[first].space.sh(f"ip link show {device_of(external)}"):
         time.sleep(0.01)
-    # It meets the others before it has its IPv6 address again, which a router gives out later.
-    hosts[first].tell(live={n: h.address for n, h in hosts.items()})
+    meet(hosts)
+    assert carriers(hosts, external) == [second]
+    # That host dies before the first has its IPv6 address again, which a router gives out later.
+    hosts[second].space.sh("ip link set up0 down")
+    rest = {n: h for n, h in hosts.items() if n != second}
+    meet(rest)
     hosts[first].space.sh(f"ip addr replace {hosts[first].ipv6}/64 dev up0 nodad", check=False)
-    for host in hosts.values():
-        host.tell(live={n: h.address for n, h in hosts.items()})
-    assert carriers(hosts, external) == [first]
-    assert ask(stranger, "tcp", external, 80)[0] in pods
-    assert second != first
+    meet(rest)
+    assert carriers(rest, external) == [first]
+    assert ask(stranger, "tcp", external, 80)[0] in rest
 
 
 def test_a_policy_judges_the_real_client_through_every_host(balancers, echo, external):
@@ -379,9 +380,7 @@ def test_a_serving_host_keeps_its_address_through_a_return_and_a_restart(balance
         for _ in range(2):
             nodes = [doc for host in hosts.values() for doc in member(host)]
             for name in live:
-                hosts[name].tell(
-                    put=docs + nodes, live={n: hosts[n].address for n in live}, level=3
-                )
+                hosts[name].tell(put=docs + nodes, live={n: hosts[n].address for n in live})
 
     def is_served_by(name):
         return carriers(hosts, external) == [name] and ask(stranger, "tcp", external, 80)[0] == "a"
@@ -401,7 +400,7 @@ def test_a_serving_host_keeps_its_address_through_a_return_and_a_restart(balance
     exchange(rest)
     assert is_served_by(second)
 
-    everybody = {"live": {n: h.address for n, h in hosts.items()}, "level": 3}
+    everybody = {"live": {n: h.address for n, h in hosts.items()}}
     hosts[first].start(lb_pool=POOL, behind=True)
     hosts[first].tell(put=docs + stale, **everybody)
     for name in rest:
@@ -432,13 +431,11 @@ def test_of_two_that_could_not_hear_each_other_one_keeps_it_and_tells_everybody(
     device = device_of(external)
     shown = {n: h.space.sh(f"ip -o link show {device}") for n, h in hosts.items()}
     macs = {n: line.partition("link/ether ")[2].split()[0] for n, line in shown.items()}
-    everybody = {n: h.address for n, h in hosts.items()}
     (keeper,) = (n for n in hosts if announced([external], n, frozenset(hosts)))
     loser = next(n for n in hosts if n != keeper)
     known = f"ip neigh replace {external} lladdr {macs[loser]} nud reachable dev up0"
     stranger.sh(known)
-    for host in hosts.values():
-        host.tell(live=everybody)
+    meet(hosts)
     assert carriers(hosts, external) == [keeper]
     assert macs[keeper] in stranger.sh(f"ip neigh show {external}")
 
@@ -510,24 +507,26 @@ def test_a_pool_object_is_announced_by_the_hosts_that_its_advertisement_selects(
     hosts, _ = balancers
     address = "192.0.2.230"
 
+    def tell_with_nodes(*docs):
+        nodes = [doc for host in hosts.values() for doc in member(host) if doc["kind"] == "Node"]
+        for node in nodes:
+            node["metadata"]["labels"] = {"name": node["metadata"]["name"]}
+        for host in hosts.values():
+            host.tell(put=[*nodes, *docs])
+
     def put(kind, **spec):
         doc = {"apiVersion": "metallb.io/v1beta1", "kind": kind, "metadata": {"name": "lan"}}
-        for host in hosts.values():
-            host.tell(put=[doc | {"spec": spec}])
+        tell_with_nodes(doc | {"spec": spec})
 
-    nodes = [doc for host in hosts.values() for doc in member(host) if doc["kind"] == "Node"]
-    for node in nodes:
-        node["metadata"]["labels"] = {"name": node["metadata"]["name"]}
-    for host in hosts.values():
-        host.tell(put=[*nodes, *balanced(address)])
+    tell_with_nodes(*balanced(address))
     assert carriers(hosts, address) == []
     put("IPAddressPool", addresses=[f"{address}/31"])
     (first,) = carriers(hosts, address)
     other = next(name for name in hosts if name != first)
     put("L2Advertisement", nodeSelectors=[{"matchLabels": {"name": other}}])
     assert carriers(hosts, address) == [other]
-    put("L2Advertisement", ipAddressPools=["dmz"], nodeSelectors=[{"matchLabels": {"name": other}}])
-    assert carriers(hosts, address) == [first]
+    put("L2Advertisement", ipAddressPools=["dmz"], nodeSelectors=[{"matchLabels": {"name": first}}])
+    assert carriers(hosts, address) == [other], "only another pool is restricted"
     for host in hosts.values():
         host.tell(remove=["IPAddressPool", "", "lan"])
     assert carriers(hosts, address) == []

@@ -4,10 +4,8 @@ A line in is a JSON command, a line out is its answer: {"put": [documents]}, {"r
 namespace, name]}, {"live": {name: address}, "alone": bool} (membership), {"attach": [uid, pid,
 address]}, {"settle": true}, {"health": true}. `state_dir` and `fake_wire` (a kernel with WireGuard,
 in memory) may be given with the configuration. So may `stored`, the documents that it starts
-with, and `behind`, which lasts until {"caught_up": true}.
-"level" beside "live" is the members' feature level. With
-{"rules_at_notice": true}, the answer has the kernel's "rules" at each moment when pods were told
-that they may start.
+with, and `behind`, which lasts until {"caught_up": true}. With {"rules_at_notice": true}, the
+answer has the kernel's "rules" at each moment when pods were told that they may start.
 """
 
 from __future__ import annotations
@@ -25,6 +23,7 @@ import trio.testing
 
 from edgek.api.codec import structure_lenient, unstructure_part
 from edgek.api.kinds.node import ON_NETWORKS
+from edgek.api.levels import LEVEL
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.registry import KINDS
@@ -106,14 +105,14 @@ class Told:
     def listen(self, listener) -> None:
         self._listeners.append(listener)
 
-    def tell(self, live: dict[str, str], *, alone: bool, level: int) -> None:
+    def tell(self, live: dict[str, str], *, alone: bool) -> None:
         known = {**dict.fromkeys(self.view.peers, ""), **live}
         peers = {
             name: Peer(
                 name=name,
                 node_id=name,
                 address=address,
-                level=level,
+                level=LEVEL,
                 state=State.ALIVE if name in live else State.DEAD,
             )
             for name, address in known.items()
@@ -178,11 +177,7 @@ async def main(commands: TextIO, answers: TextIO, name: str, changes: dict) -> N
             if "remove" in command:
                 world.remove(ObjectKey(*command["remove"]))
             if "live" in command:
-                told.tell(
-                    command["live"],
-                    alone=command.get("alone", False),
-                    level=command.get("level", 1),
-                )
+                told.tell(command["live"], alone=command.get("alone", False))
             if "caught_up" in command:
                 current.set()
                 await trio.testing.wait_all_tasks_blocked()
