@@ -141,7 +141,9 @@ def test_the_released_command_routes_and_metrics_are_served(three: Trio, release
     routes = ROUTES + ROUTES_OF_PROJECTS
     # Only node3 had pods that it discarded.
     lacking = served(old, routes) - served(first, routes)
-    assert [key for key in lacking if "unknownLinks[" not in key] == []
+    lacking = {key for key in lacking if "unknownLinks[" not in key}
+    # That controller served only members before 2026.12.6.
+    assert [key for key in lacking if "status.controllers.short-node." not in key] == []
     check_unchanged(first, released, before)
 
 
