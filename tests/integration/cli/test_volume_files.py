@@ -164,7 +164,7 @@ async def test_a_terminal_shows_progress(edgek, root):
         while part := os.read(ours, 65536):
             shown += part
     os.close(ours)
-    assert b"2.0/2.0 MiB" in shown
+    assert b"100%  2 MiB of 2 MiB" in shown
 
 
 async def test_claims_without_one_reachable_volume(edgek, root):
