@@ -106,7 +106,7 @@ def test_a_folder_is_restored_in_place_and_its_former_files_are_kept(node: Node,
         assert node.json("get", "pvc", "wiki")["spec"]["volumeName"] == "wiki-folder"
 
         (entry,) = [e for e in node.json("volume", "trash")["items"] if e["claim"] == "wiki"]
-        assert "edgek dismiss pvc/wiki" in entry["kept"]
+        assert entry["kept"] == "its claim has a loss that is not dismissed"
         node.edgek("volume", "recover", "wiki", "--from", entry["name"], "--yes")
         until_equal(lambda: inside(node, "wiki", "cat /data/page"), "new\n")
         marks = node.json("get", "pvc", "wiki")["metadata"]["annotations"]
