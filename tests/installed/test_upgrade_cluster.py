@@ -134,13 +134,16 @@ def test_a_rolling_upgrade_loses_no_request_and_a_failed_one_is_undone(three):
     desk.settle()
     assert {pod["spec"]["nodeName"] for pod in desk.get("pods")["items"]} == {"attic", "cellar"}
     uids, workloads = desk.uids(STORED), [attic.workloads(), cellar.workloads()]
-    before = level_in_use(desk)
+    before, pods = level_in_use(desk), desk.uids("pods")
     assert before < LEVEL_MIN
 
-    with traffic(desk, f"{VENV}/bin/python"):
+    # An agent that crashes may count as away for a moment, and its pod then gets a replacement.
+    with traffic(desk, f"{VENV}/bin/python", pods_max=3):
         releases.fail_to_upgrade(attic)
         assert [level_in_use(host) for host in hosts] == [before] * 3
         desk.settle()
+        until_equal(lambda: desk.uids("pods"), pods)
+    with traffic(desk, f"{VENV}/bin/python"):
         attic.run(INSTALL)
         until_equal(lambda: [level_in_use(host) for host in hosts], [LEVEL_MIN] * 3)
         # The release keeps the lock-out through an edit, and finds no fault with it.

@@ -17,7 +17,7 @@ def connections_opened(host) -> int:
 
 
 @contextmanager
-def traffic(host, python):
+def traffic(host, python, pods_max=2):
     """No request to hello fails during this block. It yields a list that then gets the answers."""
     host.run("cat > load.py", (ROOT / "tests/support/load.py").read_text())
     url = f"http://{host.service_address('hello')}/"
@@ -31,5 +31,5 @@ def traffic(host, python):
             host.run("kill $(cat load.pid)")
         result = json.load(process.stdout)
     assert result["errors"] == {}
-    assert len(result["bodies"]) == 2, "both pods answered"
+    assert 2 <= len(result["bodies"]) <= pods_max, "both pods answered"
     bodies += result["bodies"]
