@@ -113,7 +113,8 @@ def older_values(pods: tuple[Pod, ...], snapshot: Snapshot) -> Iterable[str]:
     for pod in filter(podstate.is_active, pods):
         for line in condition_messages((pod,), CONFIG_CURRENT):
             top = top_workload(pod, snapshot)
-            is_undone = top and (update := update_of(top)) and update.state == ROLLED_BACK
+            update = update_of(top) if top else None
+            is_undone = update is not None and update.state == ROLLED_BACK
             if isinstance(top, Workload) and top.REVISIONED and not is_undone:
                 lines.append(f"{line}; to restart it, run: {command('rollout restart', top.key)}")
             else:

@@ -326,7 +326,7 @@ def recover_on_a_minority(database: Database, home: Node, path: Path) -> None:
     until(lambda: not servers((home,)), "only one server runs")
     assert assert_kept(database, spare, home, path.name)
     for node in database.three:
-        until(lambda node=node: not unsettled(node), lambda node=node: unsettled(node), SLOW_S)
+        until(lambda node=node: not unsettled(node), lambda node=node: unsettled(node))
 
 
 def unsettled(node: Node) -> list[str]:
