@@ -113,12 +113,13 @@ class Database:
         rows = set(self.acknowledged) - self.excused
         return rows - numbers(node.edgek("exec", *PSQL, "-c", "select n from numbers"))
 
-    def page(self, node: Node, ending: str) -> subprocess.CompletedProcess[str]:
+    def page(self, node: Node, ending: str, *more: str) -> subprocess.CompletedProcess[str]:
         """Run the manual's command that ends so."""
         (command,) = (each for each in COMMANDS if each.endswith(ending))
         self.unused.discard(command)
         check = command != "edgek status"
-        return node.run(*command.split(), stdin=subprocess.DEVNULL, check=check, timeout=SLOW_S)
+        words = (*command.split(), *more)
+        return node.run(*words, stdin=subprocess.DEVNULL, check=check, timeout=SLOW_S)
 
     def named(self, name: str) -> Node:
         return next(node for node in self.three if node.name == name)
@@ -337,7 +338,7 @@ def unsettled(node: Node) -> list[str]:
 
 def start_empty(database: Database, home: Node, path: Path) -> None:
     rows = set(database.acknowledged) - database.excused
-    database.page(home, "--from empty")
+    database.page(home, "--from empty", "--yes")  # The volume is intact, so a terminal is asked.
     assert database.missing(home) >= rows
     assert_reported(database, home, path.name)
     assert (path / "PG_VERSION").exists()
