@@ -20,10 +20,9 @@ import trio
 
 from edgek.api.container import Container, EphemeralContainer
 from edgek.api.core import Secret, Service
-from edgek.api.grant import HOST_NETWORK, PRIVILEGED
+from edgek.api.grant import PRIVILEGED
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import unkept_message
-from edgek.api.kinds.pod_state import is_evicted
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
@@ -76,7 +75,6 @@ from edgek.host.runtime.model import (
     WaitingReason,
 )
 from edgek.host.runtime.podman import payload, responses
-from edgek.host.runtime.podman.exits import wait_process
 from edgek.host.runtime.podman.security_context import Allowed, User, user_of, verify_ids
 from edgek.images.architectures import OWN
 from edgek.images.manager import COPYING, EmitEvent, ImageHeld, ImageUnavailable
@@ -86,6 +84,7 @@ from edgek.pods.host import hostpath_advice
 from edgek.pods.host.devices import DeviceWatch, closed_devices
 from edgek.pods.lifecycle import ContainerLifecycle
 from edgek.pods.reporting.status import MESSAGE_CHARS_MAX
+from edgek.pods.sandbox import REFUSALS_MAX, SandboxActions, require_grants
 from edgek.pods.state import PodState, WorkerContext
 from edgek.util.backoff import backoff_s
 from edgek.util.classes import evolve, frozen
@@ -97,14 +96,9 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-KILL = 9
-# After this many failed creations in a row, remove whatever has the same name first. A power cut
-# during a creation can leave a pod without containers, or storage that Podman does not list.
-REFUSALS_MAX = 2
 START_ERROR_EXIT = 128  # what Kubernetes reports for a container that could not start
 RETRY_S_MIN = 1.0  # after an error from Podman, the network or the store; doubles each time
 RETRY_S_MAX = 60.0
-GUARD_TIMEOUT_S = 10.0  # for network policies to apply, which normally takes milliseconds
 HELD_RECHECK_S = 5.0  # for an image that waits; a change of its project's history ends that sooner
 ERR_SHOWN_S = 1.0  # how long ErrImagePull is shown before it turns into ImagePullBackOff
 _ANNOUNCED = ("MissingObject", "MissingKey", "MissingItem")  # Only a change in the store ends them.
@@ -117,6 +111,7 @@ class ActionRunner:
     _deps: Dependencies
     _lifecycle: ContainerLifecycle
     _devices: DeviceWatch
+    _sandbox: SandboxActions
 
     async def run(self, action: Action) -> None:
         """Carry out the action. Raises EdgekError or OSError if it fails."""
@@ -128,15 +123,15 @@ class ActionRunner:
             case CheckImage():
                 await self._check_image(action)
             case CreateSandbox():
-                await self._create_sandbox()
+                await self._sandbox.create()
             case StartSandbox():
-                await self._start_sandbox()
+                await self._sandbox.start()
             case KillSandbox():
-                await self._kill_sandbox()
+                await self._sandbox.kill()
             case Disconnect():
-                await self._disconnect()
+                await self._sandbox.disconnect()
             case RemoveSandbox():
-                await self._remove_sandbox()
+                await self._sandbox.remove()
             case CreateContainer():
                 await self._create_container(action)
             case StartContainer():
@@ -402,142 +397,6 @@ class ActionRunner:
         first_s = self._deps.backoff.restart_backoff_s
         return backoff_s(failures, first_s, self._deps.config.pull_backoff_max_s)
 
-    # --- the sandbox -------------------------------------------------------------------------
-
-    async def _create_sandbox(self) -> None:
-        state = self._state
-        self._require_grants()
-        if wanted := state.pod.spec.runtime_class_name:
-            from edgek.pods.host import runtime_class
-
-            info = await self._deps.runtime.info()
-            gpus = self._deps.devices.of_specs.get(NVIDIA_GPU, ())
-            runtime_class.verify(wanted, self._deps.snapshot, info.oci_runtime, gpus)
-        if state.failures.get("sandbox", 0) >= REFUSALS_MAX:
-            await self._deps.runtime.remove_pod(payload.pod_name(state.pod))
-        made = await self._deps.runtime.create_pod(
-            payload.pod_payload(
-                state.pod,
-                cluster=self._deps.cluster,
-                domain=self._deps.config.cluster_domain,
-                node=self._deps.config.node_name,
-                ids=ids_of(pause_pid(self._deps.config)) if state.pod.spec.host_pid else None,
-            )
-        )
-        sandbox = Sandbox(id=made.id, infra_id=made.infra_id)
-        state.observed = evolve(state.observed, sandbox=sandbox)
-
-    def _require_grants(self) -> None:
-        """It is asked again for each container, because a grant can be revoked."""
-        if self._state.pod.spec.host_network:
-            self._deps.grants.require(HOST_NETWORK, "hostNetwork pods")
-        if self._state.pod.spec.sees_host:
-            from edgek.pods.host import monitoring
-
-            monitoring.require_grants(self._state.pod, self._deps)
-
-    def _cgroup_parent(self, name: str) -> str:
-        pod = self._state.pod
-        if not pod.spec.host_pid and name != vpn_client.client_of(pod):
-            return ""
-        from edgek.pods.host import monitoring
-
-        parent = monitoring.cgroup_parent(self._deps)
-        if parent is None and pod.spec.host_pid:
-            raise ConfigError(
-                "a hostPID container needs cgroup v2; run `edgek doctor` on this node"
-            )
-        return parent or ""
-
-    async def _start_sandbox(self) -> None:
-        state = self._state
-        sandbox = state.observed.sandbox
-        assert sandbox is not None
-        if sandbox.phase is Phase.CREATED:
-            try:
-                pid = await self._deps.runtime.start(sandbox.infra_id)
-            except RuntimeFailed as error:
-                if not responses.lacks_runtime(error.message):
-                    raise
-                # The next plan replaces it by one under the runtime that the host has now.
-                lost = evolve(sandbox, phase=Phase.EXITED)
-                state.observed = evolve(state.observed, sandbox=lost)
-                return
-            sandbox = evolve(sandbox, phase=Phase.RUNNING, pid=pid)
-            state.observed = evolve(state.observed, sandbox=sandbox)
-            self._context.wake()  # to watch for its exit while the network is being attached
-        if self._deps.network is not None and state.address:
-            if not state.pod.spec.host_network:
-                await self._wait_for_policies()
-                await self._deps.network.attach(state.uid, sandbox.pid, state.address)
-            now = state.observed.sandbox
-            if now is not None and now.id == sandbox.id and now.phase is Phase.RUNNING:
-                state.observed = evolve(state.observed, sandbox=evolve(now, attached=True))
-
-    async def _wait_for_policies(self) -> None:
-        """Wait until the network policies that select the pod apply to its address."""
-        state, routing = self._state, self._deps.routing
-        with trio.move_on_after(GUARD_TIMEOUT_S):
-            while routing is not None and not routing.guards(state.uid, state.address):
-                await self._deps.routing_changed.park()
-            return
-        raise Unavailable(
-            "waiting for this node's nftables rules to apply network policies to the pod"
-        )
-
-    async def _kill_sandbox(self) -> None:
-        state = self._state
-        sandbox = state.observed.sandbox
-        self._deps.devices.release(state.uid)  # other pods may be waiting for them
-        if state.pod.spec.results is None:  # Those stay until they have arrived (`results.py`).
-            await self._deps.empty(state.uid)  # first, so that it is repeated after a crash
-        if sandbox is not None and sandbox.pid:
-            self._deps.runtime.signal(sandbox.infra_id, sandbox.pid, KILL)
-            await wait_process(sandbox.pid)
-        if self._deps.network is not None:
-            await self._deps.network.detach(state.uid)
-
-    async def _disconnect(self) -> None:
-        state = self._state
-        if self._deps.network is not None:
-            await self._deps.network.detach(state.uid)
-        if state.observed.sandbox is not None:
-            sandbox = evolve(state.observed.sandbox, attached=False, disconnected=True)
-            state.observed = evolve(state.observed, sandbox=sandbox)
-
-    async def _remove_sandbox(self) -> None:
-        state = self._state
-        sandbox = state.observed.sandbox
-        assert sandbox is not None
-        try:
-            await self._deps.runtime.remove_pod(sandbox.id)
-        except RuntimeFailed:
-            # Podman cannot stop a container whose OCI runtime is gone, but removes an ended one.
-            now = state.observed.sandbox
-            if now is not None and now.phase is Phase.RUNNING and now.pid:
-                self._deps.runtime.signal(now.infra_id, now.pid, KILL)
-            raise
-        self._deps.devices.release(state.uid)
-        if is_evicted(state.pod):
-            await self._deps.empty(state.uid)
-        state.observed = evolve(
-            state.observed,
-            sandbox=None,
-            containers=tuple(evolve(c, removed=True) for c in state.observed.containers),
-        )
-        if vpn_client.client_of(state.pod):
-            state.refresh_volumes()  # The client's next start needs the cluster's resolver.
-            await self._forget_old_attempts()
-
-    async def _forget_old_attempts(self) -> None:
-        """Keep only the last attempt of each container, for a pod that often gets a new sandbox."""
-        state = self._state
-        every = state.observed.containers
-        last = tuple(c for c in every if c is state.observed.newest(c.name))
-        state.observed = evolve(state.observed, containers=last)
-        for old in (c for c in every if c not in last):
-            await self._write(partial(state.files.remove, old))
-
     # --- containers --------------------------------------------------------------------------
 
     async def _create_container(self, action: CreateContainer) -> None:
@@ -551,7 +410,7 @@ class ActionRunner:
         if action.attempt and await self._claims() != state.claims:
             state.refresh_volumes()  # a disk has gone since the last start
             return
-        self._require_grants()
+        require_grants(state.pod, deps)
         more = self._options(spec, image)
         image = evolve(image, user=more.get("user", image.user))
         user, ids = user_of(state.pod, spec, image), ids_of(pause_pid(deps.config))
@@ -658,6 +517,19 @@ class ActionRunner:
             ids=ids,
             shm=deps.runtime_info.shm_of(sandbox.infra_id),
         )
+
+    def _cgroup_parent(self, name: str) -> str:
+        pod = self._state.pod
+        if not pod.spec.host_pid and name != vpn_client.client_of(pod):
+            return ""
+        from edgek.pods.host import monitoring
+
+        parent = monitoring.cgroup_parent(self._deps)
+        if parent is None and pod.spec.host_pid:
+            raise ConfigError(
+                "a hostPID container needs cgroup v2; run `edgek doctor` on this node"
+            )
+        return parent or ""
 
     async def _check_access(
         self, spec: Container, user: User, mounts: Sequence[Mount], inputs: payload.ContainerInputs

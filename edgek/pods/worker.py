@@ -108,6 +108,7 @@ from edgek.pods.reporting.status import (
     status,
 )
 from edgek.pods.reporting.status_writer import StatusWriter
+from edgek.pods.sandbox import SandboxActions
 from edgek.pods.state import PodState, WorkerContext
 from edgek.pods.termination import STOP_MARGIN_S, grace_s
 from edgek.storage.obstacles import Obstacle
@@ -148,7 +149,8 @@ class PodWorker:
         self._lifecycle = ContainerLifecycle(
             state, context, deps.runtime, deps.hooks, probes, self._why_stopped
         )
-        self._actions = ActionRunner(state, context, deps, self._lifecycle, self.devices)
+        sandbox = SandboxActions(state, context, deps)
+        self._actions = ActionRunner(state, context, deps, self._lifecycle, self.devices, sandbox)
         self._exits = ExitWatcher(state, context, deps, probes)
         self.eviction = Eviction(state, context)
         self.ports = PortWatch(state, deps.snapshot, deps.routing)

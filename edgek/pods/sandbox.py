@@ -1,0 +1,155 @@
+"""Creates, starts, stops and removes a pod's sandbox: the namespaces that its containers share."""
+
+from __future__ import annotations
+
+import trio
+
+from edgek.api.grant import HOST_NETWORK
+from edgek.api.kinds.pod_state import is_evicted
+from edgek.api.kinds.runtimeclass import NVIDIA_GPU
+from edgek.api.pod import Pod
+from edgek.api.podspec import vpn_client
+from edgek.errors import RuntimeFailed, Unavailable
+from edgek.host.mounts.cleanup import pause_pid
+from edgek.host.runtime.ids import ids_of
+from edgek.host.runtime.model import Phase, Sandbox
+from edgek.host.runtime.podman import payload, responses
+from edgek.host.runtime.podman.exits import wait_process
+from edgek.pods.dependencies import Dependencies
+from edgek.pods.state import PodState, WorkerContext
+from edgek.util.classes import evolve, frozen
+
+KILL = 9
+# After this many failed creations in a row, remove whatever has the same name first. A power cut
+# during a creation can leave a pod without containers, or storage that Podman does not list.
+REFUSALS_MAX = 2
+GUARD_TIMEOUT_S = 10.0  # for network policies to apply, which normally takes milliseconds
+
+
+def require_grants(pod: Pod, deps: Dependencies) -> None:
+    """It is asked again for each container, because a grant can be revoked."""
+    if pod.spec.host_network:
+        deps.grants.require(HOST_NETWORK, "hostNetwork pods")
+    if pod.spec.sees_host:
+        from edgek.pods.host import monitoring
+
+        monitoring.require_grants(pod, deps)
+
+
+@frozen
+class SandboxActions:
+    _state: PodState
+    _context: WorkerContext
+    _deps: Dependencies
+
+    async def create(self) -> None:
+        state = self._state
+        require_grants(state.pod, self._deps)
+        if wanted := state.pod.spec.runtime_class_name:
+            from edgek.pods.host import runtime_class
+
+            info = await self._deps.runtime.info()
+            gpus = self._deps.devices.of_specs.get(NVIDIA_GPU, ())
+            runtime_class.verify(wanted, self._deps.snapshot, info.oci_runtime, gpus)
+        if state.failures.get("sandbox", 0) >= REFUSALS_MAX:
+            await self._deps.runtime.remove_pod(payload.pod_name(state.pod))
+        made = await self._deps.runtime.create_pod(
+            payload.pod_payload(
+                state.pod,
+                cluster=self._deps.cluster,
+                domain=self._deps.config.cluster_domain,
+                node=self._deps.config.node_name,
+                ids=ids_of(pause_pid(self._deps.config)) if state.pod.spec.host_pid else None,
+            )
+        )
+        sandbox = Sandbox(id=made.id, infra_id=made.infra_id)
+        state.observed = evolve(state.observed, sandbox=sandbox)
+
+    async def start(self) -> None:
+        state = self._state
+        sandbox = state.observed.sandbox
+        assert sandbox is not None
+        if sandbox.phase is Phase.CREATED:
+            try:
+                pid = await self._deps.runtime.start(sandbox.infra_id)
+            except RuntimeFailed as error:
+                if not responses.lacks_runtime(error.message):
+                    raise
+                # The next plan replaces it by one under the runtime that the host has now.
+                lost = evolve(sandbox, phase=Phase.EXITED)
+                state.observed = evolve(state.observed, sandbox=lost)
+                return
+            sandbox = evolve(sandbox, phase=Phase.RUNNING, pid=pid)
+            state.observed = evolve(state.observed, sandbox=sandbox)
+            self._context.wake()  # to watch for its exit while the network is being attached
+        if self._deps.network is not None and state.address:
+            if not state.pod.spec.host_network:
+                await self._wait_for_policies()
+                await self._deps.network.attach(state.uid, sandbox.pid, state.address)
+            now = state.observed.sandbox
+            if now is not None and now.id == sandbox.id and now.phase is Phase.RUNNING:
+                state.observed = evolve(state.observed, sandbox=evolve(now, attached=True))
+
+    async def _wait_for_policies(self) -> None:
+        """Wait until the network policies that select the pod apply to its address."""
+        state, routing = self._state, self._deps.routing
+        with trio.move_on_after(GUARD_TIMEOUT_S):
+            while routing is not None and not routing.guards(state.uid, state.address):
+                await self._deps.routing_changed.park()
+            return
+        raise Unavailable(
+            "waiting for this node's nftables rules to apply network policies to the pod"
+        )
+
+    async def kill(self) -> None:
+        state = self._state
+        sandbox = state.observed.sandbox
+        self._deps.devices.release(state.uid)  # other pods may be waiting for them
+        if state.pod.spec.results is None:  # Those stay until they have arrived (`results.py`).
+            await self._deps.empty(state.uid)  # first, so that it is repeated after a crash
+        if sandbox is not None and sandbox.pid:
+            self._deps.runtime.signal(sandbox.infra_id, sandbox.pid, KILL)
+            await wait_process(sandbox.pid)
+        if self._deps.network is not None:
+            await self._deps.network.detach(state.uid)
+
+    async def disconnect(self) -> None:
+        state = self._state
+        if self._deps.network is not None:
+            await self._deps.network.detach(state.uid)
+        if state.observed.sandbox is not None:
+            sandbox = evolve(state.observed.sandbox, attached=False, disconnected=True)
+            state.observed = evolve(state.observed, sandbox=sandbox)
+
+    async def remove(self) -> None:
+        state = self._state
+        sandbox = state.observed.sandbox
+        assert sandbox is not None
+        try:
+            await self._deps.runtime.remove_pod(sandbox.id)
+        except RuntimeFailed:
+            # Podman cannot stop a container whose OCI runtime is gone, but removes an ended one.
+            now = state.observed.sandbox
+            if now is not None and now.phase is Phase.RUNNING and now.pid:
+                self._deps.runtime.signal(now.infra_id, now.pid, KILL)
+            raise
+        self._deps.devices.release(state.uid)
+        if is_evicted(state.pod):
+            await self._deps.empty(state.uid)
+        state.observed = evolve(
+            state.observed,
+            sandbox=None,
+            containers=tuple(evolve(c, removed=True) for c in state.observed.containers),
+        )
+        if vpn_client.client_of(state.pod):
+            state.refresh_volumes()  # The client's next start needs the cluster's resolver.
+            await self._forget_old_attempts()
+
+    async def _forget_old_attempts(self) -> None:
+        """Keep only the last attempt of each container, for a pod that often gets a new sandbox."""
+        state = self._state
+        every = state.observed.containers
+        last = tuple(c for c in every if c is state.observed.newest(c.name))
+        state.observed = evolve(state.observed, containers=last)
+        for old in (c for c in every if c not in last):
+            await trio.to_thread.run_sync(state.files.remove, old, limiter=self._deps.writers)
