@@ -332,7 +332,7 @@ class _Agent:
         await infra.start(cluster.run)
         self.on_stop.append(cluster.pause)
         infra.start_soon(self._probe_ports)
-        await infra.start(levels.run, store, membership, health)
+        await infra.start(levels.run, store, cache, membership, health)
         await infra.start(leases.run)
         self.on_stop.append(leases.renew)
         if config.discovery:

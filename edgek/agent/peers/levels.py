@@ -6,6 +6,10 @@ of the new level, so the previous version can still open the store. The same wri
 lock-out (`api/levels.py`). Gossip shows the level of the running agent, so whichever member sees
 that another was downgraded lowers its record.
 
+Once every member is recorded at this level, each accepted agent raises its own store to it. The
+previous release then no longer opens that store. It would not see a pod without an infra container,
+and would start it a second time.
+
 A member gets no replication stream if it is older than the previous release, or lacks a level that
 the cluster began to use while it could not be seen. Until it is upgraded, both sides behave as in
 a partition.
@@ -24,8 +28,9 @@ import trio
 from edgek.agent.peers.directory import MEMBER
 from edgek.api import levels
 from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Membership, Peer
-from edgek.cluster.store.api import Document, Replace, Revision, Store
+from edgek.cluster.store.api import Document, RaiseLevel, Replace, Revision, Store
 from edgek.errors import Compacted, EdgekError
 from edgek.host.facts.health import HealthRegistry
 from edgek.host.install import acceptance
@@ -50,11 +55,7 @@ def required(store: Store) -> int:
 
 def common(store: Store, me: str) -> int:
     """The highest level that every member has, apart from those that are too old to count."""
-    others = (
-        recorded(member)
-        for member in store.list(MEMBER).docs
-        if member["metadata"]["name"] != me and not member["metadata"].get("deletionTimestamp")
-    )
+    others = (recorded(member) for member in _staying(store) if member["metadata"]["name"] != me)
     return max(levels.LEVEL_MIN, min([levels.LEVEL, *others]))
 
 
@@ -77,13 +78,14 @@ async def record(
 
 async def run(
     store: Store,
+    cache: Cache,
     membership: Membership,
     health: HealthRegistry,
     is_accepted: Callable[[], bool] = acceptance.is_accepted,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Correct the records whenever a Member or the membership changes. Runs until cancelled."""
+    """Correct the levels whenever a Member or the membership changes. Runs until cancelled."""
     changed, accepted = trio.Event(), is_accepted()
 
     def wake(_: object = None) -> None:
@@ -109,17 +111,29 @@ async def run(
         health.report(INSTALL_PART, ok=True, blocking=False)
         wake()
 
+    async def await_join() -> None:
+        await cache.wait_joined()
+        wake()
+
+    async def correct_own() -> bool:
+        """Returns False if a write has failed."""
+        if not await _record_own(store, membership, accepted=accepted):
+            return False
+        # A store that is joining lacks Members, and shows former ones.
+        return not accepted or cache.is_joining() or await _raise_store(store, membership)
+
     membership.listen(wake)
-    await _record_own(store, membership, accepted=accepted)  # before any manifest is admitted
+    await correct_own()  # before any manifest is admitted or any pod starts
     async with trio.open_nursery() as nursery:
         nursery.start_soon(follow_members)
+        nursery.start_soon(await_join)
         if not accepted:
             nursery.start_soon(await_acceptance)
         task_status.started()
         lower_at: dict[str, float] = {}
         while True:
             changed, now, due = trio.Event(), trio.current_time(), math.inf
-            if not await _record_own(store, membership, accepted=accepted):
+            if not await correct_own():
                 due = now + RETRY_S
             earlier, lower_at = lower_at, {}
             for name, member, level in list(_downgraded(store, membership)):
@@ -145,6 +159,31 @@ async def _record_own(store: Store, membership: Membership, *, accepted: bool) -
     # Admission counts this host only if its level is stated, which 2026.12.0 did not do.
     is_stated = levels.ANNOTATION in (member["metadata"].get("annotations") or {})
     return is_stated or await record(store, member, recorded(member))
+
+
+async def _raise_store(store: Store, membership: Membership) -> bool:
+    """Give the store this level if every member has it. Returns False if the write has failed.
+
+    A member that is away or kept out counts with its record. Gossip shows a downgrade or an older
+    newcomer before the records do. The founder of a new cluster has no Member yet."""
+    if store.level == levels.LEVEL:
+        return True
+    found = [recorded(member) for member in _staying(store)]
+    found += [peer.level for peer in membership.view.others()]
+    if any(level < levels.LEVEL for level in found):
+        return True
+    try:
+        await store.commit([RaiseLevel(levels.LEVEL)])
+    except EdgekError as error:
+        log.debug("level.not_raised error=%s", error)
+        return False
+    log.info("level.raised level=%d", levels.LEVEL)
+    return True
+
+
+def _staying(store: Store) -> Iterator[Document]:
+    """The Members that are not being removed."""
+    return (doc for doc in store.list(MEMBER).docs if not doc["metadata"].get("deletionTimestamp"))
 
 
 def _downgraded(store: Store, membership: Membership) -> Iterator[tuple[str, Document, int]]:

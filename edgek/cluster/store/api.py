@@ -199,11 +199,19 @@ class DismissEdit:
     stamp: WriteStamp
 
 
+@frozen
+class RaiseLevel:
+    """Raises this store's feature level, for good. It is synced, and is not replicated."""
+
+    level: int
+
+
 Write = Create | Replace | Apply | PutStatus | Scale | Bind | Allocate | Delete | PutEvent | Restore
 
 
 Dismissal = DismissEdit | DismissDropped
-AnyWrite = Write | Dismissal | ForeignWrite  # what others wrote: replication/foreign.py
+# ForeignWrite is what others wrote: replication/foreign.py
+AnyWrite = Write | Dismissal | RaiseLevel | ForeignWrite
 
 
 @frozen
@@ -272,7 +280,7 @@ class Store(Protocol):
 
     @property
     def level(self) -> int:
-        """The highest feature level that an object in this store ever needed."""
+        """The feature level that an agent needs to open this store. It is on the disk already."""
         ...
 
     @property

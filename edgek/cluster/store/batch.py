@@ -196,6 +196,7 @@ class Batch:
     # Entries of our own log that have no event: seq, key, delta.
     notes: list[tuple[int, bytes, bytes]] = field(factory=list)
     floor: int = 0  # of incarnation numbers, as a peer has it
+    level: int = 1  # to which the store is raised
     reopened: Position | None = None  # where the previous epoch's log was truncated
     born: str = field(init=False)
 

@@ -144,7 +144,7 @@ class Core:
             own = own or batch.revision >= self.meta.ceiling  # persist the next block
             own = own or len(self.pending) + len(group.changes) >= PENDING_MAX
             foreign = batch.positions or batch.parked or batch.tombstones or batch.floor
-            durable = own or bool(foreign) or batch.merged
+            durable = own or bool(foreign) or batch.merged or batch.level > self.meta.level
             if durable and refusal is not None:
                 request.outcome = refusal
                 continue
@@ -194,7 +194,7 @@ class Core:
             incarnation_floor=max(meta.incarnation_floor, group.floor),
             ceiling=group.revision if closing else self._ceiling(group.revision),
             alone_from=-1 if self.met or group.origin is not None else meta.alone_from,
-            level=_level(meta.level, group, self.origin.node),
+            level=_level(max(meta.level, group.level), group, self.origin.node),
         )
         group.log_from = self._log_from
         grown = self._grown + len(group.changes) + len(self.pending) + len(group.rows)

@@ -68,6 +68,7 @@ class Group:
     dropped: list[tuple[str, int, int]] = field(factory=list)
     notes: list[tuple[int, bytes, bytes]] = field(factory=list)
     floor: int = 0  # of incarnation numbers, as a peer has it
+    level: int = 1  # to which the store is raised
     solid: set[bytes] = field(factory=set)  # staged keys whose record must be put
     borrowed: dict[ObjectKey, Live] = field(factory=dict)  # stored, with a provisional status
 
@@ -86,6 +87,7 @@ class Group:
         self.dropped.extend(batch.dropped)
         self.notes.extend(batch.notes)
         self.floor = max(self.floor, batch.floor)
+        self.level = max(self.level, batch.level)
         if batch.reopened is not None:
             self.origin = batch.origin
 

@@ -56,7 +56,7 @@ class Meta(NamedTuple):
     day: tuple[int, int, int] = (0, 0, 0)  # day number, bytes handed to the disk, commits
     collected: tuple[tuple[str, int], ...] = ()  # origin, its newest tombstone that was collected
     alone_from: int = -1  # `seq` at the first start after the last peer contact; -1: in contact
-    level: int = 1  # the highest feature level that an object here ever needed
+    level: int = 1  # the feature level that an agent needs to open this store
 
     @property
     def position(self) -> Position:

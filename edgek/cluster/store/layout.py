@@ -14,7 +14,7 @@
 
 The version of the "state" row is the store's feature level (`api/levels.py`), which is the highest
 level that any of its objects ever needed. It is at least LEVEL_MIN once this node's Member has the
-lock-out. An agent of a lower level does not open the store.
+lock-out, and `RaiseLevel` raises it too. An agent of a lower level does not open the store.
 
 Rows that hold a Secret are encrypted before they are written (`disk/encryption.py`).
 

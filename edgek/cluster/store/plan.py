@@ -47,8 +47,10 @@ from edgek.cluster.store.api import (
     Document,
     PutEvent,
     PutStatus,
+    RaiseLevel,
     Replace,
     Restore,
+    Revision,
     Scale,
     Written,
 )
@@ -341,6 +343,11 @@ def _put_event(batch: Batch, w: PutEvent) -> Written:
     return written
 
 
+def _raise_level(batch: Batch, w: RaiseLevel) -> Written:
+    batch.level = max(batch.level, w.level)
+    return Written(Revision(batch.origin.prefix | batch.revision), {}, changed=False)
+
+
 _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Create: _create,
     Replace: _replace,
@@ -351,6 +358,7 @@ _PLANNERS: dict[type, Callable[[Batch, Any], Written]] = {
     Allocate: _allocate,
     Delete: _delete,
     PutEvent: _put_event,
+    RaiseLevel: _raise_level,
     Restore: restore,
     DismissEdit: dismiss_edit,
     DismissDropped: dismiss_dropped,

@@ -24,6 +24,7 @@ from edgek.agent.peers import levels
 from edgek.api import codec
 from edgek.api.levels import ANNOTATION, LEVEL, LEVEL_MIN, has_lock_out
 from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Peer, State
 from edgek.cluster.replication.foreign import Adopt
 from edgek.cluster.store.api import Create, Replace
@@ -59,7 +60,8 @@ class Host:
 
     async def run(self, scope: trio.CancelScope) -> None:
         with scope:
-            await levels.run(self.store, self.members, HealthRegistry(), lambda: self.is_accepted)
+            health = HealthRegistry()
+            await levels.run(self.store, Cache(), self.members, health, lambda: self.is_accepted)
 
     def restart(self, nursery: trio.Nursery, level: int) -> None:
         self.agent.cancel()

@@ -9,6 +9,7 @@ import trio.testing
 from edgek.agent.peers import admission, levels, newcomer
 from edgek.api.levels import ANNOTATION, LEVEL, LEVEL_MIN, has_lock_out
 from edgek.api.meta import ObjectKey
+from edgek.cluster.cache.cache import Cache
 from edgek.cluster.membership import Peer, State
 from edgek.cluster.replication.foreign import Absorb, Adopt
 from edgek.cluster.store.api import Apply, Create, Delete, PutStatus
@@ -44,15 +45,15 @@ async def found(store, name, level=None):
 
 
 @asynccontextmanager
-async def keeping(is_accepted=lambda: True, before=None):
-    """n1 keeps the records of itself and of n2, which is recorded with this agent's level."""
+async def keeping(is_accepted=lambda: True, before=None, other=LEVEL_MIN):
+    """n1 keeps the records of itself and of n2, which is recorded with the `other` level."""
     store, health = store_of("n1"), HealthRegistry()
     members = Members(Peer(name="n1", node_id=node_id("n1")))
-    current = {"annotations": {ANNOTATION: str(LEVEL)}}
+    current = {"annotations": {ANNOTATION: str(other)}}
     await found(store, "n1", before)
     await store.commit([Create(member("n2"), {"metadata": current, "spec": {"nodeID": "2"}})])
     async with trio.open_nursery() as nursery:
-        await nursery.start(levels.run, store, members, health, is_accepted)
+        await nursery.start(levels.run, store, Cache(), members, health, is_accepted)
         await trio.testing.wait_all_tasks_blocked()
         yield store, members, health
         nursery.cancel_scope.cancel()
@@ -103,7 +104,7 @@ async def test_a_lock_out_that_a_full_disk_has_refused_is_written_later(autojump
 
 
 async def test_a_downgrade_is_recorded_by_whoever_sees_it(autojump_clock):
-    async with keeping() as (store, members, health):
+    async with keeping(lambda: False, other=LEVEL) as (store, members, health):
         for stale in ({"state": State.DEAD}, {"restarting": True}, {"node_id": "another"}):
             members.show(Peer(**{"name": "n2", "node_id": "2", **stale}))
             await trio.sleep(60)
