@@ -54,9 +54,11 @@ class Sleep:
             if key.kind == Autoscaler.KIND or key.namespace in self._targets
         }:
             old = self._targets.pop(namespace, {})
-            scalers = self._snapshot.list(Autoscaler, namespace)
-            new = dict(self._read_targets(scalers))
-            if scalers:  # A target may be created after its Autoscaler.
+            new = {
+                each.key: _Target(each.template().metadata.labels, each.desired() == 0)
+                for each in wakeable(namespace, self._snapshot)
+            }
+            if self._snapshot.list(Autoscaler, namespace):  # Its target may be created later.
                 self._targets[namespace] = new
             for key in old.keys() | new.keys():
                 if old.get(key) != new.get(key):
@@ -119,17 +121,6 @@ class Sleep:
             self._waking.pop(key, None)
         return due
 
-    def _read_targets(self, scalers: Iterable[Autoscaler]) -> Iterator[tuple[ObjectKey, _Target]]:
-        for scaler in scalers:
-            if scaler.spec.min_replicas != 0 or scaler.is_dry_run() or is_paused(scaler):
-                continue
-            key = scaler.target_key()
-            workload = self._snapshot.find(key)
-            if not isinstance(workload, Workload) or workload.metadata.deletion_timestamp:
-                continue
-            if workload.metadata.controller_ref() is None:  # An owner would undo the wake-up.
-                yield key, _Target(workload.template().metadata.labels, workload.desired() == 0)
-
     def _selected(self, service: Service) -> dict[ObjectKey, _Target]:
         spec = service.spec
         if not spec.selector or spec.cluster_ip == "None" or spec.type == "ExternalName":
@@ -139,6 +130,18 @@ class Sleep:
             for key, target in self._targets.get(service.key.namespace, {}).items()
             if spec.selector.items() <= target.labels.items()
         }
+
+
+def wakeable(namespace: str, snapshot: Snapshot) -> Iterator[Workload]:
+    """Yield the workloads that a connection scales up from zero."""
+    for scaler in snapshot.list(Autoscaler, namespace):
+        if scaler.spec.min_replicas != 0 or scaler.is_dry_run() or is_paused(scaler):
+            continue
+        workload = snapshot.find(scaler.target_key())
+        if not isinstance(workload, Workload) or workload.metadata.deletion_timestamp:
+            continue
+        if workload.metadata.controller_ref() is None:  # An owner would undo the wake-up.
+            yield workload
 
 
 def _has_ready_endpoint(slices: Iterable[EndpointSlice], live: Live | None) -> bool:

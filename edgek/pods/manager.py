@@ -124,6 +124,7 @@ ROUTING = (
     ReferenceGrant,
 )
 ROUTING_KINDS = tuple(cls.KIND for cls in ROUTING)
+ROUTE_KINDS = (Ingress.KIND, HTTPRoute.KIND, IngressRoute.KIND)
 
 
 @frozen(kw_only=True)
@@ -342,7 +343,10 @@ class _PodManager:
                 routing = {key for key in keys if key.kind in ROUTING_KINDS}
                 for key in keys - routing:
                     self._changed(key)
+                is_rerouted = any(key.kind in ROUTE_KINDS for key in routing)
                 for worker in self._pods.workers.values() if routing else ():
+                    if is_rerouted:
+                        worker.rerouted_at = trio.current_time()
                     if worker.ports.is_outdated():
                         worker.wake()
                 self._pods.report_health()

@@ -97,7 +97,7 @@ from edgek.pods.files import PodFiles
 from edgek.pods.host.devices import RECHECK_S, DeviceWatch
 from edgek.pods.lifecycle import ContainerLifecycle
 from edgek.pods.options import vpn
-from edgek.pods.plan import awaits_its_turn, finished, plan
+from edgek.pods.plan import DRAIN_FAR_S, awaits_its_turn, finished, plan
 from edgek.pods.probes.listening import PortWatch
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.reporting.status import (
@@ -161,6 +161,7 @@ class PodWorker:
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
+        self.rerouted_at = float("-inf")  # when a route of the proxy last changed
         self.rivals: set[PodWorker] = set()  # pods with its name or some of its data
         self._obstacle = Obstacle()  # why it may not start because of a claim or a rival
         self._fetching: str | None = None  # the request for its successor's images
@@ -596,7 +597,7 @@ class PodWorker:
             blocked=blocked,
             probes=state.probes,
             stopping=state.stopping,
-            serving=self._deleting_since is not None and self._must_drain(),
+            serving=self._must_drain(),
             shared=self._deleting_since is not None and (self._shared() or self._is_proxied()),
             listed_at=self._last_listed(now),
             out_since=self._drained_since(now),
@@ -686,12 +687,13 @@ class PodWorker:
 
     def _must_drain(self) -> bool:
         """Return whether the deleted pod has to serve until its clients are routed to others."""
-        if COMPOSE_SERVICE in self.state.pod.metadata.labels:
-            from edgek.pods.options import stop_order
+        if self._deleting_since is None or not self.state.running_ids():
+            return False
+        from edgek.pods.draining import must_drain
 
-            if stop_order.has_no_successor(self.state.pod, self._deps.snapshot):
-                return False
-        return bool(self._services())
+        is_rerouted = self._deleting_since < self.rerouted_at + DRAIN_FAR_S
+        pod, snapshot = self.state.pod, self._deps.snapshot
+        return must_drain(pod, self._services(), snapshot, is_rerouted=is_rerouted)
 
     def _shared(self) -> bool:
         snapshot, me = self._deps.snapshot, self._deps.config.node_name
