@@ -31,6 +31,7 @@ from edgek.cluster.security.trust import Trust, chosen_address
 from edgek.cluster.store.api import Delete, Document, Store, key_in
 from edgek.config import Config
 from edgek.errors import BadRequest, Compacted, Conflict, Forbidden, NotFound
+from edgek.host.install import acceptance
 from edgek.util.classes import Factory, define, evolve
 
 log = logging.getLogger(__name__)
@@ -141,6 +142,11 @@ class ClusterAdmin:
             raise Conflict(
                 f"join as {name}: this host's settings set node_name to {self._trust.node_name}",
                 hint="remove node_name from the settings, restart the agent, and join again",
+            )
+        if not acceptance.is_accepted():  # The members would count on a level that may not stay.
+            raise Conflict(
+                "join: `edgek install` has not accepted this version yet",
+                hint="if it was interrupted, run `sudo edgek install`; then join again",
             )
         if self._joining.locked():
             raise Conflict("join: a join is already in progress", hint="see edgek members")

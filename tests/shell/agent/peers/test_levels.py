@@ -14,8 +14,9 @@ from edgek.cluster.membership import Peer, State
 from edgek.cluster.replication.foreign import Absorb, Adopt
 from edgek.cluster.store.api import Apply, Create, Delete, PutStatus
 from edgek.cluster.store.layout import node_id
-from edgek.errors import Forbidden
+from edgek.errors import Conflict, Forbidden
 from edgek.host.facts.health import HealthRegistry
+from edgek.host.install import acceptance
 from tests.fakes.store import MemoryStore
 from tests.support import release
 from tests.support.cluster.peerkit import Members, line, make_host, running
@@ -212,6 +213,15 @@ async def test_the_previous_release_joins_until_a_newer_feature_is_used(tmp_path
         monkeypatch.undo()
         await n3.cluster.join(token, "")
         assert levels.recorded(n1.store.get(member("n3"))) == LEVEL
+
+
+async def test_a_host_whose_install_may_be_undone_does_not_join(tmp_path, monkeypatch):
+    n1, n2 = (make_host(tmp_path / name, name) for name in ("n1", "n2"))
+    monkeypatch.setattr(acceptance, "is_accepted", lambda: False)
+    async with running(n1):
+        with pytest.raises(Conflict, match="has not accepted this version"):
+            await n2.cluster.join(line(n1), "")
+        assert n1.store.get(member("n2")) is None
 
 
 async def test_newer_objects_are_not_imported_beside_an_older_member(tmp_path):
