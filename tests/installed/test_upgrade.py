@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
 from edgek import __version__
 from edgek.api.levels import LEVEL, LEVEL_MIN
-from edgek.host.install import sample
+from edgek.host.install import environment, sample
 from tests.installed.harness import cache, environments, releases
 from tests.installed.harness.host import AS_EDGEK
 from tests.installed.harness.traffic import traffic
@@ -79,6 +80,19 @@ def level(host):
     return only["featureLevel"]
 
 
+def main_containers(host):
+    """Return the ids of the sample's running containers, in Podman's pods or not."""
+    return set(host.run(f"{AS_EDGEK} podman ps -q --filter ancestor={sample.IMAGE}").split())
+
+
+def commands_of(heading):
+    """Return the first block of commands under a heading of the manual's page on a host's state."""
+    page = (ROOT / "edgek/docs/host-state.md").read_text()
+    return re.search(rf"^## {heading}\n.*?```sh\n(.*?)```", page, re.S | re.M)[1].replace(
+        "sudo ", ""
+    )
+
+
 @pytest.mark.story("upgrade from the release")
 def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade(boot):
     host = boot("pi")
@@ -119,6 +133,39 @@ def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade
 
 
 @pytest.mark.long
+def test_only_the_saved_state_leads_back_to_the_last_release_and_no_pod_runs_twice(boot):
+    host = boot("back")
+    releases.install(host, release.LAST, "--sample")
+    host.run(commands_of("Save a host's state"))
+    environments.upgrade(host)
+    releases.await_level_of_members(host)
+    host.run("edgek rollout restart deployment/hello && edgek rollout status deployment/hello")
+    until_equal(lambda: len(host.get("pods")["items"]), 2)
+    host.settle()
+    servers, containers = main_containers(host), running(host)[1]
+    cache.sh("cp", "-aT", environments.released_environment(), host.path("/root/last"))
+    host.run(f"dpkg-query --show > /root/last/{environment.CONTENTS}")
+    install_the_release = environments.INSTALL_THE_COPY.replace("/new/", "/last/")
+
+    with traffic(host, "/root/last/bin/python"):
+        done = host.attempt(install_the_release)
+    assert done.returncode == 1
+    assert "it was written by a newer edgek" in done.stderr
+    assert "the previous version is running again" in done.stderr
+    host.settle()
+    assert f"edgek {__version__}" in host.run("edgek status")
+    assert (main_containers(host), running(host)[1]) == (servers, containers)
+
+    host.run(commands_of("Restore a host's state").replace("systemctl start edgek", "true"))
+    host.run("edgek uninstall")
+    host.run(install_the_release)
+    host.settle()
+    assert level(host) == LEVEL_MIN
+    until_equal(lambda: len(main_containers(host) - servers), 2)
+    assert not main_containers(host) & servers
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("commit", release.COMMITS)
 def test_the_wheel_upgrades_a_quickstart_with_no_restart_and_no_lost_request(
     host, commit, tmp_path
@@ -143,7 +190,7 @@ def test_the_wheel_upgrades_a_quickstart_with_no_restart_and_no_lost_request(
     host.run("diff -r -x __pycache__ {/root/v,/opt/edgek/venv}/lib/python3*/site-packages/edgek")
     assert host.uids("nodes,deployments,replicasets,services") == uids
     assert host.workloads() == workloads
-    assert json.loads(host.run("edgek members -o json"))["featureLevelInUse"] == LEVEL_MIN
+    releases.await_level_of_members(host)
     grants = json.loads(host.run("edgek host list -o json"))["grants"]
     assert [(g["type"], g["state"]) for g in grants] == [("privileged", "granted")] * has_grants
 

@@ -194,6 +194,7 @@ def test_three_stopped_hosts_of_an_old_release_are_upgraded_directly(three):
     desk.run(node_upgrade, timeout_s=600)
 
     await_whole_cluster(hosts)
+    until_equal(lambda: [level_in_use(host) for host in hosts], [LEVEL] * 3)
     assert desk.uids(STORED) == uids
     assert [host.workloads() for host in hosts] == workloads
     for name in NAMES:

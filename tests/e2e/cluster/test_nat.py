@@ -32,9 +32,14 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(400)]
 
 
 @contextmanager
-def site(*flags: str, node_ip: str = "") -> Iterator[tuple[Node, Node, Router]]:
-    """The server, the host at home, which has that `node_ip`, and its router."""
-    with hosts(2, NAME, "--apart", *flags) as (server, home), Router() as internet:
+def site(*flags: str, node_ip: str = "", count: int = 2) -> Iterator[tuple[Node, Node, Router]]:
+    """The server, the host at home, which has that `node_ip`, and its router.
+
+    A third host is a member of the server's cluster, and is off."""
+    with hosts(count, NAME, "--apart", *flags) as (server, home, *rest), Router() as internet:
+        for third in rest:
+            server.edgek("join", "-", input=third.edgek("token", "create"))
+            cluster("kill", third.name, name=NAME)
         internet.take(server, SERVER)
         router = internet.add_home(home, HOME, public=PUBLIC)
         if node_ip:
@@ -106,8 +111,9 @@ def test_an_issuer_behind_forwarded_ports_works_and_is_not_called_unreachable():
 def test_a_released_host_is_refused_behind_nat_and_answers_through_forwarded_ports():
     with (
         releases.checked_out(release.LAST) as released,
-        site(f"--checkout=2={released}") as (server, home, router),
+        site(f"--checkout=2={released}", f"--checkout=3={released}", count=3) as parts,
     ):
+        server, home, router = parts
         token = server.edgek("token", "create")
         assert "behind NAT" in refusal(home, token)
         forward_ports(router)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -96,6 +97,38 @@ def upgraded(node: Node, name: str) -> Node:
     cluster("restart", node.name, f"--checkout={ROOT}", name=name)
     shown = json.loads(cluster("show", name=name))["nodes"]
     return next(Node(fields) for fields in shown if fields["name"] == node.name)
+
+
+def emptied(node: Node, checkout: Path, name: str) -> None:
+    """Boot a host of the named cluster with a checkout, as a new cluster of its own."""
+    cluster("kill", node.name, name=name)
+    shutil.rmtree(node.state_dir / "store")
+    shutil.rmtree(node.state_dir / "cluster")
+    (node.state_dir / "identity.json").unlink()
+    cluster("restart", node.name, f"--checkout={checkout}", name=name)
+
+
+def check_store_is_refused(node: Node, checkout: Path) -> None:
+    """The checkout's agent does not start on the state of a host whose own agent has ended."""
+    done = node.run(
+        "setpriv", "--reuid=edgek", "--regid=edgek", "--clear-groups", command(checkout),
+        "agent", f"--state-dir={node.state_dir}", f"--run-dir={node.socket.parent}",
+        check=False, timeout=30,
+    )  # fmt: skip
+    assert done.returncode == 1
+    assert "it was written by a newer edgek" in done.stderr
+
+
+def check_join_is_refused(node: Node, checkout: Path, issuer: Node) -> None:
+    token = issuer.edgek("token", "create").strip()
+    done = node.run(command(checkout), "join", "-", input=token, check=False)
+    assert done.returncode == 1
+    assert "too old for this cluster" in done.stderr
+    assert f"upgrade edgek on {node.name}" in done.stderr
+
+
+def level_in_use(node: Node) -> int:
+    return node.json("members")["featureLevelInUse"]
 
 
 def together(function, *arguments) -> list:

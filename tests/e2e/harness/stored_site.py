@@ -24,6 +24,8 @@ from tests.e2e.harness.releases import (
     command,
     has_run,
     keys,
+    level_in_use,
+    levels,
     stored,
     upgraded,
 )
@@ -31,7 +33,7 @@ from tests.e2e.harness.volumes import inside, manifest
 from tests.support import release
 from tests.support.paths import ROOT
 from tests.support.pods import archives
-from tests.support.polling import until
+from tests.support.polling import until, until_equal
 
 NAME = f"r{E2E}"[:8]
 WAIT_S = 100
@@ -184,7 +186,8 @@ def check_unchanged(node: Node, released: Path, before: dict[str, object]) -> No
     assert {name: after.get(name) for name in before} == before
     assert len([name for name in after if name.startswith("web-")]) == 1
     assert any("/update-" in name for name in after["rollback"])
-    assert node.json("members")["featureLevelInUse"] == LEVEL_MIN
+    has_release = set(levels(node).values()) != {str(LEVEL)}
+    until_equal(lambda: level_in_use(node), LEVEL_MIN if has_release else LEVEL, WAIT_S)
 
 
 def check_restore(bare: Node, released: Path) -> None:
@@ -199,7 +202,7 @@ def check_restore(bare: Node, released: Path) -> None:
 def check_upgrade(node: Node, released: Path, before: dict[str, object]) -> None:
     """Upgrade the host. All that the release has stored must be whole and in use."""
     first = upgraded(node, NAME)
-    assert [member["featureLevel"] for member in first.json("members")["members"]] == [LEVEL]
+    assert levels(first)[first.name] == str(LEVEL)
     old, new = (edgek_host(first, released, c, "list", "-o", "json") for c in (released, ROOT))
     assert keys(json.loads(old)) <= keys(json.loads(new))
     assert [(g["type"], g["state"]) for g in json.loads(new)["grants"]] == [

@@ -8,7 +8,6 @@ until it is upgraded too. In the end node1 is emptied and restored.
 from __future__ import annotations
 
 import json
-import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -23,9 +22,13 @@ from tests.e2e.conftest import Node, cluster, hosts
 from tests.e2e.harness.releases import (
     HELLO,
     IMPORTED,
+    check_join_is_refused,
+    check_store_is_refused,
     checked_out,
     command,
     copied,
+    emptied,
+    level_in_use,
     levels,
     stored,
     upgraded,
@@ -98,7 +101,7 @@ def test_the_store_of_level_1_opens_whole_and_no_container_restarts(three):
     after = stored(new, "pods")
     assert {uid: after.get(uid) for uid in before} == before
     assert containers(new) == running
-    assert new.json("members")["featureLevelInUse"] == LEVEL_MIN
+    assert level_in_use(new) == LEVEL
 
 
 def test_level_2_stores_one_of_everything(three, backup):
@@ -165,6 +168,7 @@ def test_an_older_member_that_returns_is_kept_out_until_it_is_upgraded(three):
     until(advises_upgrade, "the status names it", WAIT_S)
     time.sleep(EXCHANGE_S)
     assert "newer" not in names(third)
+    assert level_in_use(second) == LEVEL_MIN
 
     third = three[2] = upgraded(third, NAME)
     for node in (second, third):
@@ -176,22 +180,9 @@ def test_an_older_member_that_returns_is_kept_out_until_it_is_upgraded(three):
 def test_an_older_agent_neither_opens_an_upgraded_store_nor_joins(three, released):
     first, second, _ = three
     cluster("kill", first.name, name=NAME)
-    done = first.run(
-        "setpriv", "--reuid=edgek", "--regid=edgek", "--clear-groups", command(released[LEVEL_1]),
-        "agent", f"--state-dir={first.state_dir}", f"--run-dir={first.socket.parent}",
-        check=False, timeout=30,
-    )  # fmt: skip
-    assert done.returncode == 1
-    assert "it was written by a newer edgek" in done.stderr
-    shutil.rmtree(first.state_dir / "store")
-    shutil.rmtree(first.state_dir / "cluster")
-    (first.state_dir / "identity.json").unlink()
-    cluster("restart", first.name, f"--checkout={released[LEVEL_2]}", name=NAME)
-    token = second.edgek("token", "create").strip()
-    done = first.run(command(released[LEVEL_2]), "join", "-", input=token, check=False)
-    assert done.returncode == 1
-    assert "too old for this cluster" in done.stderr
-    assert "upgrade edgek on node1" in done.stderr
+    check_store_is_refused(first, released[LEVEL_1])
+    emptied(first, released[LEVEL_2], NAME)
+    check_join_is_refused(first, released[LEVEL_2], second)
 
 
 def test_the_backup_of_level_2_is_restored(three, backup):

@@ -1,8 +1,8 @@
 """The previous release and this edgek, on three real hosts. The tests run in order.
 
 node1 runs the release alone, so that it is the release that stores one of everything. node3 is
-restored from its repository. node1 is then upgraded, and node2 joins it. node3 goes back to the
-release and joins too, and is upgraded in the end.
+restored from its repository. It joins node1, and goes back to the release. node1 is then upgraded.
+node2 joins it with the release, and is upgraded too. node3 is upgraded in the end.
 
 A switch changes only the agent. `Node.edgek` stays the command that the host started with.
 `test_stored_site.py` runs the first two tests for the earlier releases.
@@ -18,13 +18,18 @@ from pathlib import Path
 import pytest
 
 from edgek.api.levels import LEVEL, LEVEL_MIN
+from tests.e2e.conftest import cluster
 from tests.e2e.harness.releases import (
     ROUTES,
     TOUR,
     Trio,
+    check_join_is_refused,
+    check_store_is_refused,
     command,
     copied,
+    emptied,
     has_run,
+    level_in_use,
     levels,
     served,
     together,
@@ -32,6 +37,7 @@ from tests.e2e.harness.releases import (
 )
 from tests.e2e.harness.stored_site import (  # noqa: F401
     MARKS,
+    NAME,
     WAIT_S,
     WEB,
     before,
@@ -48,7 +54,7 @@ from tests.e2e.harness.stored_site import (  # noqa: F401
 from tests.e2e.harness.volumes import inside
 from tests.support import release
 from tests.support.paths import ROOT
-from tests.support.polling import until
+from tests.support.polling import until, until_equal
 
 # These need a host that has stored one of everything, and leave all that as it was.
 TOUR_OF_THE_SITE = """
@@ -111,18 +117,34 @@ def test_the_repository_of_the_release_is_restored(three: Trio, released: Path, 
     check_restore(three[2], released)
 
 
+def test_the_release_does_not_join_a_cluster_of_this_version(three: Trio, released: Path, before):
+    _, second, third = three
+    assert [level_in_use(node) for node in (second, third)] == [LEVEL] * 2
+    cluster("kill", second.name, name=NAME)
+    check_store_is_refused(second, released)
+    emptied(second, released, NAME)
+    check_join_is_refused(second, released, third)
+
+
+def test_the_release_opens_a_newer_store_of_its_cluster(three: Trio, released: Path, before):
+    first, _, old = three
+    old.edgek("join", "-", "--discard", input=first.edgek("token", "create").strip())
+    until(lambda: levels(first).get(old.name) == str(LEVEL), "the join is recorded", WAIT_S)
+    wait(old, "--for=condition=Ready", f"node/{old.name}")
+    switch(old, released)
+    until(lambda: levels(first)[old.name] == str(LEVEL_MIN), "the downgrade is recorded", WAIT_S)
+    assert level_in_use(old) == LEVEL_MIN
+    assert old.edgek("volume", "cat", "to-old:rows").startswith("started\nlater\n")
+
+
 def test_all_that_the_release_stored_is_whole_and_in_use(three: Trio, released: Path, before):
     check_upgrade(three[0], released, before)
 
 
-def test_the_release_opens_a_newer_store_and_joins(three: Trio, released: Path, before):
+def test_the_release_joins_while_it_is_a_member(three: Trio, released: Path, before):
     first, second, old = three
-    switch(old, released)
-    assert old.json("members")["featureLevelInUse"] == LEVEL_MIN
-    assert old.edgek("volume", "cat", "to-old:rows").startswith("started\nlater\n")
-    token = first.edgek("token", "create", "--uses=2").strip()
-    second.edgek("join", "-", input=token)
-    old.run(command(released), "join", "-", "--discard", input=token)
+    second.run(command(released), "join", "-", input=first.edgek("token", "create").strip())
+    switch(second, ROOT)
     wanted = {"node1": str(LEVEL), "node2": str(LEVEL), "node3": str(LEVEL_MIN)}
     until(lambda: levels(old) == wanted, "the release knows every member", WAIT_S)
     for node in (second, old):
@@ -172,4 +194,4 @@ def test_the_last_upgrade_changes_nothing(three: Trio, released: Path, before):
     until(lambda: set(levels(first).values()) == {str(LEVEL)}, "the upgrade is recorded", WAIT_S)
     wait(old, "--settled", "volumereplica/to-old", "pod/to-old")
     check_unchanged(old, released, was)
-    assert [node.json("members")["featureLevelInUse"] for node in three] == [LEVEL_MIN] * 3
+    until_equal(lambda: [level_in_use(node) for node in three], [LEVEL] * 3, WAIT_S)

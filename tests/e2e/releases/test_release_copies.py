@@ -114,8 +114,10 @@ def start_backups(node: Node, released: Path) -> None:
 
 @pytest.mark.parametrize("released", [release.LIVE], indirect=True)
 def test_copies_of_either_version_are_renewed_and_read_by_the_other(released: Path) -> None:
-    with hosts(2, NAME, f"--checkout=2={released}") as nodes:
-        new, old = nodes
+    """A third member, which is off, stays on the release, so that the second can go back to it."""
+    with hosts(3, NAME, f"--checkout=2={released}", f"--checkout=3={released}") as three:
+        new, old = nodes = three[:2]
+        cluster("kill", three[2].name, name=NAME)
         start_project(new, old)
         start_project(old, new)
         write_and_replicate(nodes, "mixed")

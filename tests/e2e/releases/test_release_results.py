@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from edgek.api.levels import LEVEL, LEVEL_MIN
 from tests.e2e.conftest import NAME as E2E
 from tests.e2e.conftest import Node, cluster, hosts
-from tests.e2e.harness.releases import checked_out, command, copied
+from tests.e2e.harness.releases import checked_out, command, copied, level_in_use
 from tests.support import release
 from tests.support.paths import ROOT
 from tests.support.polling import until
@@ -67,7 +68,8 @@ def test_results_and_checks_work_in_both_directions_and_after_the_upgrade(releas
             assert (check["files"], check.get("differing")) == (12, None), "6 rows and 6 logs"
             until(lambda n=node: " ok" in n.edgek("members"), "the path is probed", WAIT_S)
 
+        assert [level_in_use(node) for node in (new, old)] == [LEVEL_MIN] * 2
         cluster("restart", old.name, f"--checkout={ROOT}", name=NAME)
         sweep(new, "d", new)
         assert rows(old) == [f"{job}{index}" for job in "abcd" for index in (0, 1)]
-        assert [node.json("members")["featureLevelInUse"] for node in (new, old)] == [7, 7]
+        assert [level_in_use(node) for node in (new, old)] == [LEVEL] * 2

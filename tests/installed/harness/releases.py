@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import json
 
+from edgek import __version__
 from edgek.api import levels
 from edgek.api.registry import KINDS
 from edgek.host.install.system import VENV
 from tests.installed.harness import cache, environments
 from tests.installed.harness.host import Host
-from tests.support.polling import until_equal
+from tests.support.polling import until
 
 
 def install(host: Host, commit: str, options: str = "", stdin: str = "") -> str:
@@ -42,9 +43,20 @@ def fail_to_upgrade(host: Host, venv: str = "/root/new") -> None:
     assert host.run(files) == before
 
 
-def assert_nothing_is_above(level: int, host: Host) -> None:
-    """The cluster uses this feature level, and no object needs a higher one."""
+def await_level_of_members(host: Host) -> None:
+    """Wait until the store has the level of the oldest program that a member has installed."""
+
+    def is_raised() -> bool:
+        shown = json.loads(host.run("edgek members -o json"))
+        is_upgraded = {member["version"] for member in shown["members"]} == {__version__}
+        return shown["featureLevelInUse"] == (levels.LEVEL if is_upgraded else levels.LEVEL_MIN)
+
     # The agent raises the store's level a moment after `install` has accepted it.
-    until_equal(lambda: json.loads(host.run("edgek members -o json"))["featureLevelInUse"], level)
+    until(is_raised, "the level of the members")
+
+
+def assert_nothing_is_above(level: int, host: Host) -> None:
+    """The store has the level of the members, and no object needs a higher one than `level`."""
+    await_level_of_members(host)
     for doc in host.get(f"{','.join(kind.plural for kind in KINDS.kinds)} -A")["items"]:
         assert levels.needed(doc["kind"], doc) <= level, doc

@@ -1,12 +1,16 @@
 """Hosts are upgraded in any order, while upgrades are undone, links are cut and disks are full.
 
 Each host has a real store, and this version's hosts run `agent/peers/levels.py` and the admission
-step. The hosts run the previous release at first, or an older one whose agents are stopped.
+step. The hosts run the previous release at first, or an older one whose agents are stopped. In
+some runs an accepted host goes back to the previous release, if that still opens its store.
 
 Checked throughout
-    undone     a host that `install` has not accepted has a store that its previous version opens
+    undone     a host that `install` has not accepted has a store that its previous version opens,
+               unless it has gone back before, which the others may have missed
+    early      no store has this level before `install` has accepted every host once
+    beside     no agent raises its store to this level while it hears an older member
 After everything has healed and every host is upgraded
-    locked     every Member has this level and the lock-out, and every store has at least LEVEL_MIN
+    locked     every Member has this level and the lock-out, and every store has this level
     admitted   every host admits a feature of this level
     rest       no Member has a conflict, and nothing more is written
 """
@@ -48,6 +52,7 @@ class Host:
         self.name, self.previous = name, previous
         self.level = previous  # of the installed program
         self.is_accepted = self.is_cut_off = False
+        self.has_gone_back = False
         self.store = MemoryStore(
             cluster_id="sim", node_key=name, clock=lambda: START + trio.current_time()
         )
@@ -57,6 +62,11 @@ class Host:
     @property
     def is_reachable(self) -> bool:
         return self.level >= LEVEL_MIN and not self.is_cut_off
+
+    @property
+    def must_stay_open(self) -> bool:
+        hears_older = any(peer.level < LEVEL for peer in self.members.view.others())
+        return hears_older and self.store.level < LEVEL
 
     async def run(self, scope: trio.CancelScope) -> None:
         with scope:
@@ -68,6 +78,16 @@ class Host:
         self.level, self.agent = level, trio.CancelScope()
         if level == LEVEL:
             nursery.start_soon(self.run, self.agent)
+
+    def go_back(self, nursery: trio.Nursery) -> None:
+        """Install the previous release, which corrects its record. Raises StoreUnavailable."""
+        if self.store.level > LEVEL_MIN:
+            return
+        old = self.store.get(key := ObjectKey("Member", "", self.name))
+        meta = {**old["metadata"], "annotations": {ANNOTATION: str(LEVEL_MIN)}}
+        self.store.commit_now([Replace(key, {**old, "metadata": meta}, base=old)])
+        self.is_accepted, self.has_gone_back, self.previous = False, True, LEVEL_MIN
+        self.restart(nursery, LEVEL_MIN)
 
     def use_newer_feature(self, name: str) -> None:
         """Raises Denied and StoreUnavailable."""
@@ -115,9 +135,8 @@ def found(rng: Random) -> list[Host]:
     return hosts
 
 
-def act(rng: Random, nursery: trio.Nursery, hosts: list[Host], number: int) -> None:
+def act(what: str, rng: Random, nursery: trio.Nursery, hosts: list[Host], number: int) -> None:
     host = rng.choice(hosts)
-    what = rng.choice(("install", "install", "use", "use", "crash", "label", "link", "disk"))
     if what == "link":
         host.is_cut_off = rng.random() < 0.3
     elif what == "disk":
@@ -128,6 +147,8 @@ def act(rng: Random, nursery: trio.Nursery, hosts: list[Host], number: int) -> N
         host.restart(nursery, LEVEL if what == "install" else host.level)
     elif what == "use":
         host.use_newer_feature(f"pod-{number}")
+    elif what == "back" and host.is_accepted:
+        host.go_back(nursery)
     elif what == "crash":
         host.restart(nursery, LEVEL)
     elif not host.is_accepted and rng.random() < 0.4:
@@ -146,16 +167,23 @@ async def calm(hosts: list[Host]) -> None:
 async def live(seed: int) -> None:
     rng = Random(f"upgrades {seed}")
     hosts = found(rng)
+    # An object of this level raises a store too, so some runs have none.
+    acts = ("install", "install", "crash", "label", "link", "disk")
+    acts += rng.choice((("use", "use"), ("back",), ("use", "back")))
     async with trio.open_nursery() as nursery:
         for number in range(ACTS):
             with suppress(Denied, StoreUnavailable):
-                act(rng, nursery, hosts, number)
+                act(rng.choice(acts), rng, nursery, hosts, number)
+            beside_older = [host for host in hosts if host.must_stay_open]
             await trio.sleep(rng.choice((0.01, 1.1, 6.1)))
+            assert all(host.store.level < LEVEL for host in beside_older), "beside"
             for source, target in permutations(hosts, 2):
                 if rng.random() < 0.5:
                     meet(source, target)
-            for host in hosts:
-                assert host.is_accepted or host.store.level <= host.previous, "undone"
+            never_accepted = [it for it in hosts if not (it.is_accepted or it.has_gone_back)]
+            for host in never_accepted:
+                assert host.store.level <= host.previous, "undone"
+                assert all(other.store.level < LEVEL for other in hosts), "early"
 
         for host in hosts:
             host.is_accepted, host.is_cut_off = True, False
@@ -168,7 +196,7 @@ async def live(seed: int) -> None:
         assert [host.store.revision() for host in hosts] == revisions, "rest"
         for host in hosts:
             assert not list(host.store.replica.all_conflicts()), "rest"
-            assert host.store.level >= LEVEL_MIN, "locked"
+            assert host.store.level == LEVEL, "locked"
             for member in host.store.list("Member").docs:
                 assert (levels.recorded(member), has_lock_out(member)) == (LEVEL, True), "locked"
             host.use_newer_feature(f"last-{host.name}")
