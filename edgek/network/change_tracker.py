@@ -330,6 +330,12 @@ class ChangeTracker:
         self._relays_dirty |= self.relay is not None
 
 
+def network_fields(pod: Pod) -> tuple[object, ...]:
+    """Return all that the dataplane reads of a pod. Its readiness arrives in the EndpointSlices."""
+    meta, addresses = pod.metadata, (pod.status.pod_ip, pod.status.pod_ips)
+    return addresses, is_terminal(pod), meta.uid, meta.labels, meta.annotations, pod.spec
+
+
 def _reached_by_ipv6(ports: Sequence[HostPort]) -> list[HostPort]:
     """Return the TCP ports that have an IPv6 address. One that is only for loopback is left out,
     because every pod of the host can reach the relay."""

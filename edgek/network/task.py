@@ -37,7 +37,7 @@ from edgek.errors import NetworkUnavailable
 from edgek.host.facts.health import HIDES_LAN, MULTICAST, HealthRegistry
 from edgek.network import lan
 from edgek.network.addresses.external import unannounced_facts
-from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker
+from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker, network_fields
 from edgek.network.firewalls.foreign import FORWARD, filter_chains, has_legacy_docker
 from edgek.network.ipv6_support import detect_ipv6
 from edgek.network.links.announce import RENEWALS
@@ -103,6 +103,8 @@ async def run_dataplane(
     returns, the host announces only the addresses that it already carries."""
 
     def ignores(new: Object, old: Object | None) -> bool:
+        if isinstance(new, Pod):
+            return isinstance(old, Pod) and network_fields(new) == network_fields(old)
         if old is None or not is_placement_news(new, old):
             return False
         # An advertisement can select its hosts by any label.

@@ -341,7 +341,9 @@ class _PodManager:
             while True:
                 keys = await changes.wait()
                 routing = {key for key in keys if key.kind in ROUTING_KINDS}
-                for key in keys - routing:
+                pods = {key for key in keys if key.kind in (Pod.KIND, Job.KIND)}
+                self._pods_changed(pods)
+                for key in keys - routing - pods:
                     self._changed(key)
                 is_rerouted = any(key.kind in ROUTE_KINDS for key in routing)
                 for worker in self._pods.workers.values() if routing else ():
@@ -448,17 +450,21 @@ class _PodManager:
 
     # --- changes -----------------------------------------------------------------------------
 
-    def _changed(self, key: ObjectKey) -> None:
-        if key.kind in (Pod.KIND, Job.KIND):
-            pod = self._deps.snapshot.find(key)
+    def _pods_changed(self, keys: set[ObjectKey]) -> None:
+        """`keys` are those of pods and Jobs."""
+        for pod in map(self._deps.snapshot.find, keys):
             if isinstance(pod, Pod) and pod.spec.node_name == self._deps.config.node_name:
                 self._ensure(pod)
-            for worker in self._pods.workers.values():
-                # This includes an earlier pod of the same name. Any pod may free a LAN address.
-                awaits = worker.state.key.namespace == key.namespace and worker.watches_others
-                if worker.state.key == key or worker.lan is not None or awaits:
-                    worker.wake()
-        elif key.kind == Node.KIND:
+        namespaces = {key.namespace for key in keys}
+        for worker in self._pods.workers.values() if keys else ():
+            # This includes an earlier pod of the same name. Any pod may free a LAN address.
+            key = worker.state.key
+            awaits = key.namespace in namespaces and worker.watches_others
+            if key in keys or worker.lan is not None or awaits:
+                worker.wake()
+
+    def _changed(self, key: ObjectKey) -> None:
+        if key.kind == Node.KIND:
             if key.name == self._deps.config.node_name:
                 self._node_changed()
         elif key.kind in (PersistentVolume.KIND, PersistentVolumeClaim.KIND):

@@ -920,7 +920,8 @@ class PodWorker:
 
 def _with_condition(now: PodStatus, type_: str, new: Condition | None) -> PodStatus:
     if new is None:
-        return evolve(now, conditions=tuple(c for c in now.conditions if c.type != type_))
+        others = tuple(c for c in now.conditions if c.type != type_)
+        return now if others == now.conditions else evolve(now, conditions=others)
     return evolve(now, conditions=set_condition(now.conditions, new, times.from_epoch(time.time())))
 
 

@@ -13,6 +13,7 @@ from attrs import evolve
 
 from edgek.api.kinds.serviceaccount import ServiceAccount
 from edgek.api.kinds.user import User
+from edgek.api.meta import Object
 from edgek.api.pod import Pod
 from edgek.cluster.accounts import api_needed
 from edgek.cluster.store.api import Document
@@ -51,7 +52,7 @@ async def _open_while_needed(port: Port, context: Context) -> None:
     port.report("")
     if any(port.logins_folder.glob("*.json")):
         _reconcile_logins(context)
-    with context.cache.changes((User, ServiceAccount, Pod)) as changes:
+    with context.cache.changes((User, ServiceAccount, Pod), _keeps_its_spec) as changes:
 
         async def follow_objects() -> None:
             await changes.wait()
@@ -70,6 +71,11 @@ async def _open_while_needed(port: Port, context: Context) -> None:
             port.number = 0
             port.report("")
             log.info("api.port_closed")
+
+
+def _keeps_its_spec(new: Object, old: Object | None) -> bool:
+    """Only a pod's spec says whether it has a token."""
+    return isinstance(new, Pod) and isinstance(old, Pod) and new.spec == old.spec
 
 
 def _reconcile_logins(context: Context) -> None:

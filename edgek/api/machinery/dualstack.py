@@ -44,6 +44,7 @@ def ipv6_block_of(prefix: str, cidr: str) -> str:
     return f"{first}/{PREFIX_BITS + block.prefixlen}" if first else ""
 
 
+@lru_cache(maxsize=256)  # A pod's worker asks at each pass.
 def pair(prefix: str, address: str) -> tuple[str, ...]:
     """Returns an IPv4 address and its IPv6 address, leaving out any that is empty."""
     return tuple(filter(None, (address, ipv6_of(prefix, address))))

@@ -162,6 +162,10 @@ class Loop:
             self.queue.done(key, now)
         return key
 
+    def has_keys(self, now: float) -> bool:
+        """Return whether `take` has a key, or will have one without another change."""
+        return bool(self._sweep) or self.queue.next_due(now) is not None
+
     def _add_members(self, group: Group, now: float) -> None:
         try:
             for key in filter(self.is_owned, group(self.snapshot)):

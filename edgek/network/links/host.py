@@ -353,6 +353,9 @@ class Links:
 
     def link(self, name: str) -> Any:
         """The device's message, None when there is none of that name."""
+        settings = self._proc / "ipv4" / "conf"
+        if not (settings / name).exists() and settings.exists():
+            return None  # Asking takes twenty times as long, and each pod asks six times in vain.
         try:
             found = self.ip.link("get", ifname=name)
         except Exception as e:
