@@ -133,6 +133,7 @@ def test_the_work_the_data_and_the_login_of_the_last_release_outlast_the_upgrade
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_only_the_saved_state_leads_back_to_the_last_release_and_no_pod_runs_twice(boot):
     host = boot("back")
     releases.install(host, release.LAST, "--sample")

@@ -112,13 +112,18 @@ class Host:
                 other.store.commit_now([Adopt(origin, tuple(rows))])
 
 
-def meet(source: Host, target: Host) -> None:
-    """The target hears of the source by gossip, and gets its objects if it may."""
+def gossip(source: Host, target: Host) -> bool:
+    """Return whether the target hears the source."""
     is_heard = source.is_reachable and target.is_reachable
     state = State.ALIVE if is_heard else State.DEAD
     peer = Peer(name=source.name, node_id=node_id(source.name), level=source.level, state=state)
     target.members.show(peer)
-    if is_heard and target.level >= levels.required(source.store):
+    return is_heard
+
+
+def meet(source: Host, target: Host) -> None:
+    """The target hears of the source by gossip, and gets its objects if it may."""
+    if gossip(source, target) and target.level >= levels.required(source.store):
         with suppress(StoreUnavailable):
             source.replicate_to(target)
 
@@ -149,6 +154,10 @@ def act(what: str, rng: Random, nursery: trio.Nursery, hosts: list[Host], number
         host.use_newer_feature(f"pod-{number}")
     elif what == "back" and host.is_accepted:
         host.go_back(nursery)
+        for other in hosts:  # Gossip is ahead of the record, while other upgrades end.
+            if other is not host and other.level == LEVEL:
+                gossip(host, other)
+                other.is_accepted = other.is_accepted or rng.random() < 0.5
     elif what == "crash":
         host.restart(nursery, LEVEL)
     elif not host.is_accepted and rng.random() < 0.4:
