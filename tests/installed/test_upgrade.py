@@ -192,6 +192,7 @@ def test_the_wheel_upgrades_a_quickstart_with_no_restart_and_no_lost_request(
     assert host.uids("nodes,deployments,replicasets,services") == uids
     assert host.workloads() == workloads
     releases.await_level_of_members(host)
+    assert level(host) == LEVEL
     grants = json.loads(host.run("edgek host list -o json"))["grants"]
     assert [(g["type"], g["state"]) for g in grants] == [("privileged", "granted")] * has_grants
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 
-from edgek import __version__
 from edgek.api import levels
 from edgek.api.registry import KINDS
 from edgek.host.install.system import VENV
@@ -44,12 +43,11 @@ def fail_to_upgrade(host: Host, venv: str = "/root/new") -> None:
 
 
 def await_level_of_members(host: Host) -> None:
-    """Wait until the store has the level of the oldest program that a member has installed."""
+    """Wait until the store has the level of the oldest agent among the members."""
 
     def is_raised() -> bool:
         shown = json.loads(host.run("edgek members -o json"))
-        is_upgraded = {member["version"] for member in shown["members"]} == {__version__}
-        return shown["featureLevelInUse"] == (levels.LEVEL if is_upgraded else levels.LEVEL_MIN)
+        return shown["featureLevelInUse"] == min(it["featureLevel"] for it in shown["members"])
 
     # The agent raises the store's level a moment after `install` has accepted it.
     until(is_raised, "the level of the members")
