@@ -75,7 +75,7 @@ from edgek.images.manager import Peers as ImagePeers
 from edgek.network import lan
 from edgek.network.dns import task as dns
 from edgek.network.ingress import task as http
-from edgek.network.ipv6_support import detect_ipv6
+from edgek.network.ipv6_support import IPv6Support, detect_ipv6
 from edgek.network.links.host import Links
 from edgek.network.links.pods import PodNetwork, plugged
 from edgek.network.links.wireguard import WireGuardConfig
@@ -260,9 +260,8 @@ class _Agent:
             name=name, node_id=node_id, public_key=trust.key.public, first=trust.founder
         )
         self.address = AddressWatch.of(config.node_ip, partial(joined_network, config.state_dir))
-        self.ipv6 = AddressWatch.of_ipv6(
-            carried=config.network and bool(detect_ipv6(config).prefix)
-        )
+        self.pods_ipv6 = detect_ipv6(config) if config.network else IPv6Support("")
+        self.ipv6 = AddressWatch.of_ipv6(carried=bool(self.pods_ipv6.prefix))
         now = trio.current_time()
         self.membership = LiveMembership(
             Peer(name=name, node_id=node_id, level=LEVEL, witness=config.witness, since_s=now)
@@ -440,7 +439,7 @@ class _Agent:
         current = self.cluster.current
         wait = None if current is None else partial(self._may_announce, current)
         self.report.dataplane = await workers.start(
-            run_dataplane,
+            partial(run_dataplane, ipv6=self.pods_ipv6),
             config,
             cache,
             self.health,

@@ -1,6 +1,6 @@
 """Detects whether this host's pods can have IPv6, from the settings, /proc and nftables.
 
-The dataplane checks once at startup, and everything else uses `Dataplane.ipv6_prefix`.
+The agent checks once at startup, and everything else uses `Dataplane.ipv6_prefix`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class IPv6Support:
 
 
 def detect_ipv6(config: Config) -> IPv6Support:
-    """A millisecond; in the calling thread's network namespace."""
+    """It takes about 30 ms, and looks at the calling thread's network namespace."""
     if not config.ipv6_prefix:
         return IPv6Support("", "ipv6_prefix is not set")
     missing = ipv6_missing() or _refusal(config)

@@ -39,7 +39,7 @@ from edgek.network import lan
 from edgek.network.addresses.external import unannounced_facts
 from edgek.network.change_tracker import INGRESS_OWNER, KINDS, ChangeTracker, network_fields
 from edgek.network.firewalls.foreign import FORWARD, filter_chains, has_legacy_docker
-from edgek.network.ipv6_support import detect_ipv6
+from edgek.network.ipv6_support import IPv6Support, detect_ipv6
 from edgek.network.links.announce import RENEWALS
 from edgek.network.links.events import LinkEvents
 from edgek.network.links.host import Interrupted, Links
@@ -95,12 +95,15 @@ async def run_dataplane(
     wake: Wake | None = None,
     catch_up: Callable[[], Awaitable[None]] | None = None,
     *,
+    ipv6: IPv6Support | None = None,
     task_status: trio.TaskStatus[Dataplane] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Keep this node's network up to date until cancelled, and leave it in place afterwards.
     Endpoints on hosts that `membership` reports as down are left out. The task counts as started
     after the first attempt, even a failed one. Without `wake`, no Service sleeps. Until `catch_up`
-    returns, the host announces only the addresses that it already carries."""
+    returns, the host announces only the addresses that it already carries. `ipv6` is detected here
+    unless it is given."""
+    ipv6 = ipv6 or detect_ipv6(config)
 
     def ignores(new: Object, old: Object | None) -> bool:
         if isinstance(new, Pod):
@@ -111,7 +114,7 @@ async def run_dataplane(
         return new.metadata.labels == old.metadata.labels or not cache.snapshot.has(L2Advertisement)
 
     with ExitStack() as stack, cache.changes((*KINDS, *SCALING_KINDS, User), ignores) as changes:
-        reconciler = _Reconciler(config, cache, registry, membership, wg, wake, stack)
+        reconciler = _Reconciler(config, cache, registry, membership, wg, wake, ipv6, stack)
         if host_ports is not None:
             reconciler.follow_host_ports(host_ports)
         reconciler.read_scaling({scaler.key for scaler in cache.snapshot.list(Autoscaler)})
@@ -144,6 +147,7 @@ class _Reconciler:
         membership: Membership | None,
         wg: WireGuardConfig | None,
         wake: Wake | None,
+        ipv6: IPv6Support,
         stack: ExitStack,
     ) -> None:
         table = KernelTable()
@@ -152,7 +156,7 @@ class _Reconciler:
         self._stack = stack
         self._wake_workload = wake
         self._has_sleepers = trio.Event()
-        self._ipv6 = detect_ipv6(config)
+        self._ipv6 = ipv6
         prefix = self._ipv6.prefix
         self._cache = cache
         self._health = registry

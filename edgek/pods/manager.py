@@ -61,7 +61,7 @@ from edgek.host.runtime import image_names
 from edgek.host.runtime.exec.nsexec import Zygote
 from edgek.host.runtime.interface import Listed, Runtime
 from edgek.host.runtime.model import CheckImage, Phase, StoredImage
-from edgek.host.runtime.podman import payload, registry_config
+from edgek.host.runtime.podman import early_start, payload, registry_config
 from edgek.host.runtime.podman.client import Client
 from edgek.host.runtime.podman.service import PodmanService
 from edgek.images.gc import ReasonToKeep
@@ -237,6 +237,7 @@ async def _start_podman(config: Config, stack: AsyncExitStack) -> Runtime:
     nursery = await stack.enter_async_context(trio.open_nursery())
     if service is not None:
         await nursery.start(service.run)
+        early_start.connect(config)
     await nursery.start(client.run)
     return client
 

@@ -25,6 +25,7 @@ GC_THRESHOLDS = (5_000, 20, 10)
 # Young objects before a walk, during bulk work: more than an apply of 10,000 holds. It bounds the
 # garbage that waits meanwhile, also if such work never ends.
 GC_YOUNG_IN_BULK = 500_000
+GC_NEVER = 1_000_000  # walks of the young before one of the older objects, during the imports
 # pyroute2 imports `unittest.mock`, and requests asks charset_normalizer only for its version.
 SHALLOW = ("podman", "podman.api", "pyroute2", "unittest", "charset_normalizer", "idna")
 _M_ARENA_MAX = -8
@@ -37,7 +38,7 @@ def prepare() -> None:
     The collector comes rarely: modules are no garbage, nor is an apply of thousands of objects.
     Threads share one heap: they take turns in the interpreter anyway, and a heap of its own keeps
     for each as much as it ever needed at once."""
-    gc.set_threshold(*GC_THRESHOLDS)
+    gc.set_threshold(GC_THRESHOLDS[0], GC_NEVER)
     _libc("mallopt", _M_ARENA_MAX, 1)
     for package in SHALLOW:
         lazy_import.defer(package)
@@ -45,6 +46,14 @@ def prepare() -> None:
         # Ubuntu 24.04's Python never frees an interned string, and pathlib interns each part of a
         # path. Every pod's uid and every container's id would stay in memory.
         sys.intern = str  # type: ignore[assignment, unused-ignore]
+
+
+def imported() -> None:
+    """After the agent's modules are imported. They live for ever, and one walk of them would take
+    a tenth of the time of their import."""
+    gc.collect(0)
+    gc.freeze()
+    gc.set_threshold(*GC_THRESHOLDS)
 
 
 def settle() -> None:

@@ -97,6 +97,7 @@ def agent(file: Path | None, log_level: str, **flags: Any) -> None:
     early_start.request(config)
     from edgek.agent import daemon
 
+    memory.imported()
     try:
         sys.exit(daemon.main(config, log_level))
     except Cloned as error:

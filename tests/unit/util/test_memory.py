@@ -95,6 +95,7 @@ class Cycle:
 
 memory.prepare()
 modules = [[] for _ in range(100_000)]
+memory.imported()
 memory.settle()
 gc.set_threshold(50)  # a hundredth, to be quick
 pod = Cycle()

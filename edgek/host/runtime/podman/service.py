@@ -1,10 +1,10 @@
 """Starts Podman's API service on demand, on hosts where no systemd user manager does.
 
 This imitates socket activation (sd_listen_fds(3)). The agent listens on the socket, and starts
-`podman system service` when a connection arrives. The service exits after a minute of idleness,
-which frees 52 MB. Callers wait in the backlog while it starts. If it crashes, it is restarted after
-growing pauses, during which callers are disconnected instead of timing out. Containers and conmon
-run in their own sessions and outlive both the service and the agent.
+`podman system service` when a connection arrives. The service exits when it is idle, which frees 30
+to 50 MB. Callers wait in the backlog while it starts. If it crashes, it is restarted after growing
+pauses, during which callers are disconnected instead of timing out. Containers and conmon run in
+their own sessions and outlive both the service and the agent.
 
 The service runs in its own session without capabilities. It needs newuidmap, so the agent must run
 without NoNewPrivileges.
@@ -28,7 +28,9 @@ from edgek.util.backoff import next_backoff_s
 
 log = logging.getLogger(__name__)
 
-IDLE_EXIT_S = 60  # Podman's own idle time-out; longer holds its memory, shorter costs restarts
+IDLE_EXIT_S = 10  # as under systemd; longer holds Podman's memory, and shorter costs restarts
+# For `/info`, Podman has dpkg search the files of all packages, once for each of its programs.
+ENVIRONMENT = {"DPKG_ADMINDIR": "/nonexistent"}
 BACKLOG = 64  # calls waiting for the service; the client sends at most podman_calls_max
 RESTART_S_MIN = 0.2
 RESTART_S_MAX = 30.0
@@ -85,6 +87,7 @@ class PodmanService:
             stdin=self._socket.fileno(),
             stdout=subprocess.DEVNULL,
             stderr=subprocess.PIPE,
+            env=os.environ | ENVIRONMENT,
             start_new_session=True,
         )
         log.info("podman.service_started pid=%d", process.pid)

@@ -23,6 +23,7 @@ SERVER = """#!/usr/bin/python3
 import os, socket, sys
 assert os.environ["LISTEN_PID"] == str(os.getpid()), os.environ["LISTEN_PID"]
 assert os.environ["LISTEN_FDS"] == "1"
+assert not os.path.exists(os.environ["DPKG_ADMINDIR"])
 listener = socket.socket(fileno=3)
 listener.setblocking(True)
 while True:
