@@ -311,7 +311,9 @@ class Store(Protocol):
         """The write that gave an object its content, or NO_STAMP if the object is not stored."""
         ...
 
-    def commit(self, writes: Sequence[Write | Dismissal]) -> Awaitable[Sequence[Written]]:
+    def commit(
+        self, writes: Sequence[Write | Dismissal | RaiseLevel]
+    ) -> Awaitable[Sequence[Written]]:
         """All or nothing, one transaction, synced before it returns if any write is durable.
         Raises the first write's error (`.index` names which); then nothing was applied.
         Raises TooManyRequests when the writer's queue is at its limit,
