@@ -16,7 +16,8 @@ from edgek.util.humanize import counted
 
 EXPECTED = "edgek.dev/oscillation"  # With the value "expected", the history is not consulted.
 CRASHES = "crashes"  # the topic of a pod's series of crashes
-NOT_A_CRASH = (podstate.CUT_OFF, "ContainerStatusUnknown")  # Its node stopped it, or lost power.
+# A person or its node stopped it, or the node lost power.
+NOT_A_CRASH = (podstate.STOPPED, podstate.CUT_OFF, "ContainerStatusUnknown")
 HANDOVER_S = 60.0  # A pod that is created this soon after another ended is its replacement.
 
 

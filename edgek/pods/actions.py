@@ -12,6 +12,7 @@ import errno
 import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -23,6 +24,7 @@ from edgek.api.core import Secret, Service
 from edgek.api.grant import PRIVILEGED
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import unkept_message
+from edgek.api.kinds.pod_state import keeps_containers
 from edgek.api.kinds.restorepoint import ProjectHistory
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
@@ -63,9 +65,11 @@ from edgek.host.runtime.model import (
     Disconnect,
     Image,
     KillSandbox,
+    MadeOf,
     ObservedContainer,
     Phase,
     Prepare,
+    Release,
     RemoveContainer,
     RemoveSandbox,
     RunPostStart,
@@ -78,7 +82,7 @@ from edgek.host.runtime.podman import payload, responses
 from edgek.host.runtime.podman.security_context import Allowed, User, user_of, verify_ids
 from edgek.images.architectures import OWN
 from edgek.images.manager import COPYING, EmitEvent, ImageHeld, ImageUnavailable
-from edgek.pods import adopt
+from edgek.pods import adopt, runs
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.host import hostpath_advice
 from edgek.pods.host.devices import DeviceWatch, closed_devices
@@ -128,6 +132,8 @@ class ActionRunner:
                 await self._sandbox.start()
             case KillSandbox():
                 await self._sandbox.kill()
+            case Release():
+                await self._sandbox.release()
             case Disconnect():
                 await self._sandbox.disconnect()
             case RemoveSandbox():
@@ -422,39 +428,93 @@ class ActionRunner:
             await gate.admit(state.pod, spec.name, action.image, image, deps)
         await self._note_values(spec)
         mounts = await self._bind_mounts(spec, prepared, env, user)
-        mounts += await self._features_mount(spec, prepared, first=not action.attempt)
+        is_first = not action.attempt or sandbox.before_reboot
+        mounts += await self._features_mount(spec, prepared, first=is_first)
         inputs = await self._inputs(action, spec, sandbox, image, env, mounts, ids)
         await self._check_access(spec, user, mounts, inputs)
-        if state.failures.get(action.target, 0) >= REFUSALS_MAX:
-            name = payload.container_name(state.pod, spec.name, action.attempt)
-            await deps.runtime.remove_container(name)
-        id = await deps.runtime.create_container(
-            more
-            | payload.container_payload(
-                state.pod, spec, action.kind, action.attempt, action.crashes, inputs
-            )
+        request = more | payload.container_payload(
+            state.pod, spec, action.kind, action.attempt, action.crashes, inputs
         )
-        state.replace(
-            ObservedContainer(
-                id=id,
-                name=action.name,
-                kind=action.kind,
-                attempt=action.attempt,
-                crashes=action.crashes,
-                sandbox=sandbox.id,
-                image=action.image,
-                image_id=image.id,
-                stop_signal=inputs.stop_signal,
-                health=image.health or "",
-                unenforced=payload.unenforced(spec, inputs.controllers),
-                since=trio.current_time(),
-            )
-        )
+        made_of: MadeOf = ()
+        why = ""
+        if keeps_containers(state.pod):
+            from edgek.pods.options import reuse
+
+            made_of = reuse.made_of(state, spec, inputs, deps.snapshot)
+            old = state.container(action.reuse)
+            if old is not None and not (why := reuse.why_not(old, made_of)):
+                await self._reuse(old, action, made_of)
+                await self._give_volumes(old.id, mounts, user)
+                return
+        id = await self._create(action, spec, request, inputs, made_of)
+        if why:
+            lost = "so its files outside volumes are gone"
+            message = f"Container {spec.name} was created anew because {why}, {lost}"
+            self._context.event("Warning", "Recreated", message)
         pulls_once = options.RESTART in state.pod.metadata.annotations
         if spec.image_pull_policy == "Always" and not pulls_once:  # the next attempt pulls again
             state.images.pop(action.image, None)
         self._context.event("Normal", "Created", f"Created container {action.name}")
         await self._give_volumes(id, mounts, user)
+
+    async def _create(
+        self,
+        action: CreateContainer,
+        spec: Container,
+        request: Mapping[str, Any],
+        inputs: payload.ContainerInputs,
+        made_of: MadeOf,
+    ) -> str:
+        """Make the container's files, have Podman create it, and return its id."""
+        state, runtime = self._state, self._deps.runtime
+        await self._write(partial(state.files.make, action.name, action.attempt))
+        if not inputs.keeps_log:
+            await self._write(inputs.log_path.touch)  # Its readers get an empty log.
+        if state.failures.get(action.target, 0) >= REFUSALS_MAX:
+            await runtime.remove_container(request["name"])
+        id = await runtime.create_container(request)
+        old = state.observed.newest(action.name) if made_of else None
+        if old is not None and old.phase is Phase.CREATED:
+            state.replace(old := adopt.interrupted(old, time.time()))
+        new = ObservedContainer(
+            id=id,
+            name=action.name,
+            kind=action.kind,
+            attempt=action.attempt,
+            crashes=action.crashes,
+            sandbox=inputs.sandbox,
+            image=action.image,
+            image_id=inputs.image.id,
+            stop_signal=inputs.stop_signal,
+            health=inputs.image.health or "",
+            unenforced=payload.unenforced(spec, inputs.controllers),
+            since=trio.current_time(),
+            is_prepared=True,
+            earlier=old and evolve(old, earlier=None),
+            made_of=made_of,
+        )
+        state.replace(new)
+        if made_of:
+            await self._record(new)
+        return id
+
+    async def _reuse(self, old: ObservedContainer, action: CreateContainer, made: MadeOf) -> None:
+        """Make a container ready to start again. After a power cut, its attempt goes on."""
+        state = self._state
+        log_from = await self._write(partial(state.files.make_again, old))
+        new = evolve(old, is_prepared=True, made_of=made)
+        if old.phase is Phase.EXITED:
+            new = runs.next_of(new, action.crashes, log_from, trio.current_time())
+        await self._record(new)
+        if old.phase is Phase.EXITED:
+            await self._write(partial(state.files.forget_attempt, old))
+        state.confirmed.discard(old.id)
+        state.signalled.pop(old.id, None)
+        state.replace(new)
+
+    async def _record(self, c: ObservedContainer) -> None:
+        with suppress(OSError):  # It starts on a full disk too.
+            await self._write(partial(runs.write, self._state.files.record(c), c))
 
     async def _features_mount(
         self, spec: Container, prepared: Prepared, *, first: bool
@@ -479,14 +539,10 @@ class ActionRunner:
         mounts: Sequence[Mount],
         ids: Ids | None,
     ) -> payload.ContainerInputs:
-        """Make the container's log files, take its devices, and return what Podman needs."""
+        """Take the container's devices, and return what Podman needs."""
         state, deps = self._state, self._deps
-        log_path, termination_file = await self._write(
-            partial(state.files.make, action.name, action.attempt)
-        )
+        log_path, termination_file = state.files.paths(action.name, action.attempt)
         keeps_log = spec.name not in options.listed(state.pod.metadata.annotations, options.NO_LOG)
-        if not keeps_log:
-            await self._write(log_path.touch)  # Its readers get an empty log.
         signal_name = self._lifecycle.spec(action.name).stop_signal
         stop_signal = responses.stop_signal(signal_name) if signal_name else image.stop_signal
         held = deps.devices.take(state.uid, spec.name, classes(spec))
@@ -662,11 +718,12 @@ class ActionRunner:
             return  # the volumes changed since planning; the next plan will retry
         mounts = state.prepared.mounts.get(c.name, ())
         if c.started_at:  # it ran before a reboot
-            if self._devices.must_be_created_again(c.name):
+            if not c.is_prepared and self._devices.must_be_created_again(c.name):
                 state.replace(adopt.interrupted(c, time.time()))
                 return
             await self._write(partial(state.files.forget_cut_off, c))
-            await self._bind_again(c)
+            if not c.is_prepared:
+                await self._bind_again(c)
         elif options.FILL_VOLUMES in state.pod.metadata.annotations:
             from edgek.pods.options.container import fill_volumes
 
@@ -693,6 +750,8 @@ class ActionRunner:
             # As in Kubernetes, this counts as an attempt that crashed at once.
             self._context.event("Warning", "Failed", f"Error: start container {c.name}: {message}")
             now = time.time()
+            if c.made_of:
+                state.needs_listing = True  # It may have been removed outside edgek.
             state.replace(
                 evolve(
                     c,

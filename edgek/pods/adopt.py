@@ -21,6 +21,7 @@ from edgek.api.results import recorded_end
 from edgek.host.runtime.interface import Listed
 from edgek.host.runtime.model import ContainerKind, ObservedContainer, ObservedPod, Phase, Sandbox
 from edgek.host.runtime.podman import payload
+from edgek.pods import runs
 from edgek.pods.reporting.status import UNKNOWN_EXIT, end_reason
 
 # Labels can be edited by hand, so counts read from them are capped.
@@ -85,7 +86,7 @@ def _remembered(
     if status.container_id is None:
         return None
     end, last, waiting = status.state.terminated, status.last_state.terminated, status.state.waiting
-    if end is None and last is not None and last.container_id == status.container_id:
+    if waiting is not None and last is not None and last.container_id == status.container_id:
         end = last  # it waits for its next attempt
     ran = status.state.running is not None or (waiting and waiting.fact("cause") == "HostStarted")
     if end is None and not ran:
@@ -223,6 +224,18 @@ def _container(
         return evolve(old, removed=False)
     if old is not None and old.phase is c.phase:
         return evolve(old, pid=c.pid or old.pid)
+    ended = c.phase is Phase.EXITED
+    is_due = old is not None and old.phase is Phase.CREATED
+    if old is not None and is_due and ended and runs.is_end_of(old.earlier, c.id, c.finished_at):
+        return old  # Its next run has not begun.
+    found = _from_labels(c, wall=wall, mono=mono)
+    if old is None or not old.made_of:
+        return found
+    counted = evolve(found, attempt=old.attempt, reruns=old.reruns, crashes=old.crashes)
+    return evolve(counted, earlier=old.earlier, log_from=old.log_from, made_of=old.made_of)
+
+
+def _from_labels(c: Listed, *, wall: float, mono: float) -> ObservedContainer:
     ended = c.phase is Phase.EXITED
     moment = c.finished_at if ended else c.started_at
     age_s = max(0.0, wall - moment) if moment else 0.0

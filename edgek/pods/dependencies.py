@@ -161,6 +161,7 @@ class Dependencies:
     turn: trio.Lock
     clear: Callable[[str], Awaitable[object]]  # removes the pod's directories, given its uid
     empty: Callable[[str], Awaitable[object]]  # removes the emptyDirs of a finished pod
+    unmount: Callable[[str], Awaitable[object]]  # removes the mounts of a stopped pod
     routing: ServiceRouting | None = None  # None: this agent has no dataplane
     root: RootWork | None = None  # None: this agent cannot mount or chown volumes
     routing_changed: trio.lowlevel.ParkingLot = field(factory=trio.lowlevel.ParkingLot)

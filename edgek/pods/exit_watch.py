@@ -13,7 +13,7 @@ from functools import partial
 import trio
 from attrs import evolve
 
-from edgek.api.kinds.pod_state import CUT_OFF
+from edgek.api.kinds.pod_state import CUT_OFF, STOPPED
 from edgek.host.runtime.interface import Exit
 from edgek.host.runtime.model import ContainerKind, Hook, Phase
 from edgek.host.runtime.podman.oom import OomKills, cgroup_of
@@ -112,6 +112,8 @@ class ExitWatcher:
         cut_off = stopping is not None and stopping.reason == CUT_OFF
         if cut_off or state.files.is_cut_off(c, exit.at, grace_s(state.pod)):  # by an earlier agent
             reason = CUT_OFF
+        if stopping is not None and stopping.reason == STOPPED:
+            reason = STOPPED
         state.replace(
             evolve(
                 c,

@@ -15,8 +15,9 @@ from edgek.api.kinds.pod_state import has_exited
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.config import Config
 from edgek.host.mounts.prepare import pod_dir, run_pod_dir
-from edgek.host.runtime.model import ObservedContainer
+from edgek.host.runtime.model import LogPosition, ObservedContainer
 from edgek.pods.logs import rotation
+from edgek.pods.logs.reader import log_with
 from edgek.util import atomic
 
 CUT_OFF_LATE_S = 10.0  # from writing the marker to the first signal, during a shutdown
@@ -28,16 +29,39 @@ class PodFiles:
         self._config = config
         self._uid = uid
 
-    def make(self, container: str, attempt: int) -> tuple[Path, Path]:
-        """Prepare and return the paths of an attempt's log and termination message."""
-        log, message = self._log(container, attempt), self._termination_file(container, attempt)
+    def paths(self, container: str, attempt: int) -> tuple[Path, Path]:
+        """Return the paths of a new container's log and termination message."""
+        return self._log(container, attempt), self._termination_file(container, attempt)
+
+    def make(self, container: str, attempt: int) -> None:
+        """Prepare the `paths` of a new container. Only the files of the one before it stay."""
+        log, message = self.paths(container, attempt)
         for path in (log, message):
             path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._forget(container, attempt - 1)
-        fd = os.open(message, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o666)
-        os.fchmod(fd, 0o666)  # the container may write it as any user
-        os.close(fd)
-        return log, message
+        self._forget(container, int(log_with(self._log(container, attempt - 1)).stem))
+        _make_empty(message)
+
+    def make_again(self, c: ObservedContainer) -> LogPosition:
+        """Prepare the files of a container that has run for its next start. Return where its log
+        goes on."""
+        log, message = self.paths(c.name, c.first_attempt)
+        for path in (log, message):
+            path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        _make_empty(message)
+        config = self._config
+        return rotation.next_run(
+            log, config.container_log_bytes_max, config.container_log_files_max
+        )
+
+    def forget_attempt(self, c: ObservedContainer) -> None:
+        """Remove the markers of an attempt, but not the files of its container."""
+        markers = (self._hooked(c), self._cut_off(c), self._final(c), self._killed(c))
+        for marker in (*markers, self._started(c)):
+            marker.unlink(missing_ok=True)
+
+    def record(self, c: ObservedContainer) -> Path:
+        """The file in which `runs.py` describes a container that is started again."""
+        return self._termination_file(c.name, c.first_attempt).with_suffix(".record")
 
     def write_features(self, container: str, text: str) -> Path:
         """Write what the container's volumes support, on tmpfs, and return the file's path."""
@@ -62,24 +86,25 @@ class PodFiles:
 
     def remove(self, c: ObservedContainer) -> None:
         rotation.remove(self.log(c))
-        for old in (self._termination_file(c.name, c.attempt), self._hooked(c), self._cut_off(c)):
+        message = self._termination_file(c.name, c.first_attempt)
+        for old in (message, self.record(c), self._hooked(c), self._cut_off(c)):
             old.unlink(missing_ok=True)
 
     def log(self, c: ObservedContainer) -> Path:
-        return self._log(c.name, c.attempt)
+        return self._log(c.name, c.first_attempt)
 
     def termination_message(
         self, c: ObservedContainer, spec: Container | None, exit_code: int
     ) -> str:
         """Return the termination message, or the end of the log if its policy says so."""
-        text = _tail(self._termination_file(c.name, c.attempt), MESSAGE_BYTES_MAX)
+        text = _tail(self._termination_file(c.name, c.first_attempt), MESSAGE_BYTES_MAX)
         policy = spec.termination_message_policy if spec is not None else None
         if text or not exit_code or policy != "FallbackToLogsOnError":
             return text
         return self.log_end(c.name, c.attempt)
 
     def log_end(self, container: str, attempt: int) -> str:
-        raw = _tail(self._log(container, attempt), 2 * MESSAGE_BYTES_MAX)
+        raw = _tail(log_with(self._log(container, attempt)), 2 * MESSAGE_BYTES_MAX)
         # k8s-file lines are "<time> <stream> <F|P> <text>"
         lines = [line.split(" ", 3)[-1] for line in raw.splitlines()]
         return "\n".join(lines)[-MESSAGE_BYTES_MAX // 2 :]
@@ -89,7 +114,7 @@ class PodFiles:
 
         The marker is empty, so it takes no data block. A second one on tmpfs tells a restart of the
         agent from a boot."""
-        marker = self._termination_file(c.name, c.attempt).with_suffix(f".{c.id}.started")
+        marker = self._started(c)
         try:
             for place in (self._started_in_this_boot(c.id), marker):
                 place.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -170,6 +195,9 @@ class PodFiles:
         """This marker is on disk, because it must be read after a reboot."""
         return pod_dir(self._config, self._uid) / "cut-off" / c.name / str(c.attempt)
 
+    def _started(self, c: ObservedContainer) -> Path:
+        return self._termination_file(c.name, c.attempt).with_suffix(f".{c.id}.started")
+
     def _started_in_this_boot(self, id: str) -> Path:
         return run_pod_dir(self._config, self._uid) / f"{id}.started"
 
@@ -193,6 +221,12 @@ def log_end(config: Config, pod: Pod, container: ContainerStatus) -> str:
     before = container.last_state.terminated is not None and not has_exited(container)
     files = PodFiles(config, pod.metadata.uid or "")
     return files.log_end(container.name, container.restart_count - before)
+
+
+def _make_empty(message: Path) -> None:
+    fd = os.open(message, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o666)
+    os.fchmod(fd, 0o666)  # the container may write it as any user
+    os.close(fd)
 
 
 def _sync_soon(marker: Path) -> None:

@@ -48,6 +48,11 @@ class Pods:
         c = worker.state.running(container) if worker is not None else None
         return c if c is not None and c.pid else None
 
+    def newest(self, uid: str, container: str) -> ObservedContainer | None:
+        """Return the container's latest attempt, whatever its phase."""
+        worker = self.workers.get(uid)
+        return worker.state.observed.newest(container) if worker is not None else None
+
     async def start_attached(self, uid: str, container: str, *, stdin: bool) -> Attached | None:
         """Start a one-off pod and return its session, or None if it waits for no client."""
         from edgek.pods.exec import one_off

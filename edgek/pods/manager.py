@@ -54,7 +54,7 @@ from edgek.host.facts.devices import Devices
 from edgek.host.facts.grants import Grants
 from edgek.host.facts.health import HealthRegistry, PartHealth
 from edgek.host.facts.pressure import Left
-from edgek.host.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid
+from edgek.host.mounts.cleanup import UserNamespace, cleanup, empty, pause_pid, unmount
 from edgek.host.mounts.prepare import POD_VOLUMES
 from edgek.host.mounts.rootwork import MountNamespace, RootWork
 from edgek.host.runtime import image_names
@@ -218,6 +218,7 @@ def _make_dependencies(
         turn=trio.Lock(),
         clear=lambda uid: cleanup(config, uid, helper, pause_pid(config)),
         empty=lambda uid: empty(config, uid, helper, pause_pid(config)),
+        unmount=lambda uid: unmount(config, uid, helper, pause_pid(config)),
         root=root,
         routing=parts.routing,
         leases=parts.leases,

@@ -20,6 +20,10 @@ As in kubelet, the first restart after a crash is immediate, and later ones wait
 on up to 300 s. Ten minutes of running reset the delay. The crash count is a container label, so it
 survives a restart of the agent. If a container's image is changed in the spec, it is replaced at
 once whatever the restart policy; only a running init container is left to finish.
+
+A Compose pod keeps its containers, as Docker does. Each restart makes the checks of a creation, and
+then starts the same container in the same sandbox (`options/reuse.py`, `runs.py`). Such a pod can
+also be stopped: its containers end, and it lets go of everything but them and its address.
 """
 
 from __future__ import annotations
@@ -27,7 +31,17 @@ from __future__ import annotations
 from math import inf
 
 from edgek.api.container import Container
-from edgek.api.kinds.pod_state import AWAITS, AWAITS_CLIENT, CUT_OFF, SIGNALLED, is_evicted
+from edgek.api.kinds.pod_state import (
+    AWAITS,
+    AWAITS_CLIENT,
+    CUT_OFF,
+    SIGNALLED,
+    STOPPED,
+    has_stopped,
+    is_evicted,
+    is_told_to_stop,
+    keeps_containers,
+)
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
 from edgek.api.podspec.options import RESTART, restart_rule
@@ -48,6 +62,7 @@ from edgek.host.runtime.model import (
     PlanInputs,
     PodPlan,
     Prepare,
+    Release,
     RemoveContainer,
     RemoveSandbox,
     RunPostStart,
@@ -76,7 +91,7 @@ LINGER_S, LINGER_FAR_S = 0.3, 1.5
 DRAIN_MAX_S = 15.0
 UNLEASED = "WaitingForLease"  # waiting reason: only the fencing lease is missing
 _STARTING = ("ContainerCreating", "PodInitializing")  # waiting reasons of a normal start
-_NOT_ITS_OWN = (CUT_OFF, "ContainerStatusUnknown", "StartError")  # reasons of an end
+_NOT_ITS_OWN = (STOPPED, CUT_OFF, "ContainerStatusUnknown", "StartError")  # reasons of an end
 _NOTHING = WaitingReason("", "")
 
 
@@ -102,9 +117,11 @@ def plan(
         _terminate(draft, pod, observed)
     elif finished(pod, observed):
         _finish(draft, pod, observed)
+    elif is_told_to_stop(pod):
+        _stop(draft, pod, observed)
     elif inputs.held:
         _hold(draft, pod, observed)
-    elif observed.sandbox is not None and observed.sandbox.phase is Phase.EXITED:
+    elif _has_lost_sandbox(pod, observed):
         _abandon_sandbox(draft, observed, "the pod's infra container exited")
     elif _must_rerun_init(pod, observed):
         _abandon_sandbox(draft, observed, "the host rebooted, so init containers run again")
@@ -130,14 +147,16 @@ def restart_delay_s(crashes: int, backoff: RestartBackoff) -> float:
 
 def crashes_after(c: ObservedContainer) -> int:
     """Count the consecutive exits up to and including `c`. A long run resets the count, and a stop
-    because of a partition or shutdown is not counted."""
+    because of a partition or shutdown is not counted. A person's stop resets it too."""
+    if c.reason == STOPPED:
+        return 0
     before = 0 if c.ran_s >= BACKOFF_RESET_S else c.crashes
     return before if c.reason == CUT_OFF else before + 1
 
 
 def finished(pod: Pod, observed: ObservedPod) -> bool:
     """Return whether the pod has finished, so that none of its containers may start again."""
-    if pod.status.phase in ("Succeeded", "Failed") or recorded_end(pod):
+    if (pod.status.phase in ("Succeeded", "Failed") and not has_stopped(pod)) or recorded_end(pod):
         return True
     policy = _policy(pod)
     if policy == "Always" or not pod.spec.containers:
@@ -157,7 +176,7 @@ def has_ended(pod: Pod, c: ObservedContainer) -> bool:
     rule, _, limit = restart_rule(pod.metadata.annotations, c.name).partition(":")
     if rule == "always" or c.probe_failed or c.reason in _NOT_ITS_OWN:
         return False
-    if rule == "unset" and c.exit_code and c.attempt:  # It was resumed, perhaps before its peers.
+    if rule == "unset" and c.exit_code and _is_resumed(c):  # Its peers may not have been there.
         return c.ran_s >= BACKOFF_RESET_S
     return rule in ("no", "unset") or not c.exit_code or c.crashes >= float(limit or inf)
 
@@ -165,10 +184,15 @@ def has_ended(pod: Pod, c: ObservedContainer) -> bool:
 def awaits_its_turn(pod: Pod, c: ObservedContainer | None) -> bool:
     """Return whether dependencies delay the container without a limit: at its first start, and at
     each one if it may not be restarted after failing without them."""
-    if c is None or not (c.attempt or c.started_at):
+    if c is None or c.reason == STOPPED or not (_is_resumed(c) or c.started_at):
         return True
     rule = restart_rule(pod.metadata.annotations, c.name)
     return c.phase is Phase.CREATED and rule in ("no", "unset")
+
+
+def _is_resumed(c: ObservedContainer) -> bool:
+    """Return whether the attempt is neither the first nor one that a person has started."""
+    return c.attempt > 0 and (c.earlier is None or c.earlier.reason != STOPPED)
 
 
 def should_restart(policy: str, kind: ContainerKind, c: ObservedContainer) -> bool:
@@ -194,7 +218,7 @@ def _run(draft: PlanBuilder, pod: Pod, observed: ObservedPod, backoff: RestartBa
     sandbox = observed.sandbox
     if sandbox is None:
         draft.do(CreateSandbox())
-    elif sandbox.phase is Phase.CREATED or (
+    elif sandbox.phase is not Phase.RUNNING or (
         inputs.network and inputs.address and not sandbox.attached
     ):
         draft.do(StartSandbox())
@@ -272,6 +296,8 @@ def _container(
             return
         attempt, crashes = (newest.attempt + 1, _counted(pod, _ended(newest))) if newest else (0, 0)
         _create(draft, container, kind, observed, attempt, crashes)
+    elif newest.phase is Phase.CREATED and keeps_containers(pod) and not newest.is_prepared:
+        _create(draft, container, kind, observed, newest.attempt + 1, newest.crashes, newest)
     elif newest.phase is Phase.CREATED:
         _start(draft, newest, observed)
     elif newest.phase is Phase.RUNNING:
@@ -287,10 +313,14 @@ def _create(
     observed: ObservedPod,
     attempt: int,
     crashes: int,
+    old: ObservedContainer | None = None,
 ) -> None:
+    """`old` is the container of the last attempt, if that was in the present sandbox."""
     inputs, name = draft.inputs, container.name
     image = container.image or ""
     action = CreateContainer(name, kind, attempt, crashes, image)
+    if old is not None and keeps_containers(draft.pod) and not old.removed:
+        action = evolve(action, reuse=old.id)
     initializing = kind is ContainerKind.APP and attempt == 0 and _has_init(observed)
     policy = container.image_pull_policy or "IfNotPresent"
     if policy == "Always" and attempt and RESTART in draft.pod.metadata.annotations:
@@ -397,7 +427,7 @@ def _restart(
         _remove_old_attempts(draft, newest, observed)
     else:
         crashes = 0 if _is_outdated(container, newest) else _counted(draft.pod, newest)
-        _create(draft, container, kind, observed, newest.attempt + 1, crashes)
+        _create(draft, container, kind, observed, newest.attempt + 1, crashes, newest)
 
 
 def _backs_off(
@@ -454,6 +484,14 @@ def _hold(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
     reason = draft.inputs.held_reason or CUT_OFF
     for container in (*pod.spec.init_containers, *pod.spec.containers):
         draft.waiting[container.name] = WaitingReason(reason, draft.inputs.held)
+
+
+def _stop(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
+    """End the containers as for a deletion, and then release what the pod holds."""
+    alive = _end_all(draft, pod, observed, grace_s(pod), 0.0, STOPPED)
+    busy = any(t.startswith(("container ", "sandbox", "prepare")) for t in draft.inputs.busy)
+    if not (alive or busy or draft.inputs.released):
+        draft.do(Release())
 
 
 # --- a pod that should end -----------------------------------------------------------------
@@ -517,6 +555,15 @@ def _finish(draft: PlanBuilder, pod: Pod, observed: ObservedPod) -> None:
         draft.do(KillSandbox())
 
 
+def _has_lost_sandbox(pod: Pod, observed: ObservedPod) -> bool:
+    """Return whether the sandbox has exited, and cannot be started again as things are."""
+    sandbox = observed.sandbox
+    if sandbox is None or sandbox.phase is not Phase.EXITED:
+        return False
+    runs = any(c.phase is Phase.RUNNING for c in observed.containers)
+    return runs or sandbox.is_broken or not keeps_containers(pod)
+
+
 def _must_rerun_init(pod: Pod, observed: ObservedPod) -> bool:
     """Return whether init containers must run again after a reboot, because their results in memory
     are lost. Other pods restart their existing containers, which is faster and needs no registry.
@@ -532,7 +579,8 @@ def _is_rebooted(observed: ObservedPod) -> bool:
 
 
 def _abandon_sandbox(draft: PlanBuilder, observed: ObservedPod, reason: str) -> None:
-    """Kill the containers and remove the sandbox, so that the next plan creates a new one."""
+    """Kill the containers and remove the sandbox, so that the next plan creates a new one. A pod
+    that keeps its containers only gets here until they have ended, unless its sandbox is broken."""
     alive = False
     for c in observed.containers:
         if c.phase is Phase.RUNNING:

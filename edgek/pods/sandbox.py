@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import time
+
 import trio
 
 from edgek.api.grant import HOST_NETWORK
-from edgek.api.kinds.pod_state import is_evicted
+from edgek.api.kinds.pod_state import STOPPED, is_evicted
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
 from edgek.errors import RuntimeFailed, Unavailable
 from edgek.host.mounts.cleanup import pause_pid
 from edgek.host.runtime.ids import ids_of
-from edgek.host.runtime.model import Phase, Sandbox
+from edgek.host.runtime.model import ObservedContainer, Phase, Sandbox
 from edgek.host.runtime.podman import payload, responses
 from edgek.host.runtime.podman.exits import wait_process
+from edgek.pods import adopt
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.state import PodState, WorkerContext
 from edgek.util.classes import evolve, frozen
@@ -34,6 +37,17 @@ def require_grants(pod: Pod, deps: Dependencies) -> None:
         from edgek.pods.host import monitoring
 
         monitoring.require_grants(pod, deps)
+
+
+def _stopped(c: ObservedContainer) -> ObservedContainer:
+    """Return the container as it waits for a person's `start`, however it had ended."""
+    if c.phase is Phase.CREATED and c.started_at:  # It ran before a reboot.
+        c = adopt.interrupted(c, time.time())
+    elif c.phase is Phase.CREATED and c.earlier is not None and c.earlier.id == c.id:
+        c = c.earlier
+    if c.phase is Phase.CREATED:
+        return evolve(c, is_prepared=False)
+    return evolve(c, reason=STOPPED)
 
 
 @frozen
@@ -69,14 +83,14 @@ class SandboxActions:
         state = self._state
         sandbox = state.observed.sandbox
         assert sandbox is not None
-        if sandbox.phase is Phase.CREATED:
+        if sandbox.phase is not Phase.RUNNING:
             try:
                 pid = await self._deps.runtime.start(sandbox.infra_id)
             except RuntimeFailed as error:
                 if not responses.lacks_runtime(error.message):
                     raise
                 # The next plan replaces it by one under the runtime that the host has now.
-                lost = evolve(sandbox, phase=Phase.EXITED)
+                lost = evolve(sandbox, phase=Phase.EXITED, is_broken=True)
                 state.observed = evolve(state.observed, sandbox=lost)
                 return
             sandbox = evolve(sandbox, phase=Phase.RUNNING, pid=pid)
@@ -103,10 +117,29 @@ class SandboxActions:
 
     async def kill(self) -> None:
         state = self._state
-        sandbox = state.observed.sandbox
         self._deps.devices.release(state.uid)  # other pods may be waiting for them
         if state.pod.spec.results is None:  # Those stay until they have arrived (`results.py`).
             await self._deps.empty(state.uid)  # first, so that it is repeated after a crash
+        await self._end()
+
+    async def release(self) -> None:
+        """Free what a stopped pod holds. Its next start takes and checks everything anew."""
+        state = self._state
+        self._deps.devices.release(state.uid)
+        await self._deps.unmount(state.uid)
+        await self._end()
+        for spec in state.pod.spec.containers:
+            if (c := state.observed.newest(spec.name)) is not None:
+                state.replace(_stopped(c))
+        state.refresh_volumes()
+        state.images.clear()
+        state.blocked.clear()
+        state.failures.clear()
+        state.released = True
+
+    async def _end(self) -> None:
+        state = self._state
+        sandbox = state.observed.sandbox
         if sandbox is not None and sandbox.pid:
             self._deps.runtime.signal(sandbox.infra_id, sandbox.pid, KILL)
             await wait_process(sandbox.pid)

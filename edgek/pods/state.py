@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 
 from edgek.api.container import Container
-from edgek.api.kinds.pod_state import is_one_off
+from edgek.api.kinds.pod_state import is_one_off, is_told_to_stop
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import ClosedDevices
@@ -48,6 +48,7 @@ class PodState:
     observed: ObservedPod = field(factory=ObservedPod)
     quarantined: bool = False  # it is not in the store and has no tombstone
     gone: bool = False  # it has a tombstone, or is bound to another node
+    released: bool = False  # it was told to stop, and holds no device and no mount any more
     needs_listing: bool = False  # a reply of Podman was lost: list containers before planning
     start_unconfirmed: bool = False  # a container may be running that is not observed yet
     prepared: Prepared | None = None
@@ -126,6 +127,11 @@ class PodState:
         return all(c.phase is Phase.CREATED for c in self.observed.containers)
 
     def is_ending(self) -> bool:
-        """Return whether no container of the pod will be started any more."""
-        deleting = self.pod.metadata.deletion_timestamp is not None
-        return self.gone or self.quarantined or deleting or finished(self.pod, self.observed)
+        """Return whether no container of the pod will be started, unless a person starts it."""
+        leaves = self.pod.metadata.deletion_timestamp is not None or is_told_to_stop(self.pod)
+        return self.gone or self.quarantined or leaves or finished(self.pod, self.observed)
+
+    def has_stopped(self) -> bool:
+        """Return whether it was told to stop, and nothing of it runs or is held."""
+        sandbox = self.observed.sandbox
+        return self.released and (sandbox is None or sandbox.phase is not Phase.RUNNING)

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 from math import inf
 
+from edgek.api.kinds.pod_state import STOPPED
 from edgek.api.pod import Pod
 from edgek.host.runtime.model import Hook, ObservedContainer, RunPreStop, Signal, Stopping
 from edgek.pods.plan_builder import PlanBuilder
@@ -37,7 +38,7 @@ def grace_s(pod: Pod) -> float:
 
 def why_stopping(stopping: Stopping | None) -> str:
     """Return what was wrong with a stopping container, or "" if nothing was."""
-    return "" if stopping is None or stopping.reason == UNWANTED else stopping.reason
+    return "" if stopping is None or stopping.reason in (UNWANTED, STOPPED) else stopping.reason
 
 
 def end(

@@ -47,7 +47,11 @@ from edgek.api.kinds.pod_state import (
     IMAGE_UNDONE,
     NO_POINT,
     OVERTAKEN,
+    STOPPED,
     has_docker_names,
+    has_stopped,
+    is_told_to_stop,
+    keeps_containers,
     least_grace_s,
 )
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
@@ -86,7 +90,7 @@ from edgek.host.runtime.model import (
 )
 from edgek.images.manager import COPYING
 from edgek.pods import adopt as adopting
-from edgek.pods import catching_up, lease
+from edgek.pods import catching_up, lease, runs
 from edgek.pods.actions import ActionRunner
 from edgek.pods.dependencies import Dependencies, addresses_of
 from edgek.pods.dependency_waits import StartWaits, StopWaits
@@ -157,7 +161,7 @@ class PodWorker:
         self.listening: Condition | None = None  # set by `pods/versions/ports.py`
         self._tunnel: TunnelWatch | None = None
         self._results: ResultsCopy | None = None
-        self._folder_watches: dict[str, FolderWatch] = {}  # by container id
+        self._folder_watches: dict[int, FolderWatch] = {}  # by the container's pid
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
@@ -261,8 +265,8 @@ class PodWorker:
             running = state.running(spec.name)
             if running is None:
                 continue
-            watch = self._folder_watches.get(running.id) or FolderWatch(running.pid)
-            watches[running.id] = watch
+            watch = self._folder_watches.get(running.pid) or FolderWatch(running.pid)
+            watches[running.pid] = watch
             if watch.check(spec, state.pod, self._deps.snapshot):
                 state.unwritable[spec.name] = watch.problem
                 self.wake()
@@ -278,12 +282,16 @@ class PodWorker:
         state.observed = adopting.adopt(
             state.observed, listed, wall=time.time(), mono=trio.current_time()
         )
+        if identity := adopting.fenced(listed):
+            state.fenced, state.identity = True, identity  # until the store says more
+        self._read_records()
         for c in state.observed.containers:
             if c.phase is Phase.RUNNING and c.id not in known:
                 state.replace(self._lifecycle.with_post_start(c))
             elif (
                 c.phase is Phase.EXITED
                 and c.id not in ended
+                and c.reason != STOPPED
                 and state.files.is_cut_off(c, c.finished_at, grace_s(state.pod))
             ):
                 state.replace(evolve(c, reason=CUT_OFF))
@@ -293,12 +301,27 @@ class PodWorker:
         for c in adopting.forgotten(state.pod, state.observed, noted, time.time()):
             state.replace(c)
         state.needs_listing = state.start_unconfirmed = False
-        if identity := adopting.fenced(listed):
-            state.fenced, state.identity = True, identity  # until the store says more
         self._deps.addresses.hold(state.uid, adopting.address(listed))
-        for container, paths in adopting.devices(listed):
+        for container, paths in () if state.released else adopting.devices(listed):
             self._deps.devices.hold(state.uid, container, paths)
         self.wake()
+
+    def _read_records(self) -> None:
+        """Complete the adopted containers of a pod that keeps them."""
+        state = self.state
+        if not keeps_containers(state.pod):
+            return
+        from edgek.pods.options import reuse
+
+        statuses = {status.name: status for status in state.pod.status.container_statuses}
+        for listed in [c for c in state.observed.containers if not (c.made_of or c.removed)]:
+            c = runs.read(state.files.record(listed), listed)
+            c = runs.with_status(c, statuses.get(c.name))
+            if not c.made_of:
+                c = evolve(c, made_of=reuse.assumed(state, c, self._deps.snapshot))
+                with suppress(OSError):  # The next agent then assumes them again.
+                    runs.write(state.files.record(c), c)
+            state.replace(c)
 
     def close(self, message: str, signal_by: float) -> None:
         """Stop the containers within their grace period. This agent will not restart them.
@@ -419,7 +442,8 @@ class PodWorker:
             self._stop_waits.update(snapshot, inputs.now, may_wait=not self._must_stop_now())
         else:
             self._stop_waits.reset()
-        return self._start_waits.update(snapshot, inputs.now, is_held=bool(inputs.held))
+        is_held = bool(inputs.held) or is_told_to_stop(self.state.pod)
+        return self._start_waits.update(snapshot, inputs.now, is_held=is_held)
 
     def _must_stop_now(self) -> bool:
         """Return whether another node may be about to run the pod, so that its stop cannot wait."""
@@ -527,10 +551,13 @@ class PodWorker:
             state.pod = self.eviction.apply(found)
             self._publisher.compare(found.status)
             self._quarantine(False)
+            if state.observed.containers:
+                self._read_records()  # for a pod that was known only by its labels
             state.gone = state.gone or self._is_elsewhere(found)
             state.addresses = addresses_of(found) or state.addresses
             if found.metadata.deletion_timestamp is None:
                 self._was_wanted = True
+                self._follow_stop(is_told_to_stop(found))
             elif self._deleting_since is None:
                 self._deleting_since = self._deletion_began(found)
             other_s = self._other_grace_s(found)
@@ -542,6 +569,17 @@ class PodWorker:
             self._quarantine(False)
         else:
             self._quarantine(True)
+
+    def _follow_stop(self, is_told: bool) -> None:
+        """A stop takes the same steps as a deletion, until the containers have ended."""
+        if is_told and self._deleting_since is None:
+            self._deleting_since = trio.current_time()
+        elif not is_told and self._deleting_since is not None:
+            self._deleting_since = self._drained_at = self._listed_at = None
+            self._asked_grace_until = float("-inf")
+            self.state.refresh_volumes()
+        if not is_told:
+            self.state.released = False
 
     def _other_grace_s(self, pod: Pod) -> int | None:
         """Return the grace period that overrides the one of the pod's deletion, if any."""
@@ -612,6 +650,7 @@ class PodWorker:
             hold_at=now + hold_s if hold_s else None,
             gone=state.gone,
             deleting_since=self._deleting_since,
+            released=state.released,
         )
 
     @property
@@ -834,6 +873,7 @@ class PodWorker:
             older := self._older_values(),
             lan,
             copy,
+            is_stopped := state.has_stopped() or self._stays_stopped(),
         )
         if inputs == self._status_inputs:
             return
@@ -847,6 +887,7 @@ class PodWorker:
             waiting=planned.waiting,
             probes=state.probes,
             finished=self._has_completed(),
+            stopped=is_stopped,
             leased=leased,
             closed_devices=state.closed_devices,
             digests=self._deps.runtime.digests,
@@ -871,6 +912,12 @@ class PodWorker:
             now = _with_condition(now, condition.type, condition)
         now = self.eviction.shown(_with_condition(now, LAN_ADDRESS, lan))
         self._publisher.publish(self._results.shown(now) if self._results else now)
+
+    def _stays_stopped(self) -> bool:
+        """Return whether an earlier agent has stopped the pod, and nothing of it has run since."""
+        state = self.state
+        is_idle = not state.running_ids() and not state.start_unconfirmed
+        return is_idle and is_told_to_stop(state.pod) and has_stopped(state.pod)
 
     def _unkept_volume_conditions(self) -> list[Condition]:
         unkept = {name: paths for name, paths in self.state.unkept.items() if paths}

@@ -10,13 +10,15 @@ from collections.abc import Mapping
 from edgek.api.kinds.pod import ContainerStatus, Pod
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, Object, get_condition
-from edgek.api.podspec.options import COMPOSE_SERVICE, ONE_OFF, restart_rule
+from edgek.api.podspec import vpn_client
+from edgek.api.podspec.options import COMPOSE_SERVICE, ONE_OFF, STOP, restart_rule
 from edgek.util.classes import evolve
 
 FAILED, SUCCEEDED, PENDING, RUNNING = "Failed", "Succeeded", "Pending", "Running"
 LEASED = "edgek.dev/Leased"  # condition: the pod runs only while its node has a fencing lease
 EVICTED = "Evicted"  # status.reason of a failed pod that its node evicted
 SIGNALLED = "Killed"  # reason of an end: a person's signal, after which the container stays ended
+STOPPED = "Stopped"  # reason of an end and of a status: `stop` has ended it, and kept the pod
 HOST_STOPPED = "HostStopped"  # reason of the end of a container that may not run after a boot
 CUT_OFF = "CutOff"  # reason of an end or a wait: its node is cut off or shuts down
 AWAITS = "WaitingForDependency"  # waiting reason: another container must come first
@@ -39,8 +41,31 @@ _STARTING = (
 
 
 def is_terminal(pod: Pod) -> bool:
-    """It ran and will not run again."""
-    return pod.status.phase in (FAILED, SUCCEEDED)
+    """It ran, and holds nothing on its node. Only a stopped pod can run again."""
+    return pod.status.phase in (FAILED, SUCCEEDED) and not is_waking(pod)
+
+
+def keeps_containers(pod: Pod) -> bool:
+    """Return whether its containers are started again in place, as Docker's are.
+
+    Those of a VPN client's pod are not, because each start of the client needs a new network."""
+    is_plain = not pod.spec.init_containers and not vpn_client.client_of(pod)
+    return COMPOSE_SERVICE in pod.metadata.labels and is_plain
+
+
+def is_told_to_stop(pod: Pod) -> bool:
+    """Return whether its containers must end, and be kept for a later start."""
+    return STOP in pod.metadata.annotations and keeps_containers(pod)
+
+
+def has_stopped(pod: Pod) -> bool:
+    """Return whether its node's last word is that it has stopped the pod."""
+    return pod.status.phase == SUCCEEDED and pod.status.reason == STOPPED
+
+
+def is_waking(pod: Pod) -> bool:
+    """Return whether a stopped pod is to run again, which its status does not show yet."""
+    return has_stopped(pod) and STOP not in pod.metadata.annotations
 
 
 def is_one_off(pod: Pod) -> bool:
@@ -69,8 +94,8 @@ def is_deleting(pod: Pod) -> bool:
 
 
 def is_active(pod: Pod) -> bool:
-    """Counts as a replica: neither terminal nor being deleted."""
-    return not is_terminal(pod) and not is_deleting(pod)
+    """Counts as a replica: neither terminal, nor being deleted or stopped."""
+    return not is_terminal(pod) and not is_deleting(pod) and not is_told_to_stop(pod)
 
 
 def is_only_refused(obj: Object, prev: Object | None) -> bool:
@@ -106,7 +131,7 @@ def is_ready(pod: Pod) -> bool:
 def has_ended(pod: Pod, container: ContainerStatus) -> bool:
     """True if the container has exited, and its restart rule or a person's kill leaves it so."""
     end = container.state.terminated
-    if end is None or not is_active(pod):
+    if end is None or end.reason == STOPPED or not is_active(pod):
         return False
     rule = restart_rule(pod.metadata.annotations, container.name)
     return rule != "always" or end.reason == SIGNALLED
@@ -151,7 +176,8 @@ def has_exited(container: ContainerStatus) -> bool:
     state, last = container.state, container.last_state.terminated
     if state.waiting is None or last is None:
         return state.terminated is not None
-    return last.container_id in (None, container.container_id)
+    is_in_hook = state.waiting.fact("cause") == "PostStartHook"  # It may be the same container.
+    return last.container_id in (None, container.container_id) and not is_in_hook
 
 
 def ended_at(pod: Pod) -> float:

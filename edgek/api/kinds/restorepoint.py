@@ -13,6 +13,7 @@ from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.util.classes import field, frozen
 
 HISTORY = "history"  # the name of each project's ProjectHistory
+RESTORED_AT = "edgek.dev/restored-at"  # on a ProjectHistory: when its data last went back
 BEFORE_UPDATE = "BeforeUpdate"
 BEFORE_RESTORE = "BeforeRestore"
 MANUAL = "Manual"

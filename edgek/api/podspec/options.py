@@ -36,6 +36,7 @@ ONE_OFF = "edgek.dev/one-off"
 OWN_DNS = "edgek.dev/own-dns"
 PROBE_VARIABLES = "edgek.dev/probe-variables"
 RESTART = "edgek.dev/restart"
+STOP = "edgek.dev/stop"  # on a Compose pod that is stopped and kept; never in a template
 ULIMITS = "edgek.dev/ulimits"
 USERS = "edgek.dev/users"
 VOLUME_FEATURES = "edgek.dev/volume-features"

@@ -206,14 +206,23 @@ def _of_several(namespace: str, sources: list[Source], query: dict[str, str], fo
         raise failures[0]
 
 
+def _started_at(status: dict[str, Any]) -> str:
+    """Return when a container's latest run began, or ""."""
+    states = (*status.get("state", {}).values(), *status.get("lastState", {}).values())
+    return next((state["startedAt"] for state in states if state.get("startedAt")), "")
+
+
 def _as_they_start(
     client: Client, namespace: str, selector: str, query: dict[str, str]
 ) -> Iterator[Iterator[bytes]]:
-    """Yield the log of each run of a container, without end. Later runs are printed whole."""
+    """Yield the log of each run of a container, without end. Later runs are printed whole.
+
+    A Compose container has one log for all its runs, so it is read from the run's start."""
     import json  # A plain `logs` starts faster without it.
 
     path = f"{kinds.find('pods').path(namespace)}?{urlencode({'labelSelector': selector})}"
     seen: set[tuple[str, str, int]] = set()
+    containers: set[str] = set()  # the ids of those runs
 
     def new_in(pod: dict[str, Any], query: dict[str, str]) -> Iterator[Iterator[bytes]]:
         meta, status = pod.get("metadata") or {}, pod.get("status") or {}
@@ -222,7 +231,11 @@ def _as_they_start(
             has_run = c.get("lastState") or c.get("state", {}).keys() - {"waiting"}
             if has_run and run not in seen:
                 seen.add(run)
-                yield _tried(namespace, (meta["name"], c["name"]), query, [])
+                since = {}
+                if c.get("containerID") in containers and (started := _started_at(c)):
+                    since = {"sinceTime": started, "sinceSeconds": ""}
+                containers.add(c.get("containerID", ""))
+                yield _tried(namespace, (meta["name"], c["name"]), query | since, [])
 
     while True:
         listed = client.get(path)

@@ -50,6 +50,14 @@ async def empty(
     return await _clear(places, helper, userns_pid)
 
 
+async def unmount(
+    config: Config, uid: str, helper: UserNamespace | None = None, userns_pid: int | None = None
+) -> tuple[Path, ...]:
+    """Like `empty`, but keep the emptyDirs on disk, for a pod that may start again."""
+    run = run_pod_dir(config, uid)
+    return await _clear((run / "sub-path", run / "memory"), helper, userns_pid)
+
+
 async def _clear(
     places: tuple[Path, ...], helper: UserNamespace | None, userns_pid: int | None
 ) -> tuple[Path, ...]:

@@ -34,9 +34,15 @@ class Hook(Enum):
     FAILED = "failed"
 
 
+MadeOf = tuple[tuple[str, str], ...]  # a digest of each part that is fixed at a creation, by name
+LogPosition = tuple[int, int]  # the number of one of a log's files, and an offset in it
+
+
 @frozen(kw_only=True)
 class ObservedContainer:
-    """One attempt (run) of one of the pod's containers."""
+    """One of the pod's containers in Podman, with its latest attempt (run).
+
+    Most containers have one attempt. A Compose container is started again for each."""
 
     id: str
     name: str  # as in the pod's spec
@@ -62,6 +68,17 @@ class ObservedContainer:
     post_start: Hook = Hook.DONE  # until it is DONE the container does not count as running
     hook_error: str = ""  # why its postStart hook failed
     removed: bool = False  # Podman no longer has it; kept for restartCount and lastState
+    is_prepared: bool = False  # This agent has made the checks and the mounts for its next start.
+    # The remaining fields are only for a container that is started again (`pods/runs.py`).
+    reruns: int = 0  # how many earlier attempts this same container has had
+    earlier: ObservedContainer | None = None  # the attempt before this one, without its own
+    log_from: LogPosition = (0, 0)  # where this attempt's output begins
+    made_of: MadeOf = ()
+
+    @property
+    def first_attempt(self) -> int:
+        """The attempt for which it was created. Its name and its log have this number."""
+        return self.attempt - self.reruns
 
 
 @frozen(kw_only=True)
@@ -75,6 +92,7 @@ class Sandbox:
     attached: bool = False  # has its address on a veth
     disconnected: bool = False  # its veth was removed for good
     before_reboot: bool = False  # it ran before a reboot, so its namespaces are gone
+    is_broken: bool = False  # it has exited, and cannot be started again
 
 
 @frozen(kw_only=True)
@@ -86,11 +104,13 @@ class ObservedPod:
 
     def newest(self, name: str) -> ObservedContainer | None:
         mine = [c for c in self.containers if c.name == name]
-        return max(mine, key=lambda c: c.attempt, default=None)
+        return max(mine, key=lambda c: c.first_attempt, default=None)
 
     def previous(self, name: str) -> ObservedContainer | None:
         """The newest attempt but one."""
-        mine = sorted((c for c in self.containers if c.name == name), key=lambda c: c.attempt)
+        mine = sorted((c for c in self.containers if c.name == name), key=lambda c: c.first_attempt)
+        if mine and mine[-1].earlier is not None:
+            return mine[-1].earlier
         return mine[-2] if len(mine) > 1 else None
 
 
@@ -192,7 +212,8 @@ class PlanInputs:
     stop_due: Mapping[str, float] = field(factory=dict)
     hold_at: float | None = None  # monotonic moment from which it will be held
     gone: bool = False  # remove everything without a grace period
-    deleting_since: float | None = None  # monotonic moment the deletion was first seen
+    deleting_since: float | None = None  # monotonic moment the deletion or stop was first seen
+    released: bool = False  # It was told to stop, and `Release` is done.
 
 
 # --- What to do ----------------------------------------------------------------------------
@@ -247,6 +268,13 @@ class KillSandbox:
 
 
 @frozen
+class Release:
+    """Free a stopped pod's sandbox, devices and mounts. Its containers and their files stay."""
+
+    target = "sandbox"
+
+
+@frozen
 class Disconnect:
     """Remove the veth of a sandbox whose containers must send nothing more."""
 
@@ -255,11 +283,14 @@ class Disconnect:
 
 @frozen
 class CreateContainer:
+    """Make the checks and the mounts for an attempt, and provide a container that can start."""
+
     name: str
     kind: ContainerKind
     attempt: int
     crashes: int
     image: str
+    reuse: str = ""  # the id of a container that is used in place of a new one, if it still fits
 
     @property
     def target(self) -> str:
@@ -335,6 +366,7 @@ Action = (
     | StartSandbox
     | RemoveSandbox
     | KillSandbox
+    | Release
     | Disconnect
     | CreateContainer
     | StartContainer

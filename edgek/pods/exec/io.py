@@ -10,12 +10,12 @@ import os
 import select
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import ExitStack, aclosing
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import trio
 
 from edgek.api.container import Container
-from edgek.api.kinds.pod_state import is_one_off
+from edgek.api.kinds.pod_state import is_one_off, keeps_containers
 from edgek.api.pod import ContainerStatus, Pod
 from edgek.config import Config
 from edgek.errors import BadRequest, NotFound, Unavailable
@@ -24,11 +24,13 @@ from edgek.host.mounts.cleanup import pause_pid
 from edgek.host.runtime.exec.nsexec import Session, Zygote
 from edgek.host.runtime.exec.oci import conmon_of
 from edgek.host.runtime.exec.overrides import NONE, Overrides
+from edgek.host.runtime.model import LogPosition, ObservedContainer, Phase
 from edgek.pods.exec.attach import Attached, attach, check_stdin
 from edgek.pods.exec.dialing import dial
 from edgek.pods.logs import reader as log_files
 from edgek.pods.logs.reader import LogFile, LogOptions, log_path, read_log, since_time
 from edgek.pods.reporting.usage import Gauge
+from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
     from edgek.pods.exec.replay import Replayed
@@ -42,7 +44,15 @@ class Running(Protocol):
     @property
     def pid(self) -> int: ...
     @property
-    def attempt(self) -> int: ...
+    def first_attempt(self) -> int: ...
+
+
+class _Run(NamedTuple):
+    """Where the output of one run is."""
+
+    log: int  # the attempt for which its container was created
+    start: LogPosition
+    end: LogPosition | None
 
 
 class Pods(Protocol):
@@ -51,6 +61,7 @@ class Pods(Protocol):
     adopted: trio.Event  # Set once the running containers have been listed.
 
     def running(self, uid: str, container: str) -> Running | None: ...
+    def newest(self, uid: str, container: str) -> ObservedContainer | None: ...
     def processes(self) -> Mapping[str, Mapping[str, int]]: ...
     async def start_attached(self, uid: str, container: str, *, stdin: bool) -> Attached | None: ...
     async def layer(self, uid: str, container: str) -> str: ...
@@ -96,14 +107,18 @@ class NodePodIO:
         iteration. A part of a line is passed on as it comes, so a chunk may end inside one."""
         self._check(pod, container)
         uid = pod.metadata.uid or ""
-        attempt = self._attempt(pod, container, previous=previous)
         options = LogOptions(
             tail=tail, since=since_time(since_s), timestamps=timestamps, limit_bytes=limit_bytes
         )
+        if previous and (ended := self._previous_run(pod, container)):
+            attempt, follow = ended.log, False
+            options = evolve(options, start=ended.start, end=ended.end)
+        else:
+            attempt = self._attempt(pod, container, previous=previous)
         with ExitStack() as stack:
             writer = None
             running = self._running(pod, container)
-            if follow and running is not None and running.attempt == attempt:
+            if follow and running is not None and running.first_attempt == attempt:
                 writer = stack.enter_context(_Monitored(running.pid))
             path = log_path(self._config.state_dir, uid, container, attempt)
             async with aclosing(read_log(path, options, writer)) as chunks:
@@ -178,7 +193,9 @@ class NodePodIO:
         spec = _spec(pod, container)
         check_stdin(stdin, spec.stdin if spec is not None else None, _where(pod, container))
         running = await self._adopted(pod, container)
-        attempt = running.attempt if running else self._attempt(pod, container, previous=False)
+        attempt = (
+            running.first_attempt if running else self._attempt(pod, container, previous=False)
+        )
         path = log_path(self._config.state_dir, pod.metadata.uid or "", container, attempt)
         with ExitStack() as stack:
             session = Replayed(stack.enter_context(LogFile(path)))
@@ -261,6 +278,23 @@ class NodePodIO:
                 f"pod {pod.metadata.name} runs on node {pod.spec.node_name}",
                 hint="send the request to that node",
             )
+
+    def _previous_run(self, pod: Pod, container: str) -> _Run | None:
+        """Find the output of the run in `lastState`, if the pod keeps its containers."""
+        if self.pods is None or not keeps_containers(pod):
+            return None
+        newest, status = (
+            self.pods.newest(pod.metadata.uid or "", container),
+            _status(pod, container),
+        )
+        if newest is None or newest.removed:
+            return None
+        if newest.phase is Phase.EXITED and status is not None and status.state.waiting:
+            return _Run(newest.first_attempt, newest.log_from, None)
+        if (earlier := newest.earlier) is None:
+            return None
+        end = newest.log_from if earlier.id == newest.id else None
+        return _Run(earlier.first_attempt, earlier.log_from, end)
 
     def _attempt(self, pod: Pod, container: str, *, previous: bool) -> int:
         """Return the number of the attempt whose log was asked for."""

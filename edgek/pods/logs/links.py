@@ -20,7 +20,7 @@ from edgek.api.core import Node
 from edgek.api.grant import LOG_LINKS, LOGS
 from edgek.api.pod import Pod
 from edgek.pods.dependencies import Dependencies
-from edgek.pods.logs.reader import log_path
+from edgek.pods.logs.reader import log_path, log_with
 
 log = logging.getLogger(__name__)
 
@@ -72,5 +72,6 @@ def sync(top: Path, wanted: dict[str, Path], keep: bool) -> bool:
     for name in found - wanted.keys() - kept:
         (top / name).unlink()
     for name in wanted.keys() - found:
-        (top / name).symlink_to(wanted[name])
+        target = wanted[name]
+        (top / name).symlink_to(log_with(target) if target.suffix == ".log" else target)
     return not kept

@@ -1,5 +1,7 @@
 """Reads and follows the logs in `<state_dir>/pods/<uid>/logs/<container>/<attempt>.log`.
 
+A container that is started again goes on with the log of its first attempt.
+
 conmon replaces a file that exceeds `container_log_bytes_max`, and `rotation.py` keeps the old ones.
 A reader starts with the oldest file. A follower reads its open file to the end before it moves to
 the next, so a slow follower misses nothing that is kept. It waits with inotify, and holds only one
@@ -13,11 +15,12 @@ import time
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import trio
 
 from edgek.errors import NotFound, TooManyRequests
+from edgek.host.runtime.model import LogPosition
 from edgek.pods.logs.lines import Assembler, TailCounter
 from edgek.pods.logs.rotation import numbered
 from edgek.util.classes import frozen
@@ -39,6 +42,8 @@ class LogOptions:
     since: float | None = None  # seconds since 1970
     timestamps: bool = False
     limit_bytes: int | None = None  # of output
+    start: LogPosition = (0, 0)
+    end: LogPosition | None = None  # None: the end of the log
 
 
 class Writer(Protocol):
@@ -59,13 +64,22 @@ def log_path(state_dir: Path, uid: str, container: str, attempt: int) -> Path:
 
 def attempts(state_dir: Path, uid: str, container: str) -> tuple[int, ...]:
     """Return the attempts whose logs are on disk, oldest first."""
-    folder = state_dir / "pods" / uid / "logs" / container
+    return _attempts_in(state_dir / "pods" / uid / "logs" / container)
+
+
+def _attempts_in(folder: Path) -> tuple[int, ...]:
     try:
         names = os.listdir(folder)
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return ()
     stems = (name.removesuffix(".log") for name in names if name.endswith(".log"))
     return tuple(sorted(int(stem) for stem in stems if stem.isdecimal()))
+
+
+def log_with(path: Path) -> Path:
+    """Return the log that has the output of an attempt. `path` is the `log_path` of the attempt."""
+    earlier = (n for n in _attempts_in(path.parent) if n <= int(path.stem))
+    return path.with_name(f"{max(earlier, default=path.stem)}.log")
 
 
 async def read_log(
@@ -81,9 +95,10 @@ async def read_log(
     )
     with ExitStack() as stack:
         file = stack.enter_context(LogFile(path))
-        size = file.size()
+        size = file.size() if options.end is None else file.offset_of(options.end)
+        file.at = file.offset_of(options.start)
         if options.tail is not None:
-            file.at = await _tail_offset(file, options.tail, size)
+            file.at = max(file.at, await _tail_offset(file, options.tail, size))
         while file.at < size and not assembler.full():
             data = await file.read_cold(min(CHUNK_BYTES, size - file.at), file.at)
             if not data:
@@ -144,7 +159,7 @@ class LogFile:
         self._fd = _open(path)
         self._fresh = False
         self._older, self._number = _open_older(path, self._fd)
-        self._base = sum(size for _, size in self._older)  # offset of the current file
+        self._base = sum(older.size for older in self._older)  # offset of the current file
         self.at = 0
 
     def __enter__(self) -> LogFile:
@@ -154,11 +169,18 @@ class LogFile:
         self.close()
 
     def close(self) -> None:
-        for fd, _ in (*self._older, (self._fd, 0)):
+        for fd in (*(older.fd for older in self._older), self._fd):
             os.close(fd)
 
     def size(self) -> int:
         return self._base + os.fstat(self._fd).st_size
+
+    def offset_of(self, position: LogPosition) -> int:
+        """Return where a position is now. One in a file that is no longer kept is at the start."""
+        number, offset = position
+        before = sum(older.size for older in self._older if older.number < number)
+        is_kept = number == self._number or any(older.number == number for older in self._older)
+        return min(before + offset, self.size()) if is_kept else before
 
     async def read_cold(self, length: int, at: int) -> bytes:
         """Read in a thread, because the data may not be in the page cache."""
@@ -166,7 +188,7 @@ class LogFile:
 
     def _read(self, length: int, at: int) -> bytes:
         data, start = b"", 0
-        for fd, size in self._older:
+        for _, fd, size in self._older:
             wanted = min(length - len(data), start + size - at - len(data))
             if wanted > 0:
                 data += os.pread(fd, wanted, at + len(data) - start)
@@ -221,10 +243,15 @@ class LogFile:
         return None
 
 
-def _open_older(path: Path, now: int) -> tuple[list[tuple[int, int]], int]:
-    """Open the files before `now`. Return their (descriptor, size), oldest first, and the rotation
-    number of `now`."""
-    older: list[tuple[int, int]] = []
+class _OlderFile(NamedTuple):
+    number: int
+    fd: int
+    size: int
+
+
+def _open_older(path: Path, now: int) -> tuple[list[_OlderFile], int]:
+    """Open the files before `now`. Return them, oldest first, and the rotation number of `now`."""
+    older: list[_OlderFile] = []
     number = 0
     for number, name in numbered(path):
         try:
@@ -234,7 +261,7 @@ def _open_older(path: Path, now: int) -> tuple[list[tuple[int, int]], int]:
         if os.path.sameopenfile(fd, now):
             os.close(fd)
             return older, number
-        older.append((fd, os.fstat(fd).st_size))
+        older.append(_OlderFile(number, fd, os.fstat(fd).st_size))
     return older, number + 1
 
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import trio
 
+from edgek.util import atomic
 from edgek.util.inotify import IN_IGNORED, IN_MOVED_TO, Inotify
 
 log = logging.getLogger(__name__)
@@ -45,6 +46,23 @@ def keep(path: Path, files_max: int) -> list[Path]:
     except FileNotFoundError:
         return []
     return [old for _, old in kept[: max(0, len(kept) - files_max)]]
+
+
+def next_run(path: Path, bytes_max: int, files_max: int) -> tuple[int, int]:
+    """Prepare a log for another run, and return the number and the size of its current file.
+
+    conmon counts only the bytes of its own run, so a full file is replaced here. Raises OSError."""
+    with path.open("a+b") as file:
+        size = file.tell()
+        if size and os.pread(file.fileno(), 1, size - 1) != b"\n":  # A power cut has torn a line.
+            size += file.write(b"\n")
+    if size >= bytes_max:
+        keep(path, files_max)
+        atomic.write(path, b"", synced=False)
+        size = 0
+    for old in keep(path, files_max):
+        old.unlink(missing_ok=True)
+    return max((number for number, _ in numbered(path)), default=0), size
 
 
 def remove(path: Path) -> None:

@@ -15,7 +15,7 @@ from signal import SIGKILL
 
 from attrs import evolve
 
-from edgek.api.kinds.pod_state import CUT_OFF, HOST_STOPPED, SIGNALLED
+from edgek.api.kinds.pod_state import CUT_OFF, HOST_STOPPED, SIGNALLED, STOPPED
 from edgek.api.podspec.options import restart_rule
 from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.pods.adopt import interrupted
@@ -32,6 +32,8 @@ def confirm(state: PodState, now: float) -> float:
     sandbox, wake_at = state.observed.sandbox, inf
     for spec in () if state.is_ending() else state.pod.spec.containers:
         if (c := state.observed.newest(spec.name)) is None or c.id in state.confirmed:
+            continue
+        if c.reason == STOPPED:  # However it ended, it runs again when its pod is started.
             continue
         if c.phase is not Phase.RUNNING and _confirm_killed(state, c):
             continue

@@ -65,6 +65,7 @@ def _peers(pod: Pod, name: str, snapshot: Snapshot) -> list[Pod]:
         for peer in ((pod,) if is_own else snapshot.list(Pod, pod.key.namespace))
         if not podstate.is_deleting(peer)
         and peer.status.phase != podstate.FAILED
+        and not (podstate.is_told_to_stop(peer) or podstate.has_stopped(peer))
         and any(c.name == name for c in peer.spec.containers)
     ]
 

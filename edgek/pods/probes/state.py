@@ -6,10 +6,19 @@ from math import inf
 
 import trio
 
+from edgek.api.pod import Pod
 from edgek.api.podspec.options import HEALTHCHECK
 from edgek.host.runtime.model import ObservedContainer, ProbeFacts
 from edgek.pods.dependencies import Probing
 from edgek.pods.state import PodState, WorkerContext
+from edgek.util.classes import evolve
+
+
+def _without_earlier_run(pod: Pod, c: ObservedContainer) -> Pod:
+    """The status may still call the same container ready, from the run before its restart."""
+    statuses = pod.status.container_statuses
+    current = tuple(s for s in statuses if s.name != c.name or s.restart_count == c.attempt)
+    return evolve(pod, status=evolve(pod.status, container_statuses=current))
 
 
 class ProbeTasks:
@@ -33,7 +42,8 @@ class ProbeTasks:
         ):
             state.probes[c.name] = ProbeFacts()
             return
-        state.probes[c.name] = probing.known(state.pod, spec, c.pid)
+        pod = _without_earlier_run(state.pod, c)
+        state.probes[c.name] = probing.known(pod, spec, c.pid)
         scope = self._scopes[c.name] = trio.CancelScope()
 
         def report(results: ProbeFacts) -> None:
@@ -44,7 +54,7 @@ class ProbeTasks:
         async def run() -> None:
             with scope:
                 await probing.run(
-                    state.pod,
+                    pod,
                     spec,
                     c.pid,
                     lambda: state.address,

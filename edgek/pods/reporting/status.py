@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from edgek.api.container import Container
 from edgek.api.kinds.pod import HEALTHY, PROBE_NOT_RUN, PROBE_REJECTED, PROBES_PASSING
-from edgek.api.kinds.pod_state import COMPLETED, LEASED, has_ended
+from edgek.api.kinds.pod_state import COMPLETED, LEASED, STOPPED, has_ended, has_stopped
 from edgek.api.machinery import times
 from edgek.api.meta import Condition, get_condition, set_condition
 from edgek.api.pod import (
@@ -61,6 +61,7 @@ class StatusInputs:
     digests: Callable[[str], tuple[str, ...]] = lambda image_id: ()  # see Runtime.digests
     closed_devices: Mapping[str, ClosedDevices] = field(factory=dict)  # see PodState
     finished: bool = False  # plan.finished: nothing may be started any more
+    stopped: bool = False  # It was told to stop, and holds nothing any more.
 
 
 def status(pod: Pod, observed: ObservedPod, inputs: StatusInputs) -> PodStatus:
@@ -75,10 +76,11 @@ def status(pod: Pod, observed: ObservedPod, inputs: StatusInputs) -> PodStatus:
     )
     phase = _phase(pod, init, apps, inputs)
     old = pod.status
+    reason = STOPPED if inputs.stopped else None
     return PodStatus(
         phase=phase,
         conditions=_conditions(pod, phase, init, apps, inputs),
-        reason=old.reason if phase == "Failed" else None,
+        reason=old.reason if phase == "Failed" else reason,
         message=old.message if phase == "Failed" else None,
         host_ip=inputs.host_ip or None,
         host_ips=(HostIP(ip=inputs.host_ip),) if inputs.host_ip else (),
@@ -168,7 +170,8 @@ def _container(
     done = newest.phase is Phase.EXITED and newest.exit_code == 0
     waits = spec.name in inputs.waiting and not running
     if newest.phase is Phase.CREATED and previous is not None and previous.phase is Phase.EXITED:
-        newest, waits = previous, True  # A restart counts once the new container has started.
+        # A restart counts once the container has started.
+        newest, waits = previous, not inputs.stopped
     last = ContainerState()
     if waits and newest.phase is Phase.EXITED:
         state = ContainerState(waiting=_waiting(spec.name, inputs))
@@ -274,8 +277,10 @@ def _phase(
     apps: tuple[ContainerStatus, ...],
     inputs: StatusInputs,
 ) -> str:
-    if pod.status.phase in ("Succeeded", "Failed"):
+    if pod.status.phase in ("Succeeded", "Failed") and not has_stopped(pod):
         return pod.status.phase  # final, as Kubernetes promises
+    if inputs.stopped:
+        return "Succeeded"
     if inputs.finished:
         return "Succeeded" if apps and all(map(_succeeded, apps)) else "Failed"
     if _incomplete(pod, init) and not any(_begun(c) for c in apps):
@@ -311,6 +316,8 @@ def _conditions(
 ) -> tuple[Condition, ...]:
     now = times.from_epoch(inputs.now)
     done = {"Succeeded": COMPLETED, "Failed": "PodFailed"}.get(phase)
+    if inputs.stopped:
+        done = STOPPED  # It must not count as completed when it is started.
     incomplete = _incomplete(pod, init)
     initialized = not incomplete or any(_begun(c) for c in apps)
     sidecars = {c.name for c in pod.spec.init_containers if c.is_sidecar}

@@ -703,7 +703,8 @@ async def test_room_that_two_hosts_gave_away_is_given_once(tmp_path, autojump_cl
 async def test_logs_of_more_than_two_attempts_are_not_kept(tmp_path, autojump_clock):
     files = PodFiles(Rig(tmp_path).config, "uid")
     for attempt in range(4):
-        log, words = files.make("main", attempt)
+        files.make("main", attempt)
+        log, words = files.paths("main", attempt)
         log.write_text("x")
         log.with_name(f"{attempt}.log.1").write_text("x")
     assert sorted(p.name for p in log.parent.iterdir()) == ["2.log", "2.log.1", "3.log", "3.log.1"]
@@ -714,7 +715,8 @@ async def test_logs_of_more_than_two_attempts_are_not_kept(tmp_path, autojump_cl
 def test_the_end_of_the_log_is_that_of_the_run_that_ended(tmp_path, state, ended):
     config = Config(node_name="n1", state_dir=tmp_path)
     for attempt in range(2):
-        log, _ = PodFiles(config, "uid").make("main", attempt)
+        PodFiles(config, "uid").make("main", attempt)
+        log, _ = PodFiles(config, "uid").paths("main", attempt)
         log.write_text(f"2027-01-04T10:00:00Z stderr F run {attempt}\n")
     status = {"restartCount": 1, "name": "main", "containerID": "id1", "state": {state: {}}}
     status["lastState"] = {"terminated": {"exitCode": 1, "containerID": f"id{ended}"}}

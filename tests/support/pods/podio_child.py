@@ -49,7 +49,7 @@ POD = Pod(
 @frozen
 class Runs:
     pid: int
-    attempt: int = 0
+    first_attempt: int = 0
 
 
 class FakePods:

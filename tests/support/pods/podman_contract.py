@@ -141,6 +141,26 @@ class RuntimeContract:
         await runtime.remove_pod(pod)
         assert [c for c in await runtime.list() if c.labels[words.UID] == uid] == []
 
+    async def test_an_exited_container_starts_again_with_its_own_exit(self, runtime, image, uid):
+        pod, infra, container = await self.make(runtime, image, uid)
+        await runtime.start(infra)
+        pids, layers = set(), set()
+        for _ in range(3):
+            pids.add(pid := await runtime.start(container))
+            layers.add(await runtime.layer(container))
+            (listed,) = (c for c in await runtime.list(uid) if c.id == container)
+            assert (listed.phase, listed.pid) == (Phase.RUNNING, pid)
+            with trio.move_on_after(0.3):
+                await runtime.wait_exit(container, pid)
+                pytest.fail("the exit of the earlier run was taken for this one's")
+            with trio.fail_after(30):
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(runtime.wait_exit, container, pid)
+                    await trio.testing.wait_all_tasks_blocked()
+                    runtime.signal(container, pid, 9)
+        assert (len(pids), len(layers)) == (3, 1)
+        await runtime.remove_pod(pod)
+
     async def test_removing_a_pod_ends_its_containers(self, runtime, image, uid):
         pod, infra, container = await self.make(runtime, image, uid)
         await runtime.start(infra)

@@ -98,4 +98,5 @@ def test_a_reboot_resumes_no_container():
 @pytest.mark.parametrize("pod", [behind_vpn(context={}), behind_vpn(label="app")])
 def test_other_pods_keep_their_network_and_their_other_containers(pod):
     made = plan(pod, seen(vpn(Phase.EXITED), app()), READY)
-    assert made.actions == (CreateContainer("vpn", ContainerKind.APP, 1, 1, IMAGE),)
+    (action,) = made.actions
+    assert evolve(action, reuse="") == CreateContainer("vpn", ContainerKind.APP, 1, 1, IMAGE)

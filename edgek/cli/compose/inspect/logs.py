@@ -110,7 +110,7 @@ def logs(
     no_log_prefix: bool,
     no_color: bool,
 ) -> None:
-    """Print the output of services, with that of the run before their last restart.
+    """Print the output of services since their containers were created.
 
     -f follows restarts and new containers, and ends three seconds after the last service.
     """
@@ -122,7 +122,7 @@ def logs(
         raise Failure(f'service "{names[0]}" is not running container #{index}')
     for service in chosen:
         if service.is_stopped and not service.containers:
-            warn(f"{service.name} is stopped, and a stopped service keeps no log")
+            warn(f"{service.name} is stopped and has no container, so it has no log")
     printer = _Printer(context, Style(not no_log_prefix, not no_color, timestamps))
     span = Span(since or 0.0, until or math.inf, tail)
     if follows:
@@ -253,8 +253,10 @@ class _Log:
         return last if tail else ()
 
     def unread(self, client: Client, **query: str) -> Iterator[Line]:
-        """Yield the new lines of the previous run and then of the current run."""
-        for previous in ("true", "false"):
+        """Yield the new lines. Those of a container that was just created anew come first."""
+        last = self.container.status.get("lastState", {}).get("terminated", {}).get("containerID")
+        is_one_log = last is not None and last == self.container.status.get("containerID")
+        for previous in ("false",) if is_one_log else ("true", "false"):
             start = (self._read_up_to, self._read_count)
             lines = self._parse(self._request(client, {**query, "previous": previous}))
             for at, burst in groupby(lines, key=attrgetter("at")):

@@ -177,7 +177,7 @@ class Client:
 
     async def start(self, id: str) -> int:
         paths = await self.storage_paths()
-        self._exits.expect(id)
+        self._exits.expect_next(id)
 
         def start(api: _Api) -> int:
             api.post(f"/containers/{id}/start", ok=(304,))

@@ -14,6 +14,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import trio
@@ -34,6 +35,7 @@ class Exits:
 
     def __init__(self) -> None:
         self._inotify = Inotify()
+        self._stale: dict[str, int] = {}  # container id -> the time of its earlier run's exit file
         self._dirs: dict[int, Path] = {}  # inotify watch -> directory
         self._waiting: dict[str, trio.Event] = {}  # container id -> its exit was seen
         self._seen: dict[str, Exit] = {}  # only for ids somebody waits for
@@ -73,7 +75,16 @@ class Exits:
         """Record the container's exit from now on, so that a later `wait` cannot miss it."""
         self._waiting.setdefault(id, trio.Event())
 
+    def expect_next(self, id: str) -> None:
+        """Like `expect`, before a start. An exit file that exists now is that of an earlier run."""
+        self.forget(id)
+        self.expect(id)
+        for directory in self._dirs.values():
+            with suppress(OSError):
+                self._stale[id] = (directory / id).stat().st_mtime_ns
+
     def forget(self, id: str) -> None:
+        self._stale.pop(id, None)
         self._waiting.pop(id, None)
         self._seen.pop(id, None)
 
@@ -104,13 +115,15 @@ class Exits:
             path = directory / id
             with path.open("rb") as file:
                 code = int(file.read(EXIT_FILE_BYTES_MAX))
-                at = os.fstat(file.fileno()).st_mtime
+                written = os.fstat(file.fileno())
         except FileNotFoundError:
             return
         except (OSError, ValueError) as error:
             log.warning("exits.unreadable id=%s error=%r", id, error)
             return
-        self._seen[id] = Exit(code, at)
+        if written.st_mtime_ns == self._stale.get(id):
+            return
+        self._seen[id] = Exit(code, written.st_mtime)
         self.expect(id)
         self._waiting[id].set()
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from edgek.api import parsed_texts
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
-from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
+from edgek.api.kinds.restorepoint import RESTORED_AT, ProjectHistory, RestorePoint
 from edgek.api.machinery import times
 from edgek.api.stored.group_record import (
     PROBATION,
@@ -61,6 +61,8 @@ def begin(
         *overtaken.restore_marks(own, point),
         *_report_losses(own, restore, lost, snapshot),
     ]
+    if restore.group.rewound:  # Then all services stop, and their containers are created anew.
+        writes += edit(own, with_annotations(own, {RESTORED_AT: str(now)}))
     if failed := _failed_update(restore, snapshot):
         return *writes, *Leader(failed, snapshot, now, me).revert_members()
     back = versions.put_back(point, snapshot, me)

@@ -31,7 +31,7 @@ T = "2026-11-23T05:23:01.123456789+00:00"
 @frozen
 class Runs:
     pid: int
-    attempt: int
+    first_attempt: int
 
 
 class FakePods:
@@ -107,7 +107,7 @@ async def test_following_what_does_not_run_ends_at_once(io, tmp_path):
     write(tmp_path, 0, "old")
     write(tmp_path, 1, "new")
     assert await read(io, pod(), follow=True) == b"new\n"
-    io.pods = FakePods(Runs(pid=os.getpid(), attempt=1))
+    io.pods = FakePods(Runs(pid=os.getpid(), first_attempt=1))
     assert await read(io, pod(), follow=True, previous=True) == b"old\n"
 
 
@@ -115,7 +115,7 @@ async def test_a_follow_whose_container_ended_meanwhile_ends(io, tmp_path):
     write(tmp_path, 0, "all")
     done = await trio.lowlevel.open_process(["true"])
     await done.wait()
-    io.pods = FakePods(Runs(pid=done.pid, attempt=0))
+    io.pods = FakePods(Runs(pid=done.pid, first_attempt=0))
     assert await read(io, pod(), follow=True) == b"all\n"
 
 

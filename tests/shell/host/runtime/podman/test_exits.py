@@ -157,3 +157,21 @@ async def test_wait_process_of_nobody_returns():
     with trio.move_on_after(0.05) as scope:
         await wait_process(os.getpid())
     assert scope.cancelled_caught
+
+
+async def test_the_exit_file_of_an_earlier_run_is_ignored(directory, nursery, process):
+    conmon_writes(directory, "abc", "1")
+    os.utime(directory / "abc", (5, 5))
+    with Exits() as exits:
+        exits.add_directory(directory)
+        nursery.start_soon(exits.run)
+        exits.expect_next("abc")
+        async with trio.open_nursery() as inner:
+
+            async def wait() -> None:
+                assert (await exits.wait("abc", process.pid)).code == 2
+
+            inner.start_soon(wait)
+            await trio.testing.wait_all_tasks_blocked()
+            conmon_writes(directory, "abc", "2")
+        nursery.cancel_scope.cancel()

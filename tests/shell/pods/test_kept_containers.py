@@ -1,0 +1,298 @@
+"""A Compose container is started again in place, over a fake runtime."""
+
+import shutil
+
+import pytest
+import trio
+from attrs import evolve
+
+from edgek.api.kinds import pod_state as podstate
+from edgek.api.meta import ObjectKey
+from edgek.api.podspec.options import COMPOSE_SERVICE, STOP
+from edgek.cluster.store.api import Create, Replace
+from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.host.runtime.model import Image, Phase
+from edgek.pods.exec.io import NodePodIO
+from edgek.pods.logs.reader import log_path
+from tests.shell.pods.helpers import marked
+from tests.support.pods.podman_rig import IMAGE, Rig, pod_document
+
+pytestmark = pytest.mark.usefixtures("autojump_clock")
+
+SECRET = ObjectKey("Secret", "default", "db")
+FROM_SECRET = {"envFrom": [{"secretRef": {"name": "db"}}]}
+REBOOTS = {
+    "shutdown": lambda c: evolve(c, phase=Phase.EXITED, pid=0),
+    "power cut": lambda c: evolve(c, phase=Phase.CREATED, pid=0, started_at=1e9),
+}
+
+
+class Service:
+    def __init__(self, folder, nursery, **settings):
+        self.rig, self.nursery = Rig(folder, **settings), nursery
+        secret = {"apiVersion": "v1", "kind": "Secret", "data": {"A": "YQ=="}}
+        secret["metadata"] = {"name": "db", "namespace": "default"}
+        self.rig.store.commit_now([Create(SECRET, secret)])
+
+    async def up(self, rule="always", **spec):
+        await self.rig.start(self.nursery)
+        document = marked(pod_document("web", **spec), restart=f"main={rule}")
+        document["metadata"]["labels"] = {COMPOSE_SERVICE: "main"}
+        self.uid = self.rig.create(document)
+        self.first = await self.runs(0)
+        return self
+
+    @property
+    def main(self):
+        return next(iter(self.rig.status("web").container_statuses), None)
+
+    @property
+    def id(self):
+        return self.rig.runtime.find("main").id
+
+    def calls(self, verb):
+        return sum(call.split()[0] == verb for call in self.rig.runtime.calls)
+
+    async def runs(self, restarts):
+        """Wait for the run with this restart count, and return the id of its container."""
+        await self.rig.until(lambda: self.rig.pods.running(self.uid, "main") and self.main)
+        await self.rig.until(
+            lambda: self.main.state.running and self.main.restart_count >= restarts
+        )
+        assert self.main.restart_count == restarts
+        assert self.main.container_id == f"podman://{self.id}"
+        return self.id
+
+    async def crash(self, code=1):
+        await trio.sleep(2)
+        self.rig.runtime.finish(self.id, code)
+
+    async def stop(self):
+        self.annotate("true")
+        await self.rig.until(lambda: podstate.has_stopped(self.rig.pod("web")))
+
+    def annotate(self, stop):
+        pod = self.rig.pod("web")
+        self.rig.store.commit_now(edit(pod, with_annotations(pod, {STOP: stop})))
+
+    async def next_agent(self, reboot=None):
+        self.rig.stop()
+        await trio.sleep(1)
+        if reboot:
+            containers = self.rig.runtime.containers
+            containers |= {id: reboot(c) for id, c in containers.items()}
+            self.rig.network.pods.clear()
+            shutil.rmtree(self.rig.config.run_dir, ignore_errors=True)
+        await self.rig.start(self.nursery)
+        await self.rig.pods.adopted.wait()
+
+    def prints(self, text, log=0):
+        with log_path(self.rig.config.state_dir, self.uid, "main", log).open("a") as file:
+            file.write(f"2027-01-01T00:00:00Z stdout F {text}\n")
+
+    async def log(self, **options):
+        io = NodePodIO(self.rig.config, None)
+        io.pods = self.rig.pods
+        chunks = [chunk async for chunk in io.logs(self.rig.pod("web"), "main", **options)]
+        return b"".join(chunks).decode().split()
+
+
+@pytest.fixture
+def service(tmp_path, nursery):
+    return Service(tmp_path, nursery)
+
+
+async def test_a_crash_creates_and_removes_nothing(service):
+    await service.up()
+    for restarts in (1, 2, 3):
+        await service.crash(restarts)
+        assert await service.runs(restarts) == service.first
+        assert service.main.last_state.terminated.exit_code == restarts
+    assert (service.calls("create_container"), service.calls("remove_container")) == (1, 0)
+    assert service.rig.events("Recreated") == []
+
+
+async def test_the_counts_and_the_back_off_outlast_the_agent(service):
+    await service.up("on-failure:3")
+    for restarts in (1, 2):
+        await service.crash(7)
+        await service.runs(restarts)
+    await service.next_agent()
+    await trio.sleep(5)
+    assert (service.main.restart_count, service.main.last_state.terminated.exit_code) == (2, 7)
+    await service.crash()
+    await service.rig.until(lambda: service.main.state.waiting)
+    assert "back-off 20s" in service.main.state.waiting.message
+    await service.runs(3)
+    await service.crash()
+    await trio.sleep(700)
+    assert (service.main.restart_count, service.main.state.terminated.exit_code) == (3, 1)
+
+
+async def test_without_its_record_the_count_comes_from_the_status(service):
+    await service.up()
+    await service.crash()
+    await service.runs(1)
+    (record,) = service.rig.config.state_dir.glob("pods/*/termination/main/*.record")
+    record.write_bytes(b"")
+    await service.next_agent()
+    await service.crash()
+    assert await service.runs(2) == service.first
+
+
+@pytest.mark.parametrize(("how", "restarts"), [("shutdown", 1), ("power cut", 0)])
+async def test_a_reboot_keeps_the_container(service, how, restarts):
+    await service.up()
+    await service.next_agent(REBOOTS[how])
+    assert await service.runs(restarts) == service.first
+    assert (service.calls("create_pod"), service.calls("create_container")) == (1, 1)
+    assert service.uid in service.rig.network.pods
+
+
+def new_secret(rig):
+    rig.store.commit_now([Replace(SECRET, {**rig.store.get(SECRET), "data": {"A": "Yg=="}})])
+
+
+def new_image(rig):
+    rig.runtime.nameless["sha256:busybox"] = rig.runtime.local[IMAGE]
+    rig.runtime.local[IMAGE] = Image("sha256:newer")
+
+
+def restore(rig):
+    meta = {"name": "history", "namespace": "default"}
+    meta["annotations"] = {"edgek.dev/restored-at": "1"}
+    history = {"apiVersion": "edgek.dev/v1", "kind": "ProjectHistory", "metadata": meta}
+    rig.store.commit_now([Create(ObjectKey("ProjectHistory", "default", "history"), history)])
+
+
+@pytest.mark.parametrize("is_from_release", [False, True])
+@pytest.mark.parametrize(
+    ("change", "why"), [(new_secret, "a Secret"), (new_image, "its image"), (restore, "its data")]
+)
+async def test_a_change_creates_it_anew_and_says_so(service, change, why, is_from_release):
+    await service.up(container=FROM_SECRET)
+    if is_from_release:
+        next(service.rig.config.state_dir.glob("pods/*/termination/main/*.record")).unlink()
+        await service.next_agent()
+    await service.stop()
+    change(service.rig)
+    service.annotate(None)
+    second = await service.runs(1)
+    assert second != service.first
+    await service.crash()
+    assert await service.runs(2) == second
+    (event,) = service.rig.events("Recreated")
+    assert f"because {why}" in event
+
+
+async def test_a_container_of_the_release_is_kept(service):
+    await service.up(container=FROM_SECRET)
+    next(service.rig.config.state_dir.glob("pods/*/termination/main/*.record")).unlink()
+    await service.next_agent()
+    await service.crash()
+    assert await service.runs(1) == service.first
+
+
+async def test_a_start_after_a_power_cut_makes_the_checks_too(service):
+    await service.up()
+    new_image(service.rig)
+    await service.next_agent(REBOOTS["power cut"])
+    assert await service.runs(1) != service.first
+
+
+@pytest.mark.parametrize(
+    ("error", "is_kept"), [("layer not known", False), ("no space left on device", True)]
+)
+async def test_only_a_damaged_container_is_replaced_for_failed_starts(service, error, is_kept):
+    await service.up()
+    service.rig.runtime.refuse["start"] = error
+    await service.crash()
+    await service.rig.until(lambda: service.main.restart_count == 2)
+    del service.rig.runtime.refuse["start"]
+    assert (await service.runs(3) == service.first) == is_kept
+
+
+async def test_one_that_was_removed_by_hand_is_replaced(service):
+    await service.up()
+    await service.stop()
+    del service.rig.runtime.containers[service.first]
+    service.annotate(None)
+    await service.rig.until(lambda: service.main.state.running)
+    assert service.id != service.first
+
+
+async def test_the_log_goes_on_and_previous_is_one_run(tmp_path, nursery):
+    service = await Service(tmp_path, nursery, container_log_bytes_max=100).up()
+    for restarts, words in enumerate((["a"], ["b", "c", "d"], ["e"]), 1):
+        for word in words:
+            service.prints(word)
+        await service.crash()
+        await service.runs(restarts)
+        assert await service.log(previous=True) == words
+    service.prints("f")
+    await service.next_agent()
+    assert await service.log() == list("abcdef")
+    assert await service.log(previous=True, tail=3) == ["e"]
+    assert log_path(service.rig.config.state_dir, service.uid, "main", 0).stat().st_size < 100
+    await service.crash()
+    await service.rig.until(lambda: service.main.state.waiting)
+    assert await service.log(previous=True) == ["f"]
+
+
+@pytest.mark.parametrize("reboot", [None, *REBOOTS.values()], ids=["agent", *REBOOTS])
+@pytest.mark.parametrize("rule", ["always", "no", "unset", "on-failure:1"])
+async def test_a_stopped_pod_stays_stopped_and_starts_with_its_container(service, rule, reboot):
+    await service.up(rule)
+    service.prints("a")
+    await service.stop()
+    await service.next_agent(reboot)
+    await trio.sleep(700)
+    assert podstate.is_terminal(service.rig.pod("web"))
+    assert service.main.state.terminated.exit_code == 143
+    assert {c.phase for c in service.rig.runtime.containers.values()} != {Phase.RUNNING}
+    assert not service.rig.network.pods
+    assert await service.log() == ["a"]
+    service.annotate(None)
+    assert await service.runs(1) == service.first
+    assert service.rig.status("web").phase == "Running"
+
+
+@pytest.mark.parametrize("rule", ["no", "unset"])
+async def test_one_that_ended_runs_once_more_for_each_start(service, rule):
+    await service.up(rule)
+    for restarts in (1, 2):
+        await service.crash(3)
+        await trio.sleep(700)
+        assert (service.main.restart_count, service.main.state.terminated.exit_code) == (
+            restarts - 1,
+            3,
+        )
+        await service.stop()
+        await service.next_agent()
+        service.annotate(None)
+        assert await service.runs(restarts) == service.first
+
+
+async def test_a_stopped_pod_holds_no_mount(service):
+    mount = {"name": "db", "mountPath": "/run/a", "subPath": "A"}
+    volumes = [{"name": "db", "secret": {"secretName": "db"}}, {"name": "tmp", "emptyDir": {}}]
+    mounts = [mount, {"name": "tmp", "mountPath": "/tmp"}]
+    await service.up(volumes=volumes, container={"volumeMounts": mounts})
+    (kept,) = service.rig.config.state_dir.glob("pod*/*/volumes/empty-dir/tmp")
+    bound = service.rig.config.run_dir / "pods" / service.uid / "sub-path"
+    bound.mkdir(exist_ok=True)  # The fake root makes no mount points.
+    state = service.rig.pods.workers[service.uid].state
+    await service.stop()
+    assert (bound.exists(), kept.exists(), state.is_active()) == (False, True, False)
+    service.rig.root.asked.clear()
+    service.annotate(None)
+    assert await service.runs(1) == service.first
+    assert "bind" in [request["do"] for request in service.rig.root.asked]
+
+
+async def test_deleting_a_stopped_pod_removes_its_container(service):
+    await service.up()
+    await service.stop()
+    service.rig.delete("web", grace_s=0)
+    await service.rig.until(lambda: not service.rig.pods.workers)
+    assert service.rig.runtime.containers == {}
