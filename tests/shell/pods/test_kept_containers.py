@@ -1,6 +1,7 @@
 """A Compose container is started again in place, over a fake runtime."""
 
 import shutil
+import time
 
 import pytest
 import trio
@@ -16,8 +17,6 @@ from edgek.pods.exec.io import NodePodIO
 from edgek.pods.logs.reader import log_path
 from tests.shell.pods.helpers import marked
 from tests.support.pods.podman_rig import IMAGE, Rig, pod_document
-
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 SECRET = ObjectKey("Secret", "default", "db")
 FROM_SECRET = {"envFrom": [{"secretRef": {"name": "db"}}]}
@@ -102,7 +101,7 @@ def service(tmp_path, nursery):
     return Service(tmp_path, nursery)
 
 
-async def test_a_crash_creates_and_removes_nothing(service):
+async def test_a_crash_creates_and_removes_nothing(service, autojump_clock):
     await service.up()
     for restarts in (1, 2, 3):
         await service.crash(restarts)
@@ -112,11 +111,13 @@ async def test_a_crash_creates_and_removes_nothing(service):
     assert service.rig.events("Recreated") == []
 
 
-async def test_the_counts_and_the_back_off_outlast_the_agent(service):
+async def test_the_counts_and_the_back_off_outlast_the_agent(service, autojump_clock):
     await service.up("on-failure:3")
     for restarts in (1, 2):
         await service.crash(7)
         await service.runs(restarts)
+    containers = service.rig.runtime.containers
+    containers[service.id] = evolve(containers[service.id], started_at=time.time())  # just now
     await service.next_agent()
     await trio.sleep(5)
     assert (service.main.restart_count, service.main.last_state.terminated.exit_code) == (2, 7)
@@ -129,7 +130,7 @@ async def test_the_counts_and_the_back_off_outlast_the_agent(service):
     assert (service.main.restart_count, service.main.state.terminated.exit_code) == (3, 1)
 
 
-async def test_without_its_record_the_count_comes_from_the_status(service):
+async def test_without_its_record_the_count_comes_from_the_status(service, autojump_clock):
     await service.up()
     await service.crash()
     await service.runs(1)
@@ -141,7 +142,7 @@ async def test_without_its_record_the_count_comes_from_the_status(service):
 
 
 @pytest.mark.parametrize(("how", "restarts"), [("shutdown", 1), ("power cut", 0)])
-async def test_a_reboot_keeps_the_container(service, how, restarts):
+async def test_a_reboot_keeps_the_container(service, autojump_clock, how, restarts):
     await service.up()
     await service.next_agent(REBOOTS[how])
     assert await service.runs(restarts) == service.first
@@ -169,7 +170,9 @@ def restore(rig):
 @pytest.mark.parametrize(
     ("change", "why"), [(new_secret, "a Secret"), (new_image, "its image"), (restore, "its data")]
 )
-async def test_a_change_creates_it_anew_and_says_so(service, change, why, is_from_release):
+async def test_a_change_creates_it_anew_and_says_so(
+    service, autojump_clock, change, why, is_from_release
+):
     await service.up(container=FROM_SECRET)
     if is_from_release:
         next(service.rig.config.state_dir.glob("pods/*/termination/main/*.record")).unlink()
@@ -185,7 +188,7 @@ async def test_a_change_creates_it_anew_and_says_so(service, change, why, is_fro
     assert f"because {why}" in event
 
 
-async def test_a_container_of_the_release_is_kept(service):
+async def test_a_container_of_the_release_is_kept(service, autojump_clock):
     await service.up(container=FROM_SECRET)
     next(service.rig.config.state_dir.glob("pods/*/termination/main/*.record")).unlink()
     await service.next_agent()
@@ -193,7 +196,7 @@ async def test_a_container_of_the_release_is_kept(service):
     assert await service.runs(1) == service.first
 
 
-async def test_a_start_after_a_power_cut_makes_the_checks_too(service):
+async def test_a_start_after_a_power_cut_makes_the_checks_too(service, autojump_clock):
     await service.up()
     new_image(service.rig)
     await service.next_agent(REBOOTS["power cut"])
@@ -203,7 +206,9 @@ async def test_a_start_after_a_power_cut_makes_the_checks_too(service):
 @pytest.mark.parametrize(
     ("error", "is_kept"), [("layer not known", False), ("no space left on device", True)]
 )
-async def test_only_a_damaged_container_is_replaced_for_failed_starts(service, error, is_kept):
+async def test_only_a_damaged_container_is_replaced_for_failed_starts(
+    service, autojump_clock, error, is_kept
+):
     await service.up()
     service.rig.runtime.refuse["start"] = error
     await service.crash()
@@ -212,7 +217,7 @@ async def test_only_a_damaged_container_is_replaced_for_failed_starts(service, e
     assert (await service.runs(3) == service.first) == is_kept
 
 
-async def test_one_that_was_removed_by_hand_is_replaced(service):
+async def test_one_that_was_removed_by_hand_is_replaced(service, autojump_clock):
     await service.up()
     await service.stop()
     del service.rig.runtime.containers[service.first]
@@ -221,7 +226,7 @@ async def test_one_that_was_removed_by_hand_is_replaced(service):
     assert service.id != service.first
 
 
-async def test_the_log_goes_on_and_previous_is_one_run(tmp_path, nursery):
+async def test_the_log_goes_on_and_previous_is_one_run(tmp_path, autojump_clock, nursery):
     service = await Service(tmp_path, nursery, container_log_bytes_max=100).up()
     for restarts, words in enumerate((["a"], ["b", "c", "d"], ["e"]), 1):
         for word in words:
@@ -241,7 +246,9 @@ async def test_the_log_goes_on_and_previous_is_one_run(tmp_path, nursery):
 
 @pytest.mark.parametrize("reboot", [None, *REBOOTS.values()], ids=["agent", *REBOOTS])
 @pytest.mark.parametrize("rule", ["always", "no", "unset", "on-failure:1"])
-async def test_a_stopped_pod_stays_stopped_and_starts_with_its_container(service, rule, reboot):
+async def test_a_stopped_pod_stays_stopped_and_starts_with_its_container(
+    service, autojump_clock, rule, reboot
+):
     await service.up(rule)
     service.prints("a")
     await service.stop()
@@ -258,7 +265,7 @@ async def test_a_stopped_pod_stays_stopped_and_starts_with_its_container(service
 
 
 @pytest.mark.parametrize("rule", ["no", "unset"])
-async def test_one_that_ended_runs_once_more_for_each_start(service, rule):
+async def test_one_that_ended_runs_once_more_for_each_start(service, autojump_clock, rule):
     await service.up(rule)
     for restarts in (1, 2):
         await service.crash(3)
@@ -273,7 +280,7 @@ async def test_one_that_ended_runs_once_more_for_each_start(service, rule):
         assert await service.runs(restarts) == service.first
 
 
-async def test_a_stopped_pod_holds_no_mount(service):
+async def test_a_stopped_pod_holds_no_mount(service, autojump_clock):
     mount = {"name": "db", "mountPath": "/run/a", "subPath": "A"}
     volumes = [{"name": "db", "secret": {"secretName": "db"}}, {"name": "tmp", "emptyDir": {}}]
     mounts = [mount, {"name": "tmp", "mountPath": "/tmp"}]
@@ -290,7 +297,7 @@ async def test_a_stopped_pod_holds_no_mount(service):
     assert "bind" in [request["do"] for request in service.rig.root.asked]
 
 
-async def test_deleting_a_stopped_pod_removes_its_container(service):
+async def test_deleting_a_stopped_pod_removes_its_container(service, autojump_clock):
     await service.up()
     await service.stop()
     service.rig.delete("web", grace_s=0)
