@@ -16,7 +16,7 @@ from attrs import evolve
 from edgek.api.kinds.pod_state import CUT_OFF, STOPPED
 from edgek.host.runtime.interface import Exit
 from edgek.host.runtime.model import ContainerKind, Hook, Phase
-from edgek.host.runtime.podman.oom import OomKills, cgroup_of
+from edgek.host.runtime.podman.oom import OomKills
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.reporting.status import UNKNOWN_EXIT, end_reason
@@ -45,7 +45,7 @@ class ExitWatcher:
         sandbox = state.observed.sandbox
         if sandbox is not None and sandbox.phase is Phase.RUNNING:
             if sandbox.infra_id not in self._awaited:
-                cgroup = cgroup_of(sandbox.pid, sandbox.id)
+                cgroup = self._deps.runtime.cgroup_of(sandbox.id, sandbox.pid)
                 self._oom_kills = None if cgroup is None else OomKills(cgroup, state.running_ids())
             self._await_end(sandbox.infra_id, sandbox.pid, self._sandbox_ended)
         for c in state.observed.containers:

@@ -5,12 +5,14 @@ It also reports the runtime's health. `manager.py` creates and runs the workers 
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 
 import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.controllers.scheduler.priority import priorities
+from edgek.errors import EdgekError
 from edgek.host.facts.health import RUNTIME, HealthRegistry
 from edgek.host.runtime.model import ObservedContainer, Phase
 from edgek.images.store import ImageStore
@@ -80,6 +82,8 @@ class Pods:
                     worker.close(message, signal_by)
                 for worker in known:
                     await worker.wait_closed()
+            with suppress(EdgekError):  # The next boot then finds what a power cut leaves.
+                await self._deps.runtime.record_exits()
 
     async def layer(self, uid: str, container: str) -> str:
         """Return the directory of a running container's writable layer, or "" if it has none."""

@@ -61,8 +61,9 @@ from edgek.host.runtime import image_names
 from edgek.host.runtime.exec.nsexec import Zygote
 from edgek.host.runtime.interface import Listed, Runtime
 from edgek.host.runtime.model import CheckImage, Phase, StoredImage
-from edgek.host.runtime.podman import early_start, payload, registry_config
+from edgek.host.runtime.podman import cleanups, early_start, payload, registry_config
 from edgek.host.runtime.podman.client import Client
+from edgek.host.runtime.podman.light import LightClient
 from edgek.host.runtime.podman.service import PodmanService
 from edgek.images.gc import ReasonToKeep
 from edgek.images.gc_task import ImageCollector
@@ -162,7 +163,7 @@ async def run(
     `runtime` replaces Podman in tests. The task reports `Pods` as started whether or not Podman
     responds."""
     async with AsyncExitStack() as stack:
-        runtime = runtime or await _start_podman(config, stack)
+        runtime = runtime or await _start_podman(config, parts.helper, stack)
         users = VolumeUsers()
         deps = _make_dependencies(config, store, cache, runtime, users, parts)
         pods = Pods(deps, parts.health_registry, deps.claims, users)
@@ -231,10 +232,12 @@ def _make_images(config: Config, runtime: Runtime) -> Images:
     return images
 
 
-async def _start_podman(config: Config, stack: AsyncExitStack) -> Runtime:
+async def _start_podman(config: Config, helper: Helper | None, stack: AsyncExitStack) -> Runtime:
+    await trio.to_thread.run_sync(cleanups.wrap_conmon, config)
     await trio.to_thread.run_sync(registry_config.apply, config)
     service = stack.enter_context(PodmanService(config)) if config.podman_spawn else None
-    client = stack.enter_context(Client(config))
+    client = LightClient(config, helper) if isinstance(helper, Zygote) else Client(config)
+    stack.enter_context(client)
     nursery = await stack.enter_async_context(trio.open_nursery())
     if service is not None:
         await nursery.start(service.run)

@@ -123,6 +123,8 @@ def plan(
         _hold(draft, pod, observed)
     elif _has_lost_sandbox(pod, observed):
         _abandon_sandbox(draft, observed, "the pod's infra container exited")
+    elif inputs.no_lan and _lacks_process(observed):
+        _abandon_sandbox(draft, observed, "a LAN address needs an infra container")
     elif _must_rerun_init(pod, observed):
         _abandon_sandbox(draft, observed, "the host rebooted, so init containers run again")
     elif vpn.has_left(pod, observed):
@@ -570,6 +572,14 @@ def _must_rerun_init(pod: Pod, observed: ObservedPod) -> bool:
     """
     once = any(not c.is_sidecar for c in pod.spec.init_containers)
     return _is_rebooted(observed) and once and _policy(pod) != "Never"
+
+
+def _lacks_process(observed: ObservedPod) -> bool:
+    """Return whether the sandbox is running as a light one, without any container."""
+    sandbox = observed.sandbox
+    if sandbox is None or sandbox.phase is not Phase.RUNNING or sandbox.pid:
+        return False
+    return all(c.phase is not Phase.RUNNING for c in observed.containers)
 
 
 def _is_rebooted(observed: ObservedPod) -> bool:

@@ -11,18 +11,20 @@ from edgek.api.kinds.pod_state import STOPPED, is_evicted
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
+from edgek.controllers.policies import lan_policy
 from edgek.errors import RuntimeFailed, Unavailable
+from edgek.host.install import acceptance
 from edgek.host.mounts.cleanup import pause_pid
 from edgek.host.runtime.ids import ids_of
 from edgek.host.runtime.model import ObservedContainer, Phase, Sandbox
 from edgek.host.runtime.podman import payload, responses
-from edgek.host.runtime.podman.exits import wait_process
 from edgek.pods import adopt
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.state import PodState, WorkerContext
 from edgek.util.classes import evolve, frozen
 
 KILL = 9
+LIGHT_LEVEL = 8  # The previous release cannot see a light pod, and would start it a second time.
 # After this many failed creations in a row, remove whatever has the same name first. A power cut
 # during a creation can leave a pod without containers, or storage that Podman does not list.
 REFUSALS_MAX = 2
@@ -50,6 +52,19 @@ def _stopped(c: ObservedContainer) -> ObservedContainer:
     return evolve(c, reason=STOPPED)
 
 
+def _may_be_light(pod: Pod, deps: Dependencies) -> bool:
+    """Return whether the pod can do without an infra container, and no older agent can follow.
+
+    An infra container is the first process of shared processes, and holds the user namespace of a
+    hostPID pod. The fencer kills it to end a LAN address. A VPN client's kill switch needs it too.
+    """
+    if deps.store.level < LIGHT_LEVEL or not acceptance.is_accepted():
+        return False
+    if pod.spec.share_process_namespace or pod.spec.host_pid:
+        return False
+    return not (vpn_client.client_of(pod) or lan_policy(pod, deps.snapshot))
+
+
 @frozen
 class SandboxActions:
     _state: PodState
@@ -74,7 +89,8 @@ class SandboxActions:
                 domain=self._deps.config.cluster_domain,
                 node=self._deps.config.node_name,
                 ids=ids_of(pause_pid(self._deps.config)) if state.pod.spec.host_pid else None,
-            )
+            ),
+            light=_may_be_light(state.pod, self._deps),
         )
         sandbox = Sandbox(id=made.id, infra_id=made.infra_id)
         state.observed = evolve(state.observed, sandbox=sandbox)
@@ -99,7 +115,8 @@ class SandboxActions:
         if self._deps.network is not None and state.address:
             if not state.pod.spec.host_network:
                 await self._wait_for_policies()
-                await self._deps.network.attach(state.uid, sandbox.pid, state.address)
+                place = self._deps.runtime.network_of(sandbox.infra_id, sandbox.pid)
+                await self._deps.network.attach(state.uid, place.pid, state.address, place.file)
             now = state.observed.sandbox
             if now is not None and now.id == sandbox.id and now.phase is Phase.RUNNING:
                 state.observed = evolve(state.observed, sandbox=evolve(now, attached=True))
@@ -140,9 +157,8 @@ class SandboxActions:
     async def _end(self) -> None:
         state = self._state
         sandbox = state.observed.sandbox
-        if sandbox is not None and sandbox.pid:
-            self._deps.runtime.signal(sandbox.infra_id, sandbox.pid, KILL)
-            await wait_process(sandbox.pid)
+        if sandbox is not None:
+            await self._deps.runtime.stop_pod(sandbox.infra_id, sandbox.pid)
         if self._deps.network is not None:
             await self._deps.network.detach(state.uid)
 

@@ -33,10 +33,12 @@ from edgek.host.runtime.interface import (
     Exit,
     Info,
     Listed,
+    PodNamespace,
     RuntimeHealth,
     Send,
 )
 from edgek.host.runtime.model import Image, Phase, StoredImage
+from edgek.host.runtime.podman import oom
 from edgek.host.runtime.podman import payload as payloads
 
 KILL, TERM = 9, 15
@@ -108,7 +110,7 @@ class FakeRuntime:
         ours = (c for c in self.containers.values() if payloads.UID in c.labels)
         return tuple(c for c in ours if uid in ("", c.labels[payloads.UID]))
 
-    async def create_pod(self, payload: Mapping[str, Any]) -> Created:
+    async def create_pod(self, payload: Mapping[str, Any], *, light: bool = False) -> Created:
         await self._called("create_pod", str(payload["name"]))
         self._check_name(str(payload["name"]))
         self._check_name(str(payload["infra_name"]))
@@ -140,6 +142,23 @@ class FakeRuntime:
         started = evolve(c, phase=Phase.RUNNING, pid=next(self._pids), started_at=self._now())
         self.containers[id] = started
         return started.pid
+
+    def network_of(self, infra_id: str, pid: int) -> PodNamespace:
+        return PodNamespace(pid)
+
+    def cgroup_of(self, id: str, pid: int) -> Path | None:
+        return oom.cgroup_of(pid, id)
+
+    def end_with_containers(self, id: str) -> int:
+        return 0
+
+    async def stop_pod(self, infra_id: str, pid: int) -> None:
+        if pid:
+            self.signal(infra_id, pid, KILL)
+        await trio.lowlevel.checkpoint()
+
+    async def record_exits(self) -> None:
+        await trio.lowlevel.checkpoint()
 
     async def remove_pod(self, id: str) -> None:
         await self._called("remove_pod", id)

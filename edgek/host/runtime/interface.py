@@ -1,7 +1,7 @@
 """The protocol that a container runtime implements.
 
-`podman/client.py` is the real implementation and `tests.fakes.podman` is a fake. The contract
-tests in tests/support/pods/podman_contract.py run against both.
+`podman/client.py` is the real implementation, to which `podman/light.py` adds light pods, and
+`tests.fakes.podman` is a fake. The tests in tests/support/pods/podman_contract.py run against all.
 
 RuntimeUnavailable means that there was no usable response. The call may still have had an effect,
 so list the containers before repeating it. RuntimeFailed means that the runtime returned an error.
@@ -55,10 +55,20 @@ class Listed:
 
 @frozen
 class Created:
-    """A Podman pod and its infra container; neither runs yet."""
+    """A pod and its infra container; neither runs yet.
+
+    A light pod has no infra container, but `infra_id` can be used as if it had, with a pid of 0."""
 
     id: str
     infra_id: str
+
+
+@frozen
+class PodNamespace:
+    """A pod's network namespace: the one of a process, or else a file in its user namespace."""
+
+    pid: int
+    file: Path | None = None
 
 
 @frozen
@@ -107,7 +117,8 @@ class Runtime(Protocol):
 
         With a `uid`, return only those of that pod."""
 
-    async def create_pod(self, payload: Mapping[str, Any]) -> Created: ...
+    async def create_pod(self, payload: Mapping[str, Any], *, light: bool = False) -> Created:
+        """With `light`, the runtime may leave out the infra container."""
 
     async def create_container(self, payload: Mapping[str, Any]) -> str:
         """The new container's id."""
@@ -118,6 +129,19 @@ class Runtime(Protocol):
     async def start(self, id: str) -> int:
         """Start a container and return its host pid, or 0 if it has already exited. Starting a
         running container is not an error."""
+
+    def network_of(self, infra_id: str, pid: int) -> PodNamespace:
+        """Return the network namespace of a running pod, given its infra container's pid."""
+
+    def cgroup_of(self, id: str, pid: int) -> Path | None:
+        """Return the cgroup of a running pod, if it has one. It outlasts each container's."""
+
+    def end_with_containers(self, id: str) -> int:
+        """Make a light pod's namespaces last only as long as its running containers, and return
+        the pid of one, with which the pod ends. If none runs, do nothing and return 0."""
+
+    async def stop_pod(self, infra_id: str, pid: int) -> None:
+        """End the namespaces of a pod whose containers have exited. It can be started again."""
 
     async def remove_pod(self, id: str) -> None:
         """Force-remove the pod and its containers, if it exists."""
@@ -188,6 +212,9 @@ class Runtime(Protocol):
     async def wait_exit(self, id: str, pid: int) -> Exit:
         """Wait for the exit of a container that ran as `pid` (0 if it may already have exited). The
         runtime is only asked if there is no exit file."""
+
+    async def record_exits(self) -> None:
+        """Make the runtime store the exits that it has yet to, because the host shuts down."""
 
     def signal(self, id: str, pid: int, number: int) -> None:
         """Signal the container's main process directly, if it still exists."""

@@ -83,12 +83,12 @@ class ObservedContainer:
 
 @frozen(kw_only=True)
 class Sandbox:
-    """The Podman pod: one infra container whose namespaces the others share."""
+    """The namespaces that a pod's containers share. An infra container may hold them."""
 
     id: str
     infra_id: str = ""
     phase: Phase = Phase.CREATED
-    pid: int = 0  # of the infra container's process
+    pid: int = 0  # of the process that it ends with; a light pod has none
     attached: bool = False  # has its address on a veth
     disconnected: bool = False  # its veth was removed for good
     before_reboot: bool = False  # it ran before a reboot, so its namespaces are gone

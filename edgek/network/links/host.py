@@ -246,13 +246,13 @@ class Links:
 
     # --- host ends of pods -----------------------------------------------------------------------
 
-    def netns_id(self, pid: int) -> int | None:
-        """How this namespace numbers the namespace of that process; None when it has no number
-        (no veth of ours leads there). Raises NetworkUnavailable when the process is gone."""
+    def netns_id(self, namespace_fd: int) -> int | None:
+        """How this namespace numbers another; None when it has no number (no veth of ours leads
+        there). Raises NetworkUnavailable."""
         try:
-            answer = self.ip.get_netnsid(pid=pid)
+            answer = self.ip.get_netnsid(fd=namespace_fd)
         except Exception as e:
-            raise refused("look up", f"network namespace of pid {pid}", e) from e
+            raise refused("look up", "the pod's network namespace", e) from e
         number = int(answer["nsid"])
         return number if number >= 0 else None
 
@@ -265,12 +265,12 @@ class Links:
         link = self.link(host_end(uid))
         return None if link is None else _host_end(link)
 
-    def create(self, uid: str, pid: int, mtu: int) -> HostEnd:
+    def create(self, uid: str, namespace_fd: int, mtu: int) -> HostEnd:
         """A veth pair whose peer is eth0 in the pod. The host end is down and has no alias."""
         name = host_end(uid)
         peer = {
             "ifname": "eth0",
-            "net_ns_pid": pid,
+            "net_ns_fd": namespace_fd,
             "address": mac(uid, 1),
             "mtu": mtu,
         }

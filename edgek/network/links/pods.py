@@ -16,7 +16,8 @@ import socket
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Protocol
+from pathlib import Path
+from typing import TYPE_CHECKING, BinaryIO, Protocol
 
 from edgek.api.machinery.dualstack import pair
 from edgek.errors import EdgekError, NetworkUnavailable
@@ -67,29 +68,33 @@ class PodNetwork:
         """A pod's IPv4 address and, if this host supports IPv6, its IPv6 address. () for ""."""
         return pair(self._prefix, address)
 
-    async def attach(self, uid: str, pid: int, address: str) -> None:
+    async def attach(self, uid: str, pid: int, address: str, file: Path | None = None) -> None:
         """Connects the network namespace of process `pid` (any process of the pod) as `address`,
-        and as the matching IPv6 address.
+        and as the matching IPv6 address. With `file`, that is the network namespace, and `pid`
+        gives only the user namespace.
 
         Adopts a finished pair; replaces one that leads elsewhere or carries another address.
         Raises NetworkUnavailable (retryable; the next call goes on from what was done).
         """
-        namespace = _namespace(pid, "net")
-        made = await self._thread.run(self._connect, uid, pid, address)
-        if made is None:
-            return
-        await self._inside(pid, ["ip", "-batch", "-"], made.commands)
-        if _namespace(pid, "net") != namespace:
-            raise NetworkUnavailable(
-                f"attach pod {uid}: process {pid} changed its network namespace"
-            )
+        argv = ["ip", "-batch", "-"]
+        if file is not None:
+            argv = ["nsenter", f"--net={file}", "--", *argv]
+        with _open_namespace(pid, file) as namespace:
+            made = await self._thread.run(self._connect, uid, namespace.fileno(), address)
+            if made is None:
+                return
+            await self._inside(pid, argv, made.commands)
+            if not _is_still(namespace, pid, file):
+                raise NetworkUnavailable(
+                    f"attach pod {uid}: process {pid} changed its network namespace"
+                )
         await self._thread.run(self._links.finish, made.end, uid, made.addresses)
 
-    def _connect(self, uid: str, pid: int, address: str) -> _Half | None:
+    def _connect(self, uid: str, namespace_fd: int, address: str) -> _Half | None:
         """The host's side, in the thread; None: the pair is whole already."""
         links, addresses = self._links, self.addresses(address)
         end = links.find(uid)
-        if end is not None and not _leads_to(end, links.netns_id(pid)):
+        if end is not None and not _leads_to(end, links.netns_id(namespace_fd)):
             links.remove(end)  # an earlier life of the pod, whose namespace is still going away
             end = None
         if end is not None and end.addresses and end.addresses[0] != address:
@@ -101,7 +106,7 @@ class PodNetwork:
         mtu = self._peers.pod_mtu()
         if len(addresses) > 1:
             mtu = max(mtu, MTU_MIN)
-        end = end or links.create(uid, pid, mtu)
+        end = end or links.create(uid, namespace_fd, mtu)
         links.route_pod(end, uid, addresses)
         return _Half(end, addresses, batch(uid, addresses, mtu, self._peers.ipv6_mtu(mtu)))
 
@@ -206,9 +211,14 @@ def _leads_to(end: HostEnd, netns_id: int | None) -> bool:
     return netns_id is not None and end.netns_id == netns_id
 
 
-def _namespace(pid: int, kind: str) -> str:
+def _is_still(namespace: BinaryIO, pid: int, file: Path | None) -> bool:
+    with _open_namespace(pid, file) as now:
+        return os.path.sameopenfile(namespace.fileno(), now.fileno())
+
+
+def _open_namespace(pid: int, file: Path | None) -> BinaryIO:
     try:
-        return os.readlink(f"/proc/{pid}/ns/{kind}")
+        return open(file or f"/proc/{pid}/ns/net", "rb", buffering=0)
     except FileNotFoundError:
         raise NetworkUnavailable(
             f"enter pid {pid}: no such process", hint="its pod has ended"

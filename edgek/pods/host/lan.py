@@ -23,6 +23,7 @@ from edgek.network.links.lan_device import LanOutcome, Wish
 from edgek.pods.dependencies import Dependencies
 from edgek.pods.state import PodState, WorkerContext
 from edgek.util.backoff import next_backoff_s
+from edgek.util.classes import evolve
 
 RETRY_S_MIN, RETRY_S_MAX = 1.0, 15.0
 _WAITING = Condition(type=LAN_ADDRESS, status="Unknown", message="waiting for its LAN address")
@@ -45,6 +46,8 @@ class LanAddress:
     def sync(self, policy: WorkloadPolicy | None, inputs: PlanInputs) -> str:
         """Return why the containers may not start, or "" if they may."""
         state, grant, goal = self._state, self._deps.grants.get("lan"), self._goal
+        if policy is not None and grant is not None:
+            self._end_sandbox_with_containers()
         sandbox, lan = state.observed.sandbox, policy.spec.lan if policy else None
         pid = sandbox.pid if sandbox is not None and sandbox.phase is Phase.RUNNING else 0
         stopped = bool(inputs.held) and not state.running_ids()
@@ -72,6 +75,14 @@ class LanAddress:
             return ""
         failed = self.condition is not None and self.condition.status == "False"
         return (self.condition.message if self.condition and failed else _WAITING.message) or ""
+
+    def _end_sandbox_with_containers(self) -> None:
+        """A light pod that was running before its policy came has no process for the fencer to
+        kill, so its namespaces must not outlast its containers. The plan then replaces it."""
+        state, sandbox = self._state, self._state.observed.sandbox
+        if sandbox is not None and sandbox.attached and not sandbox.pid:
+            pid = self._deps.runtime.end_with_containers(sandbox.id)
+            state.observed = evolve(state.observed, sandbox=evolve(sandbox, pid=pid))
 
     async def _run(self) -> None:
         config, retry_s = self._deps.config, 0.0

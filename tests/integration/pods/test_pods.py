@@ -241,7 +241,7 @@ async def test_conmon_killed_too(host):
 
 async def test_a_lost_infra_container_is_replaced(host):
     async with running_agent(host) as agent:
-        name = await create(agent, document())
+        name = await create(agent, document(shareProcessNamespace=True))
         await agent.until_running(name)
         infra = host.podman(
             "ps", "-q", "--no-trunc", "--filter", f"name=edgek_default_{name}.*-infra"

@@ -16,6 +16,8 @@ answer, status change and health change to stdout:
     {"health": true or false, "message": ...}                 whenever it changed
 
     usage: podman_child.py STATE_DIR PODMAN_SOCKET [config=value ...]
+
+With `light=false` and a new store, every pod has an infra container.
 """
 
 from __future__ import annotations
@@ -35,7 +37,16 @@ from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache.cache import Cache
-from edgek.cluster.store.api import Allocate, Apply, Bind, Create, Delete, Replace, Store
+from edgek.cluster.store.api import (
+    Allocate,
+    Apply,
+    Bind,
+    Create,
+    Delete,
+    RaiseLevel,
+    Replace,
+    Store,
+)
 from edgek.cluster.store.disk.lmdb import open_store
 from edgek.config import Config
 from edgek.errors import NotFound
@@ -59,6 +70,7 @@ def say(**words: Any) -> None:
 
 
 async def main(state: Path, socket: Path, settings: dict[str, Any]) -> None:
+    is_light = settings.pop("light", True)
     settings = {"memory_available_min_bytes": 0, **settings}  # the machine's troubles are not ours
     if "grants_file" in settings:
         settings["grants_file"] = Path(settings["grants_file"])
@@ -73,6 +85,8 @@ async def main(state: Path, socket: Path, settings: dict[str, Any]) -> None:
         trio.open_nursery() as nursery,
     ):
         await seed(store)
+        if is_light:
+            await store.commit([RaiseLevel(8)])
         await nursery.start(cache.run, store)
         nursery.start_soon(tell_pods, cache)
         board.listen(lambda: tell_health(board))

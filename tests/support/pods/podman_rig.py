@@ -49,7 +49,7 @@ class FakeNetwork:
     def addresses(self, address: str) -> tuple[str, ...]:
         return pair(self.ipv6_prefix, address)
 
-    async def attach(self, uid: str, pid: int, address: str) -> None:
+    async def attach(self, uid: str, pid: int, address: str, file=None) -> None:
         await trio.lowlevel.checkpoint()
         if self.refuse is not None:
             raise self.refuse

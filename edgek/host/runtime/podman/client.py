@@ -19,6 +19,7 @@ import json
 import logging
 import math
 import os
+import signal
 import socket
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -45,13 +46,14 @@ from edgek.host.runtime.interface import (
     Exit,
     Info,
     Listed,
+    PodNamespace,
     RuntimeHealth,
     Send,
 )
 from edgek.host.runtime.model import Image, Phase, StoredImage
+from edgek.host.runtime.podman import oom, responses
 from edgek.host.runtime.podman import payload as payloads
-from edgek.host.runtime.podman import responses
-from edgek.host.runtime.podman.exits import Exits
+from edgek.host.runtime.podman.exits import Exits, wait_process
 from edgek.host.runtime.podman.responses import MESSAGE_CHARS_MAX
 from edgek.util import atomic
 
@@ -86,6 +88,8 @@ class Client:
         self._turns = trio.CapacityLimiter(config.podman_calls_max)
         # This one also counts the threads of cancelled calls.
         self._limiter = trio.CapacityLimiter(config.podman_calls_max)
+        # Creations leave half of the turns free, so that a start does not wait behind them all.
+        self._creations = trio.CapacityLimiter(max(1, config.podman_calls_max // 2))
         self._pings = trio.CapacityLimiter(1)
         self._loads = trio.CapacityLimiter(1)  # separate, so that imports do not delay pods
         self._transfers = trio.CapacityLimiter(math.inf)  # also separate; the callers limit them
@@ -97,8 +101,10 @@ class Client:
         self._in_progress: dict[trio.CancelScope, float] = {}
         self._calling = trio.Event()
         self._exits = Exits()
+        self._usual_exits = config.podman_socket.parent.parent / "libpod/tmp/exits"
         self._pause: trio.Event | None = None  # is set when containers may be created again
         self._sessions: list[Any] = []  # idle ones; taken and given back by worker threads
+        self._info: Info | None = None
         self._paths: responses.StoragePaths | None = None
         self._has_made_pod = False
         self._digests: dict[str, tuple[str, ...]] = {}  # by image id
@@ -130,10 +136,13 @@ class Client:
     # --- Runtime: see interface.py -----------------------------------------------------------
 
     async def info(self) -> Info:
-        info, self._paths = await self._call(
+        self._info, self._paths = await self._call(
             "get Podman info", lambda api: responses.info(api.get("/info"))
         )
-        return info
+        return self._info
+
+    async def known_info(self) -> Info:
+        return self._info or await self.info()
 
     async def list(self, uid: str = "") -> tuple[Listed, ...]:
         filters = json.dumps({"label": [f"{payloads.UID}={uid}" if uid else payloads.UID]})
@@ -150,25 +159,27 @@ class Client:
                 await self.image(id)  # for `digests`
         return listed
 
-    async def create_pod(self, payload: Mapping[str, Any]) -> Created:
+    async def create_pod(self, payload: Mapping[str, Any], *, light: bool = False) -> Created:
         def create(api: _Api) -> Created:
             pod = str(api.post("/pods/create", payload)["Id"])
             return Created(pod, str(api.get(f"/pods/{pod}/json")["InfraContainerID"]))
 
         verb, is_first = f"create pod {payload.get('name')}", not self._has_made_pod
-        made = await self._change(verb, create)
+        async with self._creations:
+            made = await self._change(verb, create)
         if is_first:  # Podman may have built the image of all infra containers for it.
             await self._sync(verb)
             self._has_made_pod = True
         return made
 
     async def create_container(self, payload: Mapping[str, Any]) -> str:
-        if self._pause is not None:
-            await self._pause.wait()
-        return await self._change(
-            f"create container {payload.get('name')}",
-            lambda api: str(api.post("/containers/create", payload)["Id"]),
-        )
+        async with self._creations:
+            if self._pause is not None:
+                await self._pause.wait()
+            return await self._change(
+                f"create container {payload.get('name')}",
+                lambda api: str(api.post("/containers/create", payload)["Id"]),
+            )
 
     async def init(self, id: str) -> int:
         paths, path = await self.storage_paths(), f"/containers/{id}/init"
@@ -177,6 +188,8 @@ class Client:
 
     async def start(self, id: str) -> int:
         paths = await self.storage_paths()
+        with suppress(OSError):  # A short run's conmon is gone before it can be asked.
+            self._exits.add_directory(self._usual_exits)
         self._exits.expect_next(id)
 
         def start(api: _Api) -> int:
@@ -191,14 +204,30 @@ class Client:
         self._exits.learn_directory(paths.run(id, "conmon.pid"))
         return pid
 
+    def network_of(self, infra_id: str, pid: int) -> PodNamespace:
+        return PodNamespace(pid)
+
+    def cgroup_of(self, id: str, pid: int) -> Path | None:
+        return oom.cgroup_of(pid, id)
+
+    def end_with_containers(self, id: str) -> int:
+        return 0
+
+    async def stop_pod(self, infra_id: str, pid: int) -> None:
+        if pid:
+            self.signal(infra_id, pid, signal.SIGKILL)
+            await wait_process(pid)
+
     async def remove_pod(self, id: str) -> None:
         await self._change(
             f"remove pod {id[:12]}",
             lambda api: api.delete(f"/pods/{id}?force=true&timeout=0", ok=(_GONE,)),
         )
 
-    async def remove_container(self, id: str) -> None:
+    async def remove_container(self, id: str, *, with_dependents: bool = False) -> None:
         path = f"/containers/{id}?force=true&timeout=0&volumes=true"
+        if with_dependents:  # A debug container depends on the one whose processes it sees.
+            path += "&depend=true"
         await self._change(f"remove container {id[:12]}", lambda api: api.delete(path, ok=(_GONE,)))
 
     async def layer(self, id: str) -> Path | None:
@@ -366,8 +395,18 @@ class Client:
         exit = await self._exits.wait(id, pid)
         if exit.code is None:
             exit = await self._ask_exit(id, exit)
-        oom = exit.code == 137 and self._paths is not None and self._paths.oom(id).exists()
-        return Exit(exit.code, exit.at, oom)
+        is_oom = exit.code == 137 and self._paths is not None and self._paths.oom(id).exists()
+        return Exit(exit.code, exit.at, is_oom)
+
+    async def record_exits(self) -> None:
+        """conmon sees to that."""
+
+    async def state_of(self, id: str) -> str:
+        """Return Podman's word for a container's state, or "" if there is no such container."""
+        path = f"/containers/{id}/json"
+        return await self._call(
+            f"inspect {id[:12]}", lambda api: responses.state(api.get(path, ok=(_GONE,)))
+        )
 
     def signal(self, id: str, pid: int, number: int) -> None:
         # The agent's user owns the container's user namespace, so it may signal any user in it. The

@@ -2,9 +2,9 @@
 
 When a container's main process exits, its pidfd becomes readable within a millisecond. A few
 milliseconds later conmon renames a file with the exit code to `<tmpdir>/exits/<container id>`,
-which inotify reports; Podman removes it about 100 ms later. Podman does not expose that directory,
-so it is read from conmon's command line. If no exit file follows, conmon was killed and the code is
-unknown.
+which inotify reports; Podman's cleanup removes it. Podman does not expose that directory,
+so it is also read from conmon's command line. If no exit file follows, conmon was killed and the
+code is unknown.
 
 Source: conmon(8), pidfd_open(2); observed with conmon 2.1.6.
 """
@@ -14,6 +14,7 @@ from __future__ import annotations
 import logging
 import os
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -39,6 +40,7 @@ class Exits:
         self._dirs: dict[int, Path] = {}  # inotify watch -> directory
         self._waiting: dict[str, trio.Event] = {}  # container id -> its exit was seen
         self._seen: dict[str, Exit] = {}  # only for ids somebody waits for
+        self.on_exit: Callable[[str], None] = lambda id: None  # also if nobody waits for it
 
     def __enter__(self) -> Exits:
         return self
@@ -50,6 +52,7 @@ class Exits:
         """Follow the directories until cancelled."""
         while True:
             for event in await self._inotify.events():
+                self.on_exit(event.name)
                 if event.overflow:
                     self._scan()
                 elif event.name in self._waiting and event.wd in self._dirs:

@@ -39,12 +39,14 @@ FENCED = LABEL + "fenced"  # its lease identity, in case the pod is not in the s
 DEVICES = LABEL + "devices"  # comma-separated paths of the devices that it holds
 IMAGE = LABEL + "image"  # the name in the manifest; Podman is given the image id
 HEALTH = LABEL + "healthcheck"  # its image's, as JSON
+FINISHES = LABEL + "finishes"  # on a pod that does not run again once it is stopped
 UNENFORCED = LABEL + "unenforced"  # space-separated limits that it was created without
 
 CPU_PERIOD_US = 100_000  # the kernel's and Kubernetes' default CFS period
 CPU_SHARES_MIN = 2  # the kernel's minimum
 MEMORY_BYTES_MIN = 6 << 20  # crun cannot start a container with less
 TERMINATION_PATH = "/dev/termination-log"
+SHM = "/dev/shm"
 
 
 def pod_name(pod: Pod) -> str:
@@ -63,13 +65,16 @@ def pod_payload(
     ConfigError if the hostname is too long."""
     host_network = bool(pod.spec.host_network)
     processes = ["pid"] if pod.spec.share_process_namespace else []
+    labels = _labels(pod, cluster) | {KIND: ContainerKind.INFRA.value}
+    if pod.spec.restart_policy in ("Never", "OnFailure"):
+        labels[FINISHES] = "true"
     return {
         "name": pod_name(pod),
         "hostname": node if host_network else kernel_name(pod, domain),
         "netns": {"nsmode": "host" if host_network else "none"},
         "shared_namespaces": ["net", "ipc", "uts", *processes],
         "infra_name": pod_name(pod) + "-infra",
-        "labels": _labels(pod, cluster) | {KIND: ContainerKind.INFRA.value},
+        "labels": labels,
         "exit_policy": "continue",
         **(_own_users(ids) if pod.spec.host_pid and ids is not None else {}),
     }
@@ -144,11 +149,10 @@ def container_payload(
     }
     if not inputs.keeps_log:
         payload["log_configuration"] = {"driver": "none"}
-    taken = {mount.destination.rstrip("/") for mount in inputs.mounts} & {"/dev", "/dev/shm"}
+    taken = {mount.destination.rstrip("/") for mount in inputs.mounts} & {"/dev", SHM}
     if inputs.shm and "read_only_filesystem" in payload and not taken:
         # Podman 5 makes its own mount read-only too, or else /tmp and /run writable.
-        place = {"type": "bind", "source": str(inputs.shm), "destination": "/dev/shm"}
-        payload["mounts"].append(place | {"options": ["bind", "rw", "nosuid", "nodev", "noexec"]})
+        payload["mounts"].append(shm_mount(inputs.shm))
     if container.command:
         payload["entrypoint"] = [expand(arg, inputs.env) for arg in container.command]
     if container.args:
@@ -174,6 +178,11 @@ def container_payload(
     if limits:
         payload["resource_limits"] = limits
     return payload
+
+
+def shm_mount(source: Path) -> dict[str, Any]:
+    options = ["bind", "rw", "nosuid", "nodev", "noexec"]
+    return {"type": "bind", "source": str(source), "destination": SHM, "options": options}
 
 
 def _container_labels(

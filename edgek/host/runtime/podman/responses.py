@@ -99,6 +99,10 @@ def uid(archive: bytes, user: str) -> int | None:
     return next((int(number) for number in found if number.isdigit() and len(number) <= 10), None)
 
 
+def state(found: Any) -> str:
+    return "" if found is None else str(found["State"]["Status"])
+
+
 def layer(found: Any) -> Path | None:
     if found is None:
         return None

@@ -125,14 +125,22 @@ class PodmanService:
 
 def command(config: Config) -> list[str]:
     """Return the service's command line. It has no address, because it inherits the socket."""
+    return [*_podman(config), "system", "service", f"--time={IDLE_EXIT_S}"]
+
+
+def local_command(config: Config) -> list[str]:
+    """Return the beginning of a command line that acts on the service's containers."""
+    runtime = f"XDG_RUNTIME_DIR={config.podman_socket.parent.parent}"
+    environment = [] if config.podman_spawn else ["env", runtime]
+    return [*_unprivileged(), *environment, *_podman(config)]
+
+
+def _podman(config: Config) -> list[str]:
     return [
         shutil.which("podman") or "podman",
-        "--cgroup-manager=cgroupfs",
+        *(["--cgroup-manager=cgroupfs"] if config.podman_spawn else []),
         "--events-backend=none",  # nobody reads them, and each would be a write to the card
-        *config.podman_storage,
-        "system",
-        "service",
-        f"--time={IDLE_EXIT_S}",
+        *(config.podman_storage if config.podman_spawn else ()),
     ]
 
 

@@ -194,9 +194,15 @@ async def test_attaching_again_adopts_and_repairs(net, pods, network, zygote):
     assert f"10.42.0.2 dev {host_end('u')}" in host.sh("ip route")
 
 
+def make_half_a_pair(links, pod):
+    """Do what an agent leaves that dies after its first step."""
+    with open(f"/proc/{pod.pid}/ns/net", "rb") as namespace:
+        links.create("u", namespace.fileno(), 1500)
+
+
 async def test_an_unfinished_pair_is_finished_and_not_counted_before(net, links, pods, network):
     pod = pods()
-    links.create("u", pod.pid, 1500)  # an agent that died right here
+    make_half_a_pair(links, pod)
     assert network.attached() == {}
     await network.attach("u", pod.pid, "10.42.0.2")
     assert network.attached() == {"u": "10.42.0.2"}
@@ -246,7 +252,7 @@ async def test_a_dead_process_is_a_clear_error(network):
 
 async def test_a_refusal_inside_the_pod_carries_ips_words(net, links, pods, network):
     pod = pods()
-    links.create("u", pod.pid, 1500)
+    make_half_a_pair(links, pod)
     with pytest.raises(NetworkUnavailable, match="configure network of pid"):
         await network._inside(pod.pid, "address replace nonsense dev eth0\n")
 
