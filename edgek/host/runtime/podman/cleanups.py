@@ -34,7 +34,7 @@ import trio
 from edgek.config import Config
 from edgek.errors import EdgekError
 from edgek.host.runtime.exec.nsexec import Zygote
-from edgek.host.runtime.podman import service
+from edgek.host.runtime.podman import registry_config, service
 from edgek.util import atomic
 
 log = logging.getLogger(__name__)
@@ -72,23 +72,22 @@ exec {conmon} "$@"
 
 
 def wrap_conmon(config: Config) -> None:
-    """Write the wrapper, and name it in Podman's settings. This blocks. A service that is already
-    running goes on without it."""
+    """Write the wrapper, and name it in Podman's settings. This blocks."""
     try:
         folder = _settings_folder()
         wrapper, setting = folder / "edgek-conmon", folder / _SETTING
-        script = _script(config)
-        if not script or _has_own_conmon(folder):
+        script = "" if _has_own_conmon(folder) else _script(config)
+        if script:
+            setting.parent.mkdir(parents=True, exist_ok=True)
+            _update(_lock_path(), "", 0o600)
+            _update(wrapper, script, 0o700)
+        if not (script and os.access(wrapper, os.X_OK)):  # Its disk may be mounted with noexec.
             setting.unlink(missing_ok=True)
             return
-        setting.parent.mkdir(parents=True, exist_ok=True)
-        _update(_lock_path(), "", 0o600)
-        _update(wrapper, script, 0o700)
-        if os.access(wrapper, os.X_OK):  # Its file system may be mounted with noexec.
-            paths = json.dumps([str(wrapper), shutil.which("conmon", path=_CONMON_FOLDERS)])
-            _update(setting, f"{_HEAD}[engine]\nconmon_path = {paths}\n", 0o600)
-        else:
-            setting.unlink(missing_ok=True)
+        paths = json.dumps([str(wrapper), shutil.which("conmon", path=_CONMON_FOLDERS)])
+        is_new = _update(setting, f"{_HEAD}[engine]\nconmon_path = {paths}\n", 0o600)
+        if is_new and not config.podman_spawn:
+            registry_config.end_service(config.podman_socket)
     except (OSError, RuntimeError, ValueError) as error:  # RuntimeError: the user has no home
         log.warning("podman.conmon_not_wrapped error=%s", error)
 
@@ -119,9 +118,12 @@ def _has_own_conmon(own_folder: Path) -> bool:
     return False
 
 
-def _update(path: Path, text: str, mode: int) -> None:
-    if not path.exists() or path.read_text() != text:
-        atomic.write(path, text.encode(), mode=mode)
+def _update(path: Path, text: str, mode: int) -> bool:
+    """Return whether the file had to be written."""
+    if path.exists() and path.read_text() == text:
+        return False
+    atomic.write(path, text.encode(), mode=mode)
+    return True
 
 
 def _settings_folder() -> Path:

@@ -34,7 +34,7 @@ def apply(config: Config) -> None:
         set_proxy(config, {}, restart=True)
     try:
         if write(config, Path.home() / ".config" / "containers") and not config.podman_spawn:
-            _end_service(config.podman_socket)
+            end_service(config.podman_socket)
     except (OSError, RuntimeError) as error:  # RuntimeError: the user has no home
         log.warning("podman.registry_settings_not_applied error=%s", error)
 
@@ -56,7 +56,7 @@ def set_proxy(config: Config, variables: Mapping[str, str], restart: bool) -> No
         else:
             path.unlink()
         if restart and not config.podman_spawn:
-            _end_service(config.podman_socket)
+            end_service(config.podman_socket)
     except (OSError, RuntimeError) as error:
         log.warning("podman.proxy_setting_not_applied error=%s", error)
 
@@ -84,7 +84,7 @@ def write(config: Config, folder: Path) -> bool:
     return found != wanted
 
 
-def _end_service(path: Path) -> None:
+def end_service(path: Path) -> None:
     """End a running service, since Podman 6 cannot reload its settings. Its socket starts the next.
 
     systemd created the socket, so only the credentials attached to a response identify the

@@ -29,7 +29,7 @@ def config(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(programs))
     monkeypatch.setattr(cleanups, "_CONMON_FOLDERS", str(programs))
     monkeypatch.setattr(cleanups, "_SYSTEM_FOLDERS", (tmp_path / "etc",))
-    return Config(node_name="attic", run_dir=home / "run $HOME")
+    return Config(node_name="attic", run_dir=home / "run $HOME", podman_socket=home / "none")
 
 
 def setting():
