@@ -93,6 +93,11 @@ class Api:
                 raise RaceError(f"GET {path}: {answer.status} {answer.read()[:400]!r}")
             yield from map(json.loads, answer)
 
+    def disconnect(self) -> None:
+        """Close this thread's connection, which would stay in the namespace of a former boot."""
+        if connection := getattr(self._kept, "connection", None):
+            connection.close()
+
     def _connect(self) -> http.client.HTTPConnection:
         if isinstance(self._target, Path):
             plain, target = socket.socket(socket.AF_UNIX), str(self._target)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from racekit import box, processes, programs
 from racekit.box import Box
-from racekit.client import Address
+from racekit.client import Address, Api
 from racekit.commands import RaceError, run
 
 HOSTS_MAX = 3
@@ -60,6 +60,7 @@ class Engine(ABC):
 
 class Orchestrator(Engine):
     hosts_max = HOSTS_MAX
+    api: Api
 
     @abstractmethod
     def submit_typical(self, name: str) -> Address:
@@ -143,6 +144,7 @@ class Peer(Orchestrator):
         self.boxes[host].power_off()
 
     def restart(self) -> tuple[float, float]:
+        self.api.disconnect()
         self.first.disk.sync()
         self.first.power_off()
         self.first.boot()

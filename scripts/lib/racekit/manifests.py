@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 from urllib.parse import urlencode
 
-from racekit.client import Address, Api
+from racekit.client import Address
 from racekit.engine import Orchestrator
 from racekit.images import COPY_PAGE, IMAGE, PAGE, PORT
 from tests.support.polling import until
@@ -37,8 +37,6 @@ def template(name: str, main: Document, **fields: object) -> Document:
 
 
 class Manifests(Orchestrator):
-    api: Api
-
     def submit(self, name: str, replicas: int | None = None) -> Address:
         return self._deploy(name, replicas or 1, template(name, server(name)))
 

@@ -10,6 +10,7 @@ finished allocations before a collection, and on a lone host a rescheduling afte
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from string import Template
@@ -197,16 +198,17 @@ class Nomad(Peer):
         clients = ThreadPoolExecutor(at_once)
         try:
             dispatched = [clients.submit(self._dispatch) for _ in range(count)]
-            for finished in as_completed(dispatched, PATIENCE_S):
+            for finished in as_completed(dispatched):
                 yield finished.result()
         finally:
-            clients.shutdown(wait=False, cancel_futures=True)
+            clients.shutdown(cancel_futures=True)
 
     def _dispatch(self) -> None:
         name = self.api.post("/v1/job/jobs/dispatch", {})["DispatchedJobID"]
+        deadline = time.monotonic() + PATIENCE_S
         for allocations in self._follow(f"/v1/job/{quote(name, safe='')}/allocations"):
             states = {allocation["ClientStatus"] for allocation in allocations}
-            if "failed" in states:
-                raise RaceError(f"the job {name} failed")
             if "complete" in states:
                 return
+            if "failed" in states or time.monotonic() > deadline:
+                raise RaceError(f"the job {name} did not succeed: {states}")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import os
 import signal
 import statistics
@@ -158,8 +157,11 @@ class Race:
             self._until_answering(self._services[server.tag])
 
         self._fill()
-        victims = sorted(processes.servers(self.engine.groups))[: self.sizes.rounds]
-        yield "kill", median([self._timed(partial(kill, victim), 1) for victim in victims])
+        samples = []
+        for name in list(self._services)[: self.sizes.rounds]:
+            (victim,) = (each for each in processes.servers(self.engine.groups) if each.tag == name)
+            samples.append(self._timed(partial(kill, victim), 1))
+        yield "kill", median(samples)
 
     def cold(self) -> Figures:
         self._fill()
@@ -255,19 +257,19 @@ class Race:
 
     def jobs(self) -> Figures:
         self._fill()
-        total, ended_s = self.sizes.jobs, []
-        cpu_s, began = self._cpu_s(), monotonic()
+        total, cpu_s, began = self.sizes.jobs, self._cpu_s(), monotonic()
         with closing(self.engine.jobs(total, JOBS_AT_ONCE)) as successes:
-            for _ in itertools.islice(successes, total):
-                ended_s.append(monotonic() - began)
-                if ended_s[-1] > HOPELESS_S and len(ended_s) % JOBS_AT_ONCE == 0:
+            for count, _ in enumerate(successes, 1):
+                took_s = monotonic() - began
+                if count == total:
+                    figure = Figure([took_s / count, (self._quiet() - cpu_s) / count])
+                    break
+                if took_s > HOPELESS_S and count % JOBS_AT_ONCE == 0:
+                    figure = Figure([took_s / count, (self._cpu_s() - cpu_s) / count], RECKONED)
                     break
             else:
-                if len(ended_s) < total:
-                    raise RaceError(f"the engine reported only {len(ended_s)} of {total} jobs")
-        count = len(ended_s)
-        used_s = (self._cpu_s() if count < total else self._quiet()) - cpu_s
-        yield "job", Figure([ended_s[-1] / count, used_s / count], RECKONED * (count < total))
+                raise RaceError("the engine stopped reporting its jobs")
+        yield "job", figure
 
     def power(self) -> Figures:
         groups = self.engine.groups
