@@ -48,11 +48,11 @@ class PodmanHost:
         own = f"{self._stem}-{os.getpid()}"  # two runs of the tests may share a machine
         self.home, self.runtime = Path("/var/lib") / own, Path("/run") / own
         self.state = self.home / "state"
-        self.socket = self.runtime / "podman.sock"
+        self.socket = self.runtime / "podman/podman.sock"
 
     def __enter__(self) -> PodmanHost:
         self._sweep()
-        self.run("mkdir", "-p", str(self.state))
+        self.run("mkdir", "-p", str(self.state), str(self.socket.parent))
         storage_driver.configure(self.home)
         archive = self.home / "root.tar"
         archive.write_bytes(root_archive())

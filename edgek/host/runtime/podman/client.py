@@ -55,6 +55,7 @@ from edgek.host.runtime.podman import oom, responses
 from edgek.host.runtime.podman import payload as payloads
 from edgek.host.runtime.podman.exits import Exits, wait_process
 from edgek.host.runtime.podman.responses import MESSAGE_CHARS_MAX
+from edgek.host.runtime.podman.seccomp_cache import SeccompCache
 from edgek.util import atomic
 
 if TYPE_CHECKING:
@@ -101,6 +102,7 @@ class Client:
         self._in_progress: dict[trio.CancelScope, float] = {}
         self._calling = trio.Event()
         self._exits = Exits()
+        self._filters = SeccompCache(config.podman_socket.parent.parent / "crun")
         self._usual_exits = config.podman_socket.parent.parent / "libpod/tmp/exits"
         self._pause: trio.Event | None = None  # is set when containers may be created again
         self._sessions: list[Any] = []  # idle ones; taken and given back by worker threads
@@ -176,10 +178,13 @@ class Client:
         async with self._creations:
             if self._pause is not None:
                 await self._pause.wait()
-            return await self._change(
+            body = self._filters.with_filter(payload)
+            id = await self._change(
                 f"create container {payload.get('name')}",
-                lambda api: str(api.post("/containers/create", payload)["Id"]),
+                lambda api: str(api.post("/containers/create", body)["Id"]),
             )
+        self._filters.created(id, body)
+        return id
 
     async def init(self, id: str) -> int:
         paths, path = await self.storage_paths(), f"/containers/{id}/init"
@@ -202,6 +207,7 @@ class Client:
             self._exits.forget(id)
             raise
         self._exits.learn_directory(paths.run(id, "conmon.pid"))
+        self._filters.started(id)
         return pid
 
     def network_of(self, infra_id: str, pid: int) -> PodNamespace:

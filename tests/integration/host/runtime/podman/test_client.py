@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import json
 import os
 import signal
 import subprocess
@@ -15,6 +17,7 @@ from edgek.config import Config
 from edgek.errors import RuntimeUnavailable
 from edgek.host.runtime.interface import RuntimeHealth
 from edgek.host.runtime.podman import client as client_module
+from edgek.host.runtime.podman import seccomp_cache
 from edgek.host.runtime.podman.client import Client
 from tests.support.pods.podman_contract import RuntimeContract, container_payload, pod_payload
 from tests.support.pods.podman_host import IMAGE, PodmanHost
@@ -172,3 +175,31 @@ async def test_one_broken_image_does_not_hide_the_others(runtime, host):
     assert {(i.id, i.names, i.digests) for i in after} == {
         (i.id, i.names, i.digests) for i in before
     }
+
+
+async def test_a_reused_seccomp_filter_is_the_one_that_crun_compiles(runtime, host):
+    found = await runtime.image(IMAGE)
+    made = await runtime.create_pod(pod_payload("filters"))
+    await runtime.start(made.infra_id)
+    attempts = itertools.count()
+
+    async def run(**more):
+        """Return whether the container was given a filter, and the one that it has."""
+        payload = container_payload("filters", made.id, found.id, attempt=next(attempts))
+        id = await runtime.create_container(payload | more)
+        await runtime.start(id)
+        config = json.loads((host.runtime / "crun" / id / "config.json").read_bytes())
+        compiled = host.runtime / "crun" / id / "seccomp.bpf"
+        is_given = seccomp_cache.ANNOTATION in config["annotations"]
+        return is_given, compiled.read_bytes() if compiled.exists() else b""
+
+    (is_given, usual), second = await run(), await run()
+    assert not is_given
+    assert second == (True, usual)
+    (is_given, wider), second = await run(cap_add=["SYS_ADMIN"]), await run(cap_add=["SYS_ADMIN"])
+    assert not is_given
+    assert second == (True, wider)
+    assert usual != wider
+    assert await run(seccomp_profile_path="unconfined") == (False, b"")
+    assert await run() == (True, usual)
+    await runtime.remove_pod(made.id)
