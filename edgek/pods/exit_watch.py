@@ -131,4 +131,7 @@ class ExitWatcher:
         self._probes.forget(c.name)
         if c.kind is ContainerKind.INIT:  # later containers may need the same device
             self._deps.devices.release(state.uid, c.name)
-        log.info("podman.container_ended pod=%s container=%s code=%s", state.key, c.name, exit.code)
+        # A CronJob's successful runs write nothing to the journal, which wears flash storage.
+        is_routine = exit.code == 0 and state.pod.spec.restart_policy in ("Never", "OnFailure")
+        write = log.debug if is_routine else log.info
+        write("podman.container_ended pod=%s container=%s code=%s", state.key, c.name, exit.code)

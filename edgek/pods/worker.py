@@ -835,7 +835,8 @@ class PodWorker:
             self._deps.leases.drop(state.uid)
         self._deps.addresses.release(state.uid)
         self._deps.devices.release(state.uid)
-        log.info("podman.pod_removed pod=%s uid=%s", state.key, state.uid)
+        write = log.debug if state.pod.status.phase == "Succeeded" else log.info
+        write("podman.pod_removed pod=%s uid=%s", state.key, state.uid)
         self._done = True
 
     # --- status ------------------------------------------------------------------------------

@@ -1,6 +1,7 @@
 """The start of a container that must not run twice is on the disk before it happens."""
 
 import errno
+import logging
 import os
 import shutil
 
@@ -84,3 +85,18 @@ async def test_a_full_disk_delays_the_start(tmp_path, nursery, autojump_clock, m
         await rig.start(nursery)
     monkeypatch.setattr(os, "fsync", fsync)
     assert await outcome(rig) == "Running"
+
+
+@pytest.mark.parametrize(("code", "phase", "lines"), [(0, "Succeeded", 0), (1, "Failed", 2)])
+async def test_only_a_failed_run_is_logged(
+    tmp_path, nursery, autojump_clock, caplog, code, phase, lines
+):
+    await (rig := Rig(tmp_path)).start(nursery)
+    caplog.set_level(logging.INFO, "edgek")
+    rig.create(pod_document("once", restartPolicy="Never"))
+    await rig.until_phase("once", "Running")
+    rig.runtime.finish(rig.runtime.find("main").id, code)
+    await rig.until_phase("once", phase)
+    rig.delete("once")
+    await rig.until(lambda: not rig.pods.workers)
+    assert sum("default/once" in line for line in caplog.messages) == lines

@@ -266,6 +266,29 @@ async def test_one_key_is_never_with_two_workers(store, nursery, autojump_clock)
     nursery.cancel_scope.cancel()
 
 
+async def test_a_slow_commit_does_not_delay_a_key_that_is_due_later(nursery, autojump_clock):
+    class Slow(Flaky):
+        async def commit(self, writes):
+            await trio.sleep(50)
+            return self.commit_now(writes)
+
+    slow, seen = Slow(), []
+
+    def reconcile(snapshot, asked, now):
+        if asked.name == "slow":
+            return Result((create(config_map("child")),))
+        seen.append(trio.current_time())
+        return Result(requeue_after_s=5) if len(seen) == 1 else DONE
+
+    both = {ConfigMap: lambda obj, _: (key("timed"), key("slow"))}
+    await started(nursery, slow, Controller("test", reconcile, both, workers=2))
+    await settled(1)
+    slow.commit_now([create(config_map("a"))])
+    await settled(10)
+    assert seen[-1] - seen[0] == pytest.approx(5)
+    nursery.cancel_scope.cancel()
+
+
 async def test_all_controllers_together_roll_a_deployment(store, nursery, autojump_clock):
     """Every controller at once, concurrently, over one cache; a fake agent runs the pods."""
     board = HealthRegistry()
