@@ -22,6 +22,7 @@ class Engine(ABC):
 
     role: str  # "edgek", "peer" or "limit"
     hosts_max = 1
+    cleanup_delay_s = 0.0  # It may be quiet for so long before it cleans up after an exit.
     netns: str  # Clients are in this network namespace, which is the first host's.
     groups: list[Path]  # Each host has a cgroup with all of its processes.
 

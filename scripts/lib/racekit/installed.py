@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+from edgek.host.runtime.podman.cleanups import BATCH_S
 from racekit import images, processes
 from racekit.client import Api
 from racekit.commands import run
@@ -19,6 +20,7 @@ class Installed(Manifests):
     """Its processor time is that of the whole rig, because systemd works for each container."""
 
     role = "edgek"
+    cleanup_delay_s = BATCH_S
     hosts_max = 1
 
     def __init__(self, name: str, folder: Path) -> None:

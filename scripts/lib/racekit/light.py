@@ -10,6 +10,7 @@ from pathlib import Path
 import hostkit
 import usagekit
 
+from edgek.host.runtime.podman.cleanups import BATCH_S
 from racekit import images
 from racekit.client import Api
 from racekit.commands import run
@@ -18,6 +19,7 @@ from racekit.manifests import Manifests
 
 class Light(Manifests):
     role = "edgek"
+    cleanup_delay_s = BATCH_S
 
     def __init__(self, name: str, folder: Path, checkout: Path = hostkit.ROOT) -> None:
         super().__init__(name, folder)

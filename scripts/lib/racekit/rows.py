@@ -85,10 +85,18 @@ class Race:
             calm = [*calm, used_s] if is_calm else [used_s]
         return calm[0]
 
-    def _timed(self, work: Callable[[], object], windows: int = QUIET_WINDOWS) -> Times:
+    def _cleaned_up(self, windows: int = QUIET_WINDOWS) -> float:
+        """Do the same after containers have ended, so that a delayed cleanup counts."""
+        if self.engine.cleanup_delay_s:
+            time.sleep(self.engine.cleanup_delay_s + QUIET_WINDOW_S)
+        return self._quiet(windows)
+
+    def _timed(
+        self, work: Callable[[], object], end: Callable[[int], float], windows: int = QUIET_WINDOWS
+    ) -> Times:
         cpu_s, began = self._cpu_s(), monotonic()
         work()
-        return monotonic() - began, self._quiet(windows) - cpu_s
+        return monotonic() - began, end(windows) - cpu_s
 
     def _running(self, groups: Sequence[Path] = ()) -> Counter[str]:
         return Counter(server.tag for server in processes.servers(groups or self.engine.groups))
@@ -128,7 +136,8 @@ class Race:
 
     def submit(self) -> Figures:
         add_one = partial(self._add_services, 1)
-        yield "submit", median([self._timed(add_one, 1) for _ in range(self.sizes.rounds)])
+        samples = [self._timed(add_one, self._quiet, 1) for _ in range(self.sizes.rounds)]
+        yield "submit", median(samples)
 
     def memory(self) -> Figures:
         self._fill()
@@ -160,7 +169,7 @@ class Race:
         samples = []
         for name in list(self._services)[: self.sizes.rounds]:
             (victim,) = (each for each in processes.servers(self.engine.groups) if each.tag == name)
-            samples.append(self._timed(partial(kill, victim), 1))
+            samples.append(self._timed(partial(kill, victim), self._cleaned_up, 1))
         yield "kill", median(samples)
 
     def cold(self) -> Figures:
@@ -174,8 +183,9 @@ class Race:
         self.engine.submit("many", 1)
         self._until_running(1, "many")
         self._quiet()
-        yield "scale_up", Figure(self._timed(partial(self._scale, "many", self.sizes.scaled)))
-        yield "scale_down", Figure(self._timed(partial(self._scale, "many", 0)))
+        scale_to = partial(self._scale, "many")
+        yield "scale_up", Figure(self._timed(partial(scale_to, self.sizes.scaled), self._quiet))
+        yield "scale_down", Figure(self._timed(partial(scale_to, 0), self._cleaned_up))
 
     def update(self) -> Figures:
         self._fill()
@@ -187,12 +197,12 @@ class Race:
             cpu_s = self._cpu_s()
             took_s, updated = self._roll("old", "new", total)
             time.sleep(1.0)  # The last container's end can still lose requests.
-        used_s = (self._cpu_s() if updated < total else self._quiet()) - cpu_s
+        used_s = (self._cpu_s() if updated < total else self._cleaned_up()) - cpu_s
         mark = RECKONED if updated < total else ""
         yield "update", Figure([took_s, used_s * total / updated], mark)
         yield "lost", Figure([sum(not each.result() for each in requests), len(requests)])
         self._scale("old", 0, "new")
-        self._quiet()
+        self._cleaned_up()
 
     def _roll(self, name: str, tag: str, total: int) -> tuple[float, int]:
         """Return the update's time, and how many replicas it was seen to replace."""
@@ -250,9 +260,9 @@ class Race:
         samples = []
         for number in range(min(3, self.sizes.rounds)):
             name = f"typical{number}"
-            samples.append(self._timed(partial(start, name), 1))
+            samples.append(self._timed(partial(start, name), self._cleaned_up, 1))
             self._scale(name, 0)  # Its probes would count in the next figure.
-            self._quiet()
+            self._cleaned_up()
         yield "typical", median(samples)
 
     def jobs(self) -> Figures:
@@ -262,7 +272,7 @@ class Race:
             for count, _ in enumerate(successes, 1):
                 took_s = monotonic() - began
                 if count == total:
-                    figure = Figure([took_s / count, (self._quiet() - cpu_s) / count])
+                    figure = Figure([took_s / count, (self._cleaned_up() - cpu_s) / count])
                     break
                 if took_s > HOPELESS_S and count % JOBS_AT_ONCE == 0:
                     figure = Figure([took_s / count, (self._cpu_s() - cpu_s) / count], RECKONED)
