@@ -55,6 +55,7 @@ ANNOTATIONS: Mapping[str, Mapping[str, int]] = {
         options.NO_LOG: 8,
         options.OWN_DNS: 8,
         options.PROBE_VARIABLES: 8,
+        options.STOP: 8,
     },
 }
 _TEMPLATES = ("spec.template", "spec.jobTemplate.spec.template")

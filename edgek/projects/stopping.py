@@ -1,8 +1,9 @@
 """Plans the requests that stop and start workloads, for the CLI and the dashboard.
 
 The client sends the requests itself, so its role and admission apply, and any agent can serve them.
-The earlier number of replicas is an annotation, which is written in the same request and which the
-agent does not act on. The functions take documents, because the types are slow to import.
+The earlier number of replicas is an annotation, which is written in the same request. It also
+lets a Compose service keep its pods (`controllers/workloads/stopped_pods.py`). The functions take
+documents, because the types are slow to import.
 """
 
 from __future__ import annotations
@@ -14,7 +15,10 @@ from typing import NamedTuple
 from edgek.api.document import Doc, Document
 
 STOPPED = "edgek.dev/replicas-before-stop"
-DEPENDS_ON = "edgek.dev/depends-on"  # as in `api/podspec/options.py`
+DEPENDS_ON = "edgek.dev/depends-on"  # These three are as in `api/podspec/options.py`.
+STOP_POD = "edgek.dev/stop"
+# This patch stops a pod that can be kept. Its ReplicaSet then starts it again.
+RESTART_PATCH: Doc = {"metadata": {"annotations": {STOP_POD: "true"}}}
 KINDS = ("Deployment", "StatefulSet", "Job")  # those that stop and start with their project
 
 Lookup = Callable[[Document], Iterable[Document]]  # finds the objects that belong to a workload
@@ -26,9 +30,10 @@ class WorkloadStep(NamedTuple):
     workload: Document
     patch: Doc | None = None  # a merge patch of the workload
     pods_to_delete: Sequence[str] = ()
+    pods_to_restart: Sequence[str] = ()  # with RESTART_PATCH
 
     def has_requests(self) -> bool:
-        return bool(self.patch or self.pods_to_delete)
+        return bool(self.patch or self.pods_to_delete or self.pods_to_restart)
 
 
 def in_stop_order(workloads: Sequence[Document]) -> list[Document]:
@@ -53,12 +58,18 @@ def plan_stop(chosen: Sequence[Document]) -> Iterator[WorkloadStep]:
 
 
 def plan_start(
-    chosen: Sequence[Document], peers_of: Lookup, pods_of: Lookup, *, by_name: bool
+    chosen: Sequence[Document],
+    peers_of: Lookup,
+    pods_of: Lookup,
+    kept_of: Callable[[Document], Collection[str]],
+    *,
+    by_name: bool,
 ) -> Iterator[WorkloadStep]:
     """Yield the steps that start the chosen workloads, each after those that it depends on.
 
     `peers_of` gives the workloads of a workload's project. A workload that was scaled to zero in
-    another way starts only if a person chose it `by_name`. Pods that have exited are replaced.
+    another way starts only if a person chose it `by_name`. Pods that have exited are restarted
+    if `kept_of` names them for their workload, and otherwise replaced.
     """
     named = {_uid(workload) for workload in chosen if by_name}
     for workload in with_dependencies(chosen, peers_of, set()):
@@ -70,7 +81,12 @@ def plan_start(
         elif workload["kind"] == "Deployment":
             exited = [pod["metadata"]["name"] for pod in pods_of(workload) if has_exited(pod)]
             if exited:
-                yield WorkloadStep(workload, pods_to_delete=exited)
+                kept = kept_of(workload)
+                yield WorkloadStep(
+                    workload,
+                    pods_to_delete=[name for name in exited if name not in kept],
+                    pods_to_restart=[name for name in exited if name in kept],
+                )
 
 
 def has_owner(workload: Document) -> bool:
@@ -89,18 +105,29 @@ def replicas_before_stop(workload: Document) -> int:
 
 
 def has_ended(doc: Document | None) -> bool:
-    """Return whether a pod or a Job has succeeded, has failed or is gone."""
+    """Return whether a pod or a Job has succeeded, has failed, was stopped or is gone."""
     if not doc:
         return True
+    if is_waking(doc):
+        return False
     status = doc.get("status") or {}
     conditions = (c["type"] for c in status.get("conditions") or () if c["status"] == "True")
     return bool({status.get("phase"), *conditions} & {"Succeeded", "Complete", "Failed"})
 
 
+def is_told_to_stop(pod: Document) -> bool:
+    return STOP_POD in (pod.get("metadata", {}).get("annotations") or ())
+
+
+def is_waking(pod: Document) -> bool:
+    """Return whether a stopped pod is to run again, which its status does not show yet."""
+    return (pod.get("status") or {}).get("reason") == "Stopped" and not is_told_to_stop(pod)
+
+
 def has_exited(pod: Document) -> bool:
     """Return whether all the pod's containers have exited while it still counts as a replica."""
     statuses = (pod.get("status") or {}).get("containerStatuses")
-    if not statuses or has_ended(pod):
+    if not statuses or has_ended(pod) or is_waking(pod) or is_told_to_stop(pod):
         return False
     return all("terminated" in status.get("state", ()) for status in statuses)
 

@@ -45,6 +45,7 @@ class Unready(TypedDict):
 class Activity(TypedDict):
     unreachable: list[str]  # nodes
     agentStopped: list[str]
+    keptPods: NotRequired[list[str]]  # the pods that a stop would keep, with their files and logs
     awaited: str  # what is replacing the project's data, or ""
     remedy: str
 

@@ -63,6 +63,11 @@ def has_stopped(pod: Pod) -> bool:
     return pod.status.phase == SUCCEEDED and pod.status.reason == STOPPED
 
 
+def is_stopped(pod: Pod) -> bool:
+    """Return whether its node has stopped it, and it is to stay so."""
+    return has_stopped(pod) and not is_waking(pod)
+
+
 def is_waking(pod: Pod) -> bool:
     """Return whether a stopped pod is to run again, which its status does not show yet."""
     return has_stopped(pod) and STOP not in pod.metadata.annotations

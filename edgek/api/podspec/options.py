@@ -48,6 +48,7 @@ ON_EVERY_HOST = re.compile(
 COMPOSE_PROJECT = "edgek.dev/compose-project"  # a label of all objects of a Compose project
 COMPOSE_SERVICE = "edgek.dev/compose-service"  # a label; such a pod expects VOLUMEs to be kept
 COMPOSE_RUN = "edgek.dev/compose-run"  # a label of the pod of `compose run`, with its service
+REPLICAS_BEFORE_STOP = "edgek.dev/replicas-before-stop"  # on a workload that `stop` has scaled
 # On a project's workload, one on each line: the folders whose grants it lacked when it was applied.
 COMPOSE_UNGRANTED = "edgek.dev/compose-ungranted"
 

@@ -57,9 +57,12 @@ class Container(NamedTuple):
         state = self.status.get("state", {})
         if "running" in state:
             return "running"
+        if stopping.is_waking(self.pod):
+            return "created"
         if "terminated" in state:
             return "exited"
-        return "restarting" if self.status.get("lastState") else "created"
+        has_crashed = self.last_exit and self.last_exit.get("reason") != "Stopped"
+        return "restarting" if has_crashed else "created"
 
     @property
     def last_exit(self) -> Doc:
@@ -90,6 +93,8 @@ class Service(NamedTuple):
         """Whether nothing of the service runs or is about to."""
         if not self.containers:
             return self.is_stopped or stopping.has_ended(self.workload)
+        if not self.is_stopped and any(map(stopping.is_told_to_stop, self.pods)):
+            return False  # They are about to start again.
         return all(container.state == "exited" for container in self.containers)
 
     @property

@@ -15,6 +15,7 @@ from edgek.api.document import Doc
 from edgek.cli.compose import progress, services
 from edgek.cli.compose.context import ComposeContext
 from edgek.cli.compose.inspect import logs
+from edgek.cli.objects import ending
 from edgek.cli.output.formats import warn
 from edgek.client import kinds, watching
 from edgek.client.causes import message_lines
@@ -23,6 +24,7 @@ from edgek.client.http import MERGE_PATCH, Client
 from edgek.client.routes import problems
 from edgek.client.targets import Target
 from edgek.procedures import local_time
+from edgek.projects import stopping
 from edgek.projects.compose.names import dns_name
 from edgek.projects.start_report import Stage, Start, StartReport
 from edgek.projects.stopping import DEPENDS_ON
@@ -57,6 +59,16 @@ def change_pod(context: ComposeContext, pod: str, method: str, patch: Doc | None
     body = json.dumps(patch).encode() if patch else None
     with tolerating("NotFound"):
         context.client.request(method, path, body, kind=MERGE_PATCH)
+
+
+def start_anew(context: ComposeContext, pods: Collection[str]) -> None:
+    """Restart pods that have exited or cannot start. Replace those that cannot be kept."""
+    kept = ending.kept_pods(context.client, context.namespace) if pods else ()
+    for pod in pods:
+        if pod in kept:
+            change_pod(context, pod, "PATCH", stopping.RESTART_PATCH)
+        else:
+            change_pod(context, pod, "DELETE")
 
 
 class StartWait:

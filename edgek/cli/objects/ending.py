@@ -98,6 +98,11 @@ def unreachable_hosts(client: Client, namespace: str) -> list[str]:
     return list(_activity(client, namespace).get("unreachable", ()))
 
 
+def kept_pods(client: Client, namespace: str) -> list[str]:
+    """Return the project's pods that a stop would keep, with their files and logs."""
+    return list(_activity(client, namespace).get("keptPods", ()))
+
+
 def warn_of_silent_hosts(client: Client, namespace: str, project: str) -> list[str]:
     """Warn of each host that tells nothing of its pods of the project. Return the unreachable ones.
 

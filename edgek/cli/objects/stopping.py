@@ -49,7 +49,8 @@ edgek stop -f compose.yaml
 def stop(timeout_s: float, **opts: Any) -> None:
     """Scale workloads to zero, and wait until their pods have ended. Jobs are suspended.
 
-    They stay stopped through reboots, and keep their data. `edgek start` undoes it.
+    They stay stopped through reboots, and keep their data. A Compose service also keeps its
+    containers. `edgek start` undoes it.
 
     With -f or --all, it also waits until no restore or rollback writes a Compose project's data.
     If a pod's host is unreachable, the command fails at its timeout.
@@ -129,7 +130,11 @@ def start_workloads(
 ) -> list[stopping.WorkloadStep]:
     """Start the workloads and their dependencies, and return the steps. Raises Failure."""
     pods_of = partial(_pods_of, client)
-    steps = list(stopping.plan_start(workloads, peers_of, pods_of, by_name=by_name))
+
+    def kept_of(workload: Document) -> list[str]:
+        return ending.kept_pods(client, _target(workload).namespace)
+
+    steps = list(stopping.plan_start(workloads, peers_of, pods_of, kept_of, by_name=by_name))
     _send_all(client, steps)
     return steps
 
@@ -234,6 +239,9 @@ def _send(client: Client, step: stopping.WorkloadStep, query: str = "") -> None:
     if step.patch:
         path = target.kind.path(target.namespace, target.name) + query
         client.patch(path, step.patch)
+    for name in step.pods_to_restart:
+        path = kinds.find("pods").path(target.namespace, name) + query
+        client.patch(path, stopping.RESTART_PATCH)
     for name in step.pods_to_delete:
         client.request("DELETE", kinds.find("pods").path(target.namespace, name) + query)
 

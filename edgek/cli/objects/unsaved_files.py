@@ -1,4 +1,7 @@
-"""Tells a terminal of the files outside volumes that a stop discards, and Docker would keep."""
+"""Tells a terminal of the files outside volumes that a stop discards, and Docker would keep.
+
+Most Compose pods are kept. Those of a Job or a VPN client are not, nor any beside an older member.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +29,11 @@ def warn_of_discarding(client: Client, pods: Sequence[Doc]) -> None:
     """Name the newest such files of each container, and leave time for Ctrl-C."""
     namespaces = {pod["metadata"]["namespace"] for pod in pods}
     away = {node for name in namespaces for node in ending.unreachable_hosts(client, name)}
+    kept = {(name, pod) for name in namespaces for pod in ending.kept_pods(client, name)}
     has_warned = False
     for pod in {pod["metadata"]["uid"]: pod for pod in pods}.values():
-        if pod["spec"].get("nodeName") in away:
+        meta = pod["metadata"]
+        if pod["spec"].get("nodeName") in away or (meta["namespace"], meta["name"]) in kept:
             continue
         for status in pod.get("status", {}).get("containerStatuses", ()):
             paths = _written(pod, status["name"]) if "running" in status.get("state", {}) else []

@@ -30,7 +30,7 @@ edgek restart -n blog db       if several projects have a container of that name
 def restart(words: tuple[str, ...], timeout: int | None, namespace: str) -> None:
     """Restart containers of Compose projects, by the names or IDs that `edgek ps` lists.
 
-    Their logs and their files outside volumes are discarded.
+    They keep their files and logs.
     """
     for word in words:
         if "/" in word:

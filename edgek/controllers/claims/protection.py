@@ -43,12 +43,14 @@ def why_protected(obj: Object, snapshot: Snapshot) -> str:
 def holders(claim: PersistentVolumeClaim, snapshot: Snapshot) -> list[Pod]:
     """Return the pods that delay the claim's deletion: as in Kubernetes, all that have a node.
 
-    A stopped pod that waits for the deletion of its own ephemeral claim does not.
+    A stopped pod that waits for the deletion of its own ephemeral claim does not. Nor does that of
+    a stopped Compose service.
     """
     return [
         pod
         for pod in (*claims.users_of(claim, snapshot), *claims.senders_to(claim, snapshot))
         if pod.spec.node_name
+        and not podstate.is_stopped(pod)
         and not ephemeral.is_foreign(claim, pod)
         and not (
             ephemeral.is_owned_by(claim, pod) and pod.metadata.deletion_grace_period_seconds == 0

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable
 
 from edgek.api.container import Container
 from edgek.api.core import Node
+from edgek.api.kinds.pod_state import is_terminal
 from edgek.api.pod import Pod
 from edgek.api.quantity import Resources
 from edgek.api.results import is_copying
@@ -59,7 +60,7 @@ class NodeUsage:
 
 def room(node: Node, pods: Iterable[Pod]) -> NodeUsage:
     """Add up the requests of `pods`, which are bound to the node. Terminated pods use nothing."""
-    running = tuple(p for p in pods if p.status.phase not in ("Succeeded", "Failed"))
+    running = tuple(p for p in pods if not is_terminal(p))
     used: Amounts = {"pods": len(running)}
     for pod in (p for p in running if not is_copying(p)):  # A copy needs no container.
         for resource, value in demand(pod).items():

@@ -6,6 +6,7 @@ from typing import Any
 
 from edgek.api.kinds.node import Node
 from edgek.api.kinds.persistentvolume import PersistentVolume
+from edgek.api.kinds.pod_state import is_stopped
 from edgek.api.kinds.volumereplica import VolumeReplica
 from edgek.api.machinery import times
 from edgek.cluster.cache import claims
@@ -30,6 +31,7 @@ def by_removal(node: str, snapshot: Snapshot) -> dict[str, Any]:
         "waitingPods": [
             f"{pod.key.namespace}/{pod.key.name}"
             for pod in snapshot.on_node(node)
+            if not is_stopped(pod)
             if pod.metadata.owner_references and claims.keeps_data_on_node(pod, snapshot)
         ],
     }

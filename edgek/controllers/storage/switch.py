@@ -294,7 +294,8 @@ def replace(pods: Iterable[Pod]) -> Iterator[Write]:
     """
     for pod in pods:
         meta = pod.metadata
-        if podstate.is_terminal(pod) and INTERRUPTED not in meta.annotations:
+        has_finished = podstate.is_terminal(pod) and not podstate.has_stopped(pod)
+        if has_finished and INTERRUPTED not in meta.annotations:
             continue
         bare = meta.controller_ref() is None and meta.deletion_timestamp is None
         if meta.deletion_timestamp is None:

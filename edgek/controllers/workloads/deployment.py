@@ -78,8 +78,9 @@ keys_of_set = partial(owner_keys, Deployment)
 
 
 def keys_of_pod(pod: Pod, snapshot: Snapshot) -> Iterator[ObjectKey]:
-    """A Recreate rollout waits for its pods' next images, and then until the pods are gone."""
-    if snapshot.find(pod.key) is None or NEXT_IMAGES in pod.metadata.annotations:
+    """A Recreate rollout waits for its pods' next images, and then until they have ended."""
+    is_gone = snapshot.find(pod.key) is None or podstate.has_stopped(pod)
+    if is_gone or NEXT_IMAGES in pod.metadata.annotations:
         yield from _keys_above(pod, snapshot)
 
 

@@ -19,6 +19,8 @@ created, because that node might create it again.
 
 Pods that break a `DoNotSchedule` constraint are moved (`placement_rules.py`).
 
+The pods of a stopped Compose service are kept, and started again (`stopped_pods.py`).
+
 Fenced pods also get a lease slot (`partition/lease_slots.py`).
 
 Source: Kubernetes' replica_set.go.
@@ -33,7 +35,7 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from edgek.api.apps import ReplicaSet, ReplicaSetStatus
+from edgek.api.apps import Deployment, ReplicaSet, ReplicaSetStatus
 from edgek.api.core import Node
 from edgek.api.decoding.validation import REPLICAS_MAX
 from edgek.api.kinds import pod_state as podstate
@@ -41,6 +43,7 @@ from edgek.api.machinery import times
 from edgek.api.machinery.indexes import ANY
 from edgek.api.meta import Condition, ObjectKey, ObjectMeta, set_condition
 from edgek.api.pod import Pod, PodStatus
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.podspec.pinning import pinned
 from edgek.api.selectors import matches
 from edgek.api.workload import MOVED_FROM, Workload
@@ -64,7 +67,7 @@ from edgek.controllers.runtime.writes import (
     number_in,
     put_status,
 )
-from edgek.controllers.workloads import surplus
+from edgek.controllers.workloads import stopped_pods, surplus
 from edgek.controllers.workloads.surplus import ranked_for_deletion
 from edgek.util.backoff import backoff_s
 
@@ -79,6 +82,7 @@ FAILURE_BACKOFF_S = 10.0
 FAILURE_BACKOFF_MAX_S = 300.0
 FAILURE_RESET_S = 600.0  # a pod that ran this long resets the failure count
 MOVE_RETRY_S = 10.0  # A move that is needed waits for room, budgets and quotas at this interval.
+RESUME_RETRY_S = 5.0  # A stopped pod that is to start waits for room at this interval.
 MESSAGES_MAX = 5  # with more pods than this, one Event gives only their number
 
 
@@ -107,6 +111,13 @@ def make(node_name: str, cls: type[Workload] = ReplicaSet, workers: int = 4) -> 
             for pod in snapshot.on_node(node.metadata.name):
                 yield from owner_keys(cls, pod, snapshot)
 
+    def keys_of_deployment(d: Deployment, snapshot: Snapshot) -> Iterator[ObjectKey]:
+        """Yield its sets that have stopped pods, which a new template makes needless."""
+        if COMPOSE_SERVICE in d.spec.template.metadata.labels:
+            for rs in snapshot.owned(cls, d.metadata.uid or ""):
+                if any(map(stopped_pods.is_kept, snapshot.owned(Pod, rs.metadata.uid or ""))):
+                    yield rs.key
+
     return Controller(
         name=cls.KIND.lower(),
         reconcile=reconcile,
@@ -114,6 +125,7 @@ def make(node_name: str, cls: type[Workload] = ReplicaSet, workers: int = 4) -> 
             cls: lambda rs, _: (rs.key,),
             Pod: keys_of_pod,
             Node: keys_of_node,
+            Deployment: keys_of_deployment,
             **dict.fromkeys(chain.POD_RULES, in_namespace(cls)),
         },
         workers=workers,
@@ -180,10 +192,14 @@ def _manage(
     out = ReplicaChanges()
     want = rs.desired()
     active = [*replica_pods, *lost]
+    stopped = [pod for pod in mine if stopped_pods.is_kept(pod)]
+    mine = [pod for pod in mine if not stopped_pods.is_kept(pod)] if stopped else mine
     ended = _superseded(want + len(lost), rs, mine, active, now)
     kept = surplus.failed_moves(mine, snapshot, now) if ended else ()
     out.writes += [delete(pod) for pod in ended if pod not in kept]
     missing = want - len(replica_pods)
+    if stopped and _resume(rs, stopped, missing, snapshot, out):
+        return out  # Further pods are created once these are replicas again.
     room = REPLICAS_MAX - len(replica_pods)  # an earlier version may have stored any count
     if missing > 0 and room <= 0:
         refusal = chain.Refusal(f"cannot create more than {REPLICAS_MAX} pods; lower spec.replicas")
@@ -207,6 +223,19 @@ def _manage(
     if missing >= 0:  # with a surplus, wait until a deleted pod frees its lease slot
         out.writes += assign_slots(rs, replica_pods, out.made, snapshot)
     return out
+
+
+def _resume(
+    rs: Workload, stopped: Sequence[Pod], missing: int, snapshot: Snapshot, out: ReplicaChanges
+) -> bool:
+    """Return whether any of the stopped pods starts, now or later."""
+    resumed = stopped_pods.resume(rs, stopped, missing, snapshot)
+    out.writes += resumed.writes
+    out.notices += pod_notices(rs, "Starting", "Starting stopped pod", resumed.started)
+    if resumed.refusal is not None:
+        out.failure, out.retry_s = resumed.refusal, RESUME_RETRY_S
+        out.notices.append(Notice(rs, "Warning", "FailedCreate", resumed.refusal.message))
+    return bool(resumed.replicas)
 
 
 def _create(
@@ -288,6 +317,10 @@ def _remove(
     if extra > BURST_REPLICAS:
         victims = victims[:BURST_REPLICAS]
         out.retry_s = 0.0
+    kept = [pod for pod in victims if stopped_pods.stays(pod, rs, snapshot)]
+    victims = [pod for pod in victims if pod not in kept]
+    out.writes += [write for pod in kept for write in stopped_pods.stop(pod)]
+    out.notices += pod_notices(rs, "Stopping", "Stopping pod", [pod.key.name for pod in kept])
     out.writes += [delete(pod) for pod in victims]
     names = [pod.metadata.name for pod in victims]
     out.notices += pod_notices(rs, "SuccessfulDelete", "Deleted pod", names)

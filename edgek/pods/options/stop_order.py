@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from edgek.api.kinds.deployment import Deployment
 from edgek.api.kinds.job import Job
-from edgek.api.kinds.pod_state import is_deleting
+from edgek.api.kinds.pod_state import is_deleting, is_told_to_stop
 from edgek.api.kinds.statefulset import StatefulSet
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import DEPENDS_ON, entries
@@ -59,8 +59,8 @@ def longest_waits_s(
 
 
 def _is_leaving(pod: Pod, snapshot: Snapshot) -> bool:
-    """Return whether the pod is being deleted, or will be as its workload is deleted or stopped."""
-    return is_deleting(pod) or has_no_successor(pod, snapshot)
+    """Return whether the pod is ending, or will be as its workload is deleted or stopped."""
+    return is_deleting(pod) or is_told_to_stop(pod) or has_no_successor(pod, snapshot)
 
 
 def has_no_successor(pod: Pod, snapshot: Snapshot) -> bool:

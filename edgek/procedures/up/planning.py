@@ -44,7 +44,7 @@ class UpPlan(NamedTuple):
     changed: Collection[str]  # the containers that the apply replaces
     ended_jobs: Sequence[Doc]  # deleted before the apply, so that they run again
     leftovers: Sequence[Doc]  # deleted after it
-    idle_pods: Collection[str]  # They have exited or could not start, and are replaced.
+    idle_pods: Collection[str]  # They have exited or could not start, and start anew.
     scalings: Sequence[Scaling]  # of the services that --no-recreate keeps out of the apply
     orphans: Sequence[Doc]  # the objects of services that the file no longer has
 

@@ -22,6 +22,7 @@ from edgek.api.stored import running_images
 from edgek.controllers.access import powers
 from edgek.controllers.access.authorizer import ADMINISTER
 from edgek.controllers.storage import places
+from edgek.controllers.workloads.stopped_pods import can_be_kept
 from edgek.projects import state, stopping
 from edgek.projects.project import AnyWorkload, Project, compose_name
 from edgek.projects.updates.records import versions
@@ -120,11 +121,17 @@ def _project_item(
     def pod_documents(workload: Document) -> Iterator[Document]:
         return map(unstructure, pods[workload["metadata"]["uid"]])
 
+    def kept_of(workload: Document) -> list[str]:
+        own = pods[workload["metadata"]["uid"]]
+        return [pod.key.name for pod in own if can_be_kept(pod, project.snapshot)]
+
     def plans(chosen: Sequence[Document], *, by_name: bool) -> Doc:
         """Return the steps that stop the chosen workloads, and those that start them.
 
         A plan is empty if one of its steps needs an administrator, and the client is none."""
-        start = stopping.plan_start(chosen, lambda _: stoppable, pod_documents, by_name=by_name)
+        start = stopping.plan_start(
+            chosen, lambda _: stoppable, pod_documents, kept_of, by_name=by_name
+        )
         both = {"stop": _step_items(stopping.plan_stop(chosen)), "start": _step_items(start)}
         return {
             verb: [] if any(step["uid"] in reserved for step in steps) else steps
@@ -138,6 +145,7 @@ def _project_item(
             "name": workload.key.name,
             "state": state.of_workload(workload, pods[workload.metadata.uid]),
             "pods": [pod.key.name for pod in pods[workload.metadata.uid]],
+            "keptPods": kept_of(doc),
             "runningImages": running_images.of(doc),
             "versions": labels.get(workload.key, {}),
             **plans([doc] if workload.metadata.uid in uids else [], by_name=True),
@@ -159,6 +167,7 @@ def _step_items(steps: Iterable[stopping.WorkloadStep]) -> list[Doc]:
             "uid": step.workload["metadata"]["uid"],
             "patch": step.patch,
             "podsToDelete": step.pods_to_delete,
+            "podsToRestart": step.pods_to_restart,
         }
         for step in steps
         if step.has_requests()

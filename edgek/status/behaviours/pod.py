@@ -154,11 +154,15 @@ def _verdict(pod: Pod, snapshot: Snapshot, now: float) -> Verdict:
         ended_s = max(0.0, now - podstate.ended_at(pod))
         outcome = "completed" if pod.status.phase == podstate.SUCCEEDED else "failed"
         return Verdict(SETTLED, f"{outcome}; its Job has the result", ended_s)
+    if podstate.is_stopped(pod):
+        return Verdict(SETTLED, "stopped", max(0.0, now - podstate.ended_at(pod)))
     if not pod.spec.node_name:
         return _unbound(pod, snapshot, now)
     if out_of_reach := _out_of_reach(pod, snapshot, now):
         return out_of_reach
     ended_s = max(0.0, now - podstate.ended_at(pod)) if podstate.is_terminal(pod) else 0.0
+    if podstate.is_waking(pod):
+        return Verdict(SETTLING, "starting", 0.0)
     if pod.status.phase == podstate.SUCCEEDED:
         return Verdict(SETTLED, "completed", ended_s)
     if (copy := results.pending_copy(pod)) and not podstate.is_deleting(pod):

@@ -38,6 +38,7 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.claims.folders import is_removed
 from edgek.controllers.settled import SETTLED, UNSETTLED, at_rest, summarise
 from edgek.controllers.storage import losses, move
+from edgek.controllers.workloads.stopped_pods import can_be_kept
 from edgek.projects import state, wording
 from edgek.projects.project import Project, every_project, updatable
 from edgek.projects.recovery.fetched_points import LOCAL, REPLICA, OtherPoint
@@ -140,12 +141,14 @@ def _newer_images(project: Project) -> Iterator[answers.WorkloadImage]:
 
 def activity(project: Project) -> answers.Activity:
     """Say which hosts of the project's pods are unreachable, and what is replacing its data."""
-    hosts = {pod.spec.node_name or "" for pod in project.snapshot.list(Pod, project.name)}
+    pods = project.snapshot.list(Pod, project.name)
+    hosts = {pod.spec.node_name or "" for pod in pods if not podstate.is_stopped(pod)}
     waits = _data_changes(project)
     wait = min(waits, key=lambda wait: not wait.steps, default=group_waits.NOTHING)
     return {
         "unreachable": sorted(host for host in hosts if host in project.snapshot.presence.away),
         "agentStopped": sorted(hosts & project.snapshot.presence.restarting),
+        "keptPods": [pod.key.name for pod in pods if can_be_kept(pod, project.snapshot)],
         "awaited": wait.awaited,
         "remedy": wait.remedy,
     }

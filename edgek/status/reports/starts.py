@@ -359,6 +359,8 @@ def _of_pod(pod: Pod, snapshot: Snapshot, now: float) -> list[Start]:
 
 def _of_container(pod: Pod, status: ContainerStatus, snapshot: Snapshot, now: float) -> Start:
     end = status.state.terminated or status.last_state.terminated
+    if end is not None and end.reason == podstate.STOPPED:
+        end = None  # A person has started it anew.
     if status.state.running:
         code = end.exit_code if end else None
         if status.ready:
@@ -426,7 +428,7 @@ def _not_started(pod: Pod, snapshot: Snapshot, now: float) -> Start:
 def _is_leaving(pod: Pod, snapshot: Snapshot) -> bool:
     """Return whether a reachable node is stopping the pod."""
     is_reachable = pod.spec.node_name not in snapshot.presence.away
-    return podstate.is_deleting(pod) and not podstate.is_terminal(pod) and is_reachable
+    return not podstate.is_active(pod) and not podstate.is_terminal(pod) and is_reachable
 
 
 def _blocked(pod: Pod, snapshot: Snapshot, now: float) -> Start | None:

@@ -94,7 +94,7 @@ def cp(context: ComposeContext, source: str, target: str, index: int, follow_lin
         else:
             _download(path, copy)
     if running and copy.is_upload and not _is_mounted(running[0], copy.inside):
-        warn(f"{copy.inside} is in no volume, so `stop` or `restart` discards the copy")
+        warn(f"{copy.inside} is in no volume, so the copy goes when the container is recreated")
     if copy.local != STREAM:
         progress.report(context, service.name, f"Copied {shlex.quote(source)}")
 

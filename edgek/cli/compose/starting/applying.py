@@ -174,8 +174,7 @@ class ServiceApply:
 
     def _start_unchanged(self, plan: UpPlan) -> None:
         context = self._context
-        for pod in plan.idle_pods:
-            waiting.change_pod(context, pod, "DELETE")
+        waiting.start_anew(context, plan.idle_pods)
         for workload, replicas in plan.scalings:
             path = kinds.find(workload["kind"]).path(context.namespace, key_of(workload)[1])
             context.client.patch(path, stopping.scaling_patch(workload, replicas, note=None))

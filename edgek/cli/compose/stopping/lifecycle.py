@@ -40,8 +40,9 @@ timeout_option = click.option(
 def stop(context: ComposeContext, names: Sequence[str], timeout: int | None) -> None:
     """Stop services, and wait until they have ended. They stay stopped through reboots.
 
-    Their logs and their files outside volumes are discarded. On a terminal, the command first names
-    such files, and gives you five seconds for Ctrl-C. It names no temporary files, caches or logs.
+    They keep their containers, with their files and logs. Where they cannot, as behind a VPN
+    client, a terminal is first told of files outside volumes, and has five seconds for Ctrl-C.
+
     If a host is unreachable, the command fails, and its containers stop when it is back. -t needs
     the right to use exec.
 
@@ -80,7 +81,8 @@ def start(context: ComposeContext, names: Sequence[str], wait: bool, wait_timeou
     _refuse_ended_jobs(chosen if names else ())
     _check_folders(context, chosen, with_dependencies=True)
     _replace_waiting_pods(context, [service for service in chosen if not is_down(service)])
-    _stop(context, [service for service in chosen if is_down(service) and service.pods], None)
+    exited = [it for it in chosen if is_down(it) and not all(map(has_ended, it.pods))]
+    _stop(context, exited, None)
     awaited = _start(context, chosen, with_dependencies=True)
     for service in chosen:
         is_starting = any(container.state == "created" for container in service.containers)
@@ -97,8 +99,7 @@ def start(context: ComposeContext, names: Sequence[str], wait: bool, wait_timeou
 def restart(context: ComposeContext, names: Sequence[str], timeout: int | None) -> None:
     """Stop services and start them again. Only `up` takes new images and the file's edits.
 
-    As with `stop`, their logs and their files outside volumes are discarded. If one crashes at
-    once, the exit code is 1.
+    As with `stop`, they keep their files and logs. If one crashes at once, the exit code is 1.
     """
     chosen = services.chosen(context, names)
     _refuse_ended_jobs(chosen if names else ())
@@ -219,7 +220,7 @@ def allow_time(context: ComposeContext, pods: Sequence[Doc], timeout: int | None
     Return when all should have ended, even if each container waits for another."""
     total_s = PATIENCE_S
     away = () if timeout is None else ending.unreachable_hosts(context.client, context.namespace)
-    for pod in pods:
+    for pod in (pod for pod in pods if not has_ended(pod)):
         spec = pod["spec"]
         grace_s = timeout or spec.get("terminationGracePeriodSeconds", 0)
         total_s += grace_s * len(spec["containers"])
@@ -267,13 +268,13 @@ def _check_folders(
 
 
 def _replace_waiting_pods(context: ComposeContext, chosen: Sequence[Service]) -> None:
-    """Delete the pods that cannot start, whose cause a person may just have removed."""
+    """Try the pods again that cannot start, whose cause a person may just have removed."""
     from edgek.cli.compose import waiting
 
     idle = {pod for it in waiting.current(context) if it.kind != "Job" for pod in it.idle_pods}
-    for name in idle & {pod["metadata"]["name"] for it in chosen for pod in it.pods}:
-        if not context.dry_run:
-            waiting.change_pod(context, name, "DELETE")
+    own = {pod["metadata"]["name"] for it in chosen for pod in it.pods}
+    if not context.dry_run:
+        waiting.start_anew(context, idle & own)
 
 
 def _wait_started(

@@ -10,7 +10,7 @@ export const restarts = (pod) => (pod.status?.containerStatuses ?? []).reduce((n
 export function podState(pod) {
   const status = pod.status ?? {};
   const away = status.reason === "NodeLost" || status.conditions?.some((c) => c.reason === "NodeStatusUnknown");
-  if (status.phase === "Succeeded") return "Completed";
+  if (status.phase === "Succeeded") return status.reason === "Stopped" ? "Stopped" : "Completed";
   if (status.phase === "Failed") return status.reason || "Failed";
   if (away) return "Unknown";
   if (pod.metadata.deletionTimestamp) return "Terminating";

@@ -81,7 +81,7 @@ def test_start_replaces_only_the_chosen_pods_that_cannot_start(monkeypatch):
     reports = [SimpleNamespace(kind="Deployment", idle_pods=["web", "other"])]
     deleted = []
     monkeypatch.setattr(waiting, "current", lambda _: reports)
-    monkeypatch.setattr(waiting, "change_pod", lambda _, name, method: deleted.append(name))
+    monkeypatch.setattr(waiting, "start_anew", lambda _, names: deleted.extend(names))
     chosen = SimpleNamespace(pods=[pod("blog", "web", 80), pod("blog", "running", 81)])
     lifecycle._replace_waiting_pods(SimpleNamespace(dry_run=True), [chosen])
     assert deleted == []

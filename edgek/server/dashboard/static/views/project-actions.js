@@ -18,10 +18,13 @@ export const serviceOf = ({ metadata }) => metadata.labels?.["edgek.dev/compose-
 export const servicesOf = (workload) =>
   (serviceOf(workload) ? podTemplate(workload).spec.containers.map(({ name }) => name) : [workload.metadata.name]);
 
+const RESTART_PATCH = { metadata: { annotations: { "edgek.dev/stop": "true" } } }; // as in projects/stopping.py
+
 /** Sends the requests of one step, and returns the server's warnings. */
-async function send({ workload, patch, podsToDelete }, query = "") {
+async function send({ workload, patch, podsToDelete = [], podsToRestart = [] }, query = "") {
   const pods = collection("/api/v1", "pods", workload.metadata.namespace);
   for (const name of podsToDelete) await request("DELETE", `${pods}/${name}${query}`);
+  for (const name of podsToRestart) await merge(`${pods}/${name}${query}`, RESTART_PATCH);
   return patch && merge(pathOf(workload) + query, patch);
 }
 
@@ -35,9 +38,13 @@ export function ProjectActions({ project, one }) {
     .filter(({ workload }) => workload);
   const stop = withWorkloads(plans.stop), start = withWorkloads(plans.start);
   const target = one && `${one.kind.toLowerCase()}/${one.metadata.name}`;
+  const restarted = stop.toReversed().filter(({ workload }) => workload.kind === "Deployment");
+  const isKept = ({ workload }) => memberOf(workload).keptPods?.length > 0 && memberOf(workload).keptPods.length === memberOf(workload).pods.length;
+  const restartOne = ({ workload }, query) =>
+    (isKept({ workload }) ? send({ workload, podsToRestart: memberOf(workload).keptPods }, query) : restart(workload, query)).then(() => "");
   const actions = {
-    Restart: { steps: stop.toReversed().filter(({ workload }) => workload.kind === "Deployment"), run: ({ workload }, query) => restart(workload, query).then(() => ""),
-      command: ["rollout", "restart", target ?? "deployments"], text: "New containers replace those of" },
+    Restart: { steps: restarted, run: restartOne,
+      command: ["rollout", "restart", target ?? "deployments"], text: restarted.every(isKept) ? "These stop and start again:" : "New containers replace those of" },
     Stop: { steps: stop, run: send,
       command: ["stop", target ?? "--all"], text: "These keep their data, and stay stopped through reboots:" },
     Start: { steps: !one || start.some(({ workload }) => workload === one) ? start : [], run: send,
