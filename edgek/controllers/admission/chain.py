@@ -306,6 +306,7 @@ class Refusal:
     message: str
     quota: str = ""  # the name of the ResourceQuota that it would exceed
     claim: ObjectKey | None = None  # It is being deleted, and nothing may be written to it.
+    node: str = ""  # It has no room for a stopped pod that is to start, or is cordoned.
 
 
 def sample_pod(workload: Workload) -> Pod:

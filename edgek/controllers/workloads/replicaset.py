@@ -491,7 +491,7 @@ def _conditions(rs: Workload, failure: chain.Refusal | None, now: float) -> tupl
         status="True",
         reason="FailedCreate",
         message=failure.message,
-        facts={"quota": failure.quota},
+        facts={"quota": failure.quota} | ({"node": failure.node} if failure.node else {}),
     )
     return set_condition(have, condition, times.from_epoch(now))
 

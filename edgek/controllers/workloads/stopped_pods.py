@@ -115,7 +115,8 @@ def _place(pod: Pod, rs: Workload, room: chain.Room, snapshot: Snapshot, out: Re
         return
     refusal = room.take(with_annotations(pod, {STOP: None}))
     if _NO_ROOM.intersection(codes_of(reasons)):
-        refusal = chain.Refusal(f"pod {pod.key.name} cannot start on {home}: {', '.join(reasons)}")
+        message = f"the stopped pod {pod.key.name} cannot start on {home}: {', '.join(reasons)}"
+        refusal = chain.Refusal(message, node=home)
     if refusal is None:
         _start(pod, out)
     else:

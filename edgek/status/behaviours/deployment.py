@@ -32,13 +32,14 @@ from edgek.status.behaviours.owned_pods import (
     because_of,
     if_placed,
     refused,
+    replicas_refused,
     waited_for,
     worst_pod,
 )
 from edgek.status.behaviours.replicaset import READY, plan_pods
 from edgek.status.explain import owners
 from edgek.status.explain.dry_run import PodSet, active_pods, uid_of
-from edgek.status.explain.remedies import exceeded_quota, of_unready
+from edgek.status.explain.remedies import of_unready
 from edgek.status.printers.describe import Reader, created
 from edgek.status.printers.describe_pods import Page, conditions, labels, owner_of, pod_template
 from edgek.status.printers.tables import AGE, NAME, NONE, TEMPLATE, Column, count, selector_text
@@ -70,7 +71,7 @@ def _settled(d: Deployment, snapshot: Snapshot, now: float) -> Verdict:
                 reason += f" ({because_of(pod, its, snapshot).reason})"
                 quotes += (pod,)
             if type_ == progress.REPLICA_FAILURE:
-                refusal = refused(d.key, reason, exceeded_quota(condition), since_s)
+                refusal = replicas_refused(d.key, reason, condition, snapshot, since_s)
                 return evolve(refusal, quotes=quotes)
             back = "go back to the last template"
             if any(volume.persistent_volume_claim for volume in d.template().spec.volumes):

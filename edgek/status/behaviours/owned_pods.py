@@ -9,7 +9,7 @@ from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.pod import (
     VOLUMES_KEPT,
 )
-from edgek.api.meta import ObjectKey
+from edgek.api.meta import Condition, ObjectKey
 from edgek.api.pod import (
     Pod,
 )
@@ -111,6 +111,15 @@ def if_placed(
 def refused(key: ObjectKey, reason: str, quota: str, since_s: float = 0.0) -> Verdict:
     """Return the verdict of a workload that admission does not let create something."""
     return Verdict(UNSETTLED, reason, since_s, remedy=remedies.of_refusal(quota, key))
+
+
+def replicas_refused(
+    key: ObjectKey, reason: str, failure: Condition, snapshot: Snapshot, since_s: float
+) -> Verdict:
+    """Return the verdict of a workload that has the condition ReplicaFailure."""
+    if node := failure.facts.get("node"):
+        return Verdict(UNSETTLED, reason, since_s, remedy=remedies.of_full_node(node, snapshot))
+    return refused(key, reason, remedies.exceeded_quota(failure), since_s)
 
 
 def all_ready_s(pods: Iterable[Pod], now: float) -> float:

@@ -22,12 +22,11 @@ from edgek.status.behaviours.owned_pods import (
     all_ready_s,
     because_of,
     if_placed,
-    refused,
+    replicas_refused,
     waited_for,
     worst_pod,
 )
 from edgek.status.explain.dry_run import PodSet, active_pods, pod_set, uid_of
-from edgek.status.explain.remedies import exceeded_quota
 from edgek.status.printers.describe import Reader, controlled_by
 from edgek.status.printers.describe_pods import Page, conditions, labels, owner_of, pod_template
 from edgek.status.printers.tables import AGE, NAME, TEMPLATE, Column, count, selector_text
@@ -39,10 +38,11 @@ def _settled(rs: Workload, snapshot: Snapshot, now: float) -> Verdict:
     failure = get_condition(rs.status.conditions, progress.REPLICA_FAILURE)
     if failure is not None and failure.status == "True":
         since_s = seconds_since(failure.last_transition_time, now)
-        return refused(
+        return replicas_refused(
             (workload_of(rs, snapshot) or rs).key,
             f"{failure.reason}: {failure.message}",
-            exceeded_quota(failure),
+            failure,
+            snapshot,
             since_s,
         )
     pods = [p for p in snapshot.owned(Pod, rs.metadata.uid or "") if not podstate.is_deleting(p)]

@@ -144,6 +144,15 @@ def of_refusal(quota: str, key: ObjectKey) -> Step:
     return Step("change it so that the namespace's rules accept it:", command("edit", key))
 
 
+def of_full_node(name: str, snapshot: Snapshot) -> Step:
+    """Return the remedy for a stopped pod that its node cannot take back."""
+    node = snapshot.get(Node, "", name)
+    if node is not None and node.spec.unschedulable:
+        return Step("it starts after", edgek("uncordon", name))
+    holders = edgek("describe", "node", name)
+    return Step("stop what has taken its port, its device or its room; see", holders)
+
+
 def unschedulable(pod: Pod, scheduled: Condition, snapshot: Snapshot) -> Verdict:
     """Return the verdict on a pod that the scheduler has found no node for."""
     obstacles = scheduled.facts.get("obstacles", "").split()  # the codes of its refusals

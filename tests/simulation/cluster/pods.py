@@ -97,13 +97,17 @@ class Pods:
                 self._later(uid, EXIT_S, self._publish_exit)
             elif podstate.is_deleting(pod) and not self._is_kept(uid):
                 self._later(uid, STOP_S, self._end)
+            elif podstate.is_told_to_stop(pod) and not podstate.is_terminal(pod):
+                if not self._is_kept(uid):
+                    self._later(uid, STOP_S, self._stop)
             elif not podstate.is_active(pod):
                 if podstate.is_evicted(pod):
                     self._drop(uid)
             elif ending.was_ended(pod) and not self._is_kept(uid):
                 self._later(uid, STOP_S, self._expire)
             elif box is None:
-                if podstate.is_ready(pod) or _seems_to_write(pod):  # as before it was stopped
+                is_stale = podstate.is_ready(pod) or podstate.is_waking(pod)
+                if is_stale or _seems_to_write(pod):  # as before it was stopped
                     self._publish(pod, ready=False)
                 if not self._is_blocked(pod):
                     self._later(uid, START_S, self._prepare)
@@ -184,7 +188,7 @@ class Pods:
                 self._start(latest, mounts)
             self.agent.wake()
 
-        if self._is_blocked(pod) or podstate.is_deleting(pod):
+        if self._is_blocked(pod) or podstate.is_deleting(pod) or podstate.is_told_to_stop(pod):
             return
         if pod.claim_names():
             self._busy.add(uid)
@@ -195,7 +199,7 @@ class Pods:
     def _start(self, pod: Pod, mounts: tuple[Mount, ...]) -> None:
         uid = pod.metadata.uid or ""
         address = self._address(pod)
-        if podstate.is_deleting(pod) or uid in self.held:
+        if podstate.is_deleting(pod) or podstate.is_told_to_stop(pod) or uid in self.held:
             return
         if self._lacks_room(pod):
             self._reject(pod)
@@ -299,6 +303,28 @@ class Pods:
         except EdgekError:
             self.agent.wake()
 
+    def _stop(self, pod: Pod) -> None:
+        """End its container, and report that durably, as `edgek.pods.worker` does."""
+        if not podstate.is_told_to_stop(pod):
+            return
+        self._drop(pod.metadata.uid or "")
+        at = times.from_epoch(self.agent.wall())
+        end = ContainerStateTerminated(exit_code=0, reason=podstate.STOPPED, finished_at=at)
+        told = tuple(
+            attrs.evolve(c, ready=False, started=False, state=ContainerState(terminated=end))
+            for c in pod.status.container_statuses
+        )
+        conditions = set_condition(
+            pod.status.conditions, Condition(type="Ready", status="False"), at
+        )
+        status = attrs.evolve(
+            pod.status, phase="Succeeded", reason=podstate.STOPPED,
+            container_statuses=told, conditions=conditions,
+        )  # fmt: skip
+        write = PutStatus(pod.key, unstructure_part(status), uid=pod.metadata.uid, durable=True)
+        with suppress(EdgekError):
+            self.agent.commit(write, who="pods")
+
     def _expire(self, pod: Pod) -> None:
         """Its failed Job has lowered its deadline."""
         self._drop(pod.metadata.uid or "")
@@ -339,7 +365,7 @@ class Pods:
                 conditions, Condition(type=podstate.LEASED, status="True"), at
             )
         status = attrs.evolve(
-            pod.status, phase="Running", container_statuses=told, conditions=conditions
+            pod.status, phase="Running", reason=None, container_statuses=told, conditions=conditions
         )
         writes: list = [PutStatus(pod.key, unstructure_part(status), uid=pod.metadata.uid)]
         if box is not None and pod.status.pod_ip != box.address:

@@ -169,6 +169,12 @@ class Programs(Pods):
         self.agent.world.check_values(self.agent, pod)
         super()._start(pod, mounts)
 
+    def _stop(self, pod: Pod) -> None:
+        if (run := self._run_of(pod)) and podstate.is_told_to_stop(pod):
+            self._exited(run, podstate.STOPPED)
+            run.crashes, run.down_until = 0, self.agent.now
+        super()._stop(pod)
+
     def _pass_probe(self, pod: Pod) -> None:
         """`_advance` decides that."""
 
@@ -201,7 +207,7 @@ class Programs(Pods):
         box, told, at = self.held.get(pod.metadata.uid), self._state(pod), self._at()
         condition = Condition(type="Ready", status=str(told.ready))
         status = evolve(
-            pod.status, phase="Running" if self._run_of(pod) else "Pending",
+            pod.status, phase="Running" if self._run_of(pod) else "Pending", reason=None,
             container_statuses=(told,), start_time=pod.status.start_time or at,
             conditions=set_condition(pod.status.conditions, condition, at),
         )  # fmt: skip

@@ -80,6 +80,22 @@ def compose_down_up(owner: Owner, way: str) -> None:
     up_unchanged(owner)
 
 
+def _keeps_pods(owner: Owner) -> bool:
+    return _uses_compose(owner) and not owner.on_release
+
+
+@step(6, _keeps_pods, ("stop", "kill", "restart"), can_be_struck=False)
+def keep_unsaved_file(owner: Owner, way: str) -> None:
+    """Write a file outside the volumes, which must be there again after the next start."""
+    text = f"written at {time.time()}"
+    owner.must(command(owner, "exec -T app sh -c 'busybox cat > /unsaved'"), text)
+    if way != "restart":
+        take_down(owner, way)
+    owner.must(command(owner, "restart" if way == "restart" else "start"))
+    if owner.edgek(command(owner, "exec -T app busybox cat /unsaved")).out != text:
+        owner.judge([Violation(5, "not-kept", f"a file outside the volumes is gone after {way}")])
+
+
 @step(4, is_at_home, can_be_struck=False)
 def copy_folders(owner: Owner) -> None:
     """Replace the data with a copy made just after `down`, as one who unpacks an archive does."""

@@ -61,7 +61,7 @@ def command_of(container: Container) -> str:
 
 
 def identity(container: Container) -> str:
-    """Return an ID that lasts as long as the pod. Podman's ID changes at each restart."""
+    """Return an ID that lasts as long as the pod. Podman's ID changes with the container."""
     import hashlib
 
     meta = container.pod["metadata"]

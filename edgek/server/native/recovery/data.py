@@ -51,6 +51,7 @@ from edgek.storage.operations.context import Items, is_administrator
 from edgek.util.humanize import binary_size
 
 ANSWER_BYTES_MAX = 4 << 20
+_UNSAVED = "No copy has the files that a container writes outside these places."
 _HEAD = ("NAMESPACE", "KIND", "PLACE", "USED BY", "NODE", "SIZE", "SNAPSHOT", "REPLICA", "BACKUP")
 _COMPOSE_HEAD = tuple({"NAMESPACE": "PROJECT", "NODE": "HOST"}.get(it, it) for it in _HEAD)
 
@@ -74,6 +75,8 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
     rows = [head, *map(partial(_row, context), found, items)] if items else []
     table = [row[bool(namespace) :] for row in rows]
     notes = [*silent, *unread, *_advice(items)]
+    if any(_is_of_compose(context, place) for place in found):
+        notes.append(_UNSAVED)
     return Reply.json(DataListing(items=items, warnings=silent + unread, table=table, notes=notes))
 
 
@@ -268,4 +271,4 @@ def _advice(items: Sequence[DataPlace]) -> Iterator[str]:
             yield f"  - {json.dumps(entry, ensure_ascii=False)}"
         yield "That is not safe for a running database: see `edgek help data`."
     if IMAGE in kinds:
-        yield "An image volume is lost at a restart. List its path under the service's `volumes`."
+        yield "An image volume goes with its container. List it under the service's `volumes`."
