@@ -45,10 +45,10 @@ UNKEPT_PATHS = "edgek.dev/UnkeptPaths"
 
 
 def unkept_message(container: str, paths: list[str]) -> str:
-    """Return the warning about VOLUMEs that are not kept. `unkept_paths` reads its wording."""
+    """Return the warning about VOLUMEs that are not kept."""
     return (
         f"what container {container} writes to {', '.join(paths)!a}, a VOLUME of its image, is "
-        "lost when it restarts; to keep it, list the path under the service's volumes"
+        "lost when it is recreated; to keep it, list the path under the service's volumes"
     )
 
 

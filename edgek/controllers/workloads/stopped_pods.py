@@ -69,6 +69,10 @@ def stays(pod: Pod, rs: Workload, snapshot: Snapshot) -> bool:
 
 
 def stop(pod: Pod) -> tuple[Write, ...]:
+    """Return no write while the pod's status is still that of its last stop, which would then pass
+    for the report of this one."""
+    if podstate.is_waking(pod):
+        return ()
     return edit(pod, with_annotations(pod, {STOP: "true"}))
 
 

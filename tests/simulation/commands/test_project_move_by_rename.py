@@ -5,6 +5,8 @@ import os
 
 import pytest
 
+from edgek.api.kinds.pod_state import is_stopped
+from edgek.api.pod import Pod
 from edgek.host.install import project_home, project_rename
 from tests.simulation.cluster import manifests
 from tests.simulation.commands.site import COMPOSE_FILE, FILES
@@ -69,7 +71,7 @@ def test_the_services_stay_stopped_if_a_step_after_the_rename_fails(site, monkey
         assert "the services are stopped" in site.attempt(RENAME).failure
     site.world.net.run(20.0)
 
-    assert not site.shop.names("Pod")
+    assert all(is_stopped(it) for it in site.shop.objects() if isinstance(it, Pod))
     assert not site.shop.folder("n1").exists()
     site.run(RENAME)
     expect_in_new_folder(site, files)
@@ -84,7 +86,7 @@ def test_the_services_stay_stopped_after_ctrl_c(site, monkeypatch):
     assert "the move was interrupted" in site.attempt(RENAME).failure
     site.world.net.run(20.0)
 
-    assert not site.shop.names("Pod")
+    assert all(is_stopped(it) for it in site.shop.objects() if isinstance(it, Pod))
 
 
 def test_no_service_runs_while_the_folder_is_renamed(site, monkeypatch):

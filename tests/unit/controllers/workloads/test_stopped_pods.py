@@ -84,6 +84,18 @@ def test_a_pod_starts_only_once_it_has_stopped_and_is_not_replaced_meanwhile():
     assert [podstate.is_waking(pod) for pod in it.pods()] == [True]
 
 
+def test_the_report_of_one_stop_does_not_count_for_the_next():
+    it = Service()
+    it.stop()
+    it.ask(1, None)
+    it.ask(0, "1")
+    (pod,) = it.live()
+    assert not podstate.is_terminal(pod)
+    it._status(pod, ready=False, phase="Running", reason=None)
+    it.settle()
+    assert [podstate.is_told_to_stop(pod) for pod in it.live()] == [True]
+
+
 @pytest.mark.parametrize(("replicas", "kept"), [(1, 1), (2, 2), (3, 2)])
 def test_a_start_with_another_number_of_replicas(replicas, kept):
     it = Service(replicas=2)
