@@ -13,7 +13,9 @@ from contextlib import suppress
 from hashlib import blake2b
 
 from edgek.api.container import Container
+from edgek.api.core import Node
 from edgek.api.kinds.restorepoint import RESTORED_AT, ProjectHistory
+from edgek.api.meta import get_condition
 from edgek.api.pod import Pod
 from edgek.api.podspec.devices import classes, host_paths
 from edgek.cluster.cache import claims
@@ -71,20 +73,22 @@ def assumed(state: PodState, c: ObservedContainer, snapshot: Snapshot) -> MadeOf
     return _digests(parts)
 
 
-def why_not(c: ObservedContainer, now: MadeOf) -> str:
+def why_not(c: ObservedContainer, now: MadeOf, node: Node | None) -> str:
     """Return why the container cannot be started again, or "" if it can."""
     before, after = dict(c.made_of), dict(now)
     for part, change in _CHANGES.items():
         if part in before and before[part] != after[part]:
             return change
-    if _is_refused(c) and _is_refused(c.earlier):  # A power cut may have damaged it.
-        return "Podman has twice failed to start it"
+    pressure = get_condition(node.status.conditions, "DiskPressure") if node else None
+    is_disk_full = pressure is not None and pressure.status == "True"
+    if _is_refused(c) and _is_refused(c.earlier) and not is_disk_full:
+        return "Podman has twice failed to start it"  # A power cut may have damaged it.
     return ""
 
 
 def _is_refused(run: ObservedContainer | None) -> bool:
-    """Return whether the run did not start, and neither a limit nor a full disk is the cause."""
-    if run is None or run.reason != "StartError" or "no space left" in run.message.lower():
+    """Return whether the run did not start, and no limit of the host is the cause."""
+    if run is None or run.reason != "StartError":
         return False
     return start_errors.classify(run.message) == "Other"
 

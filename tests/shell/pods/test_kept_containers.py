@@ -10,13 +10,13 @@ from attrs import evolve
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_SERVICE, STOP
-from edgek.cluster.store.api import Create, Replace
+from edgek.cluster.store.api import Create, PutStatus, Replace
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.host.runtime.model import Image, Phase
 from edgek.pods.exec.io import NodePodIO
 from edgek.pods.logs.reader import log_path
 from tests.shell.pods.helpers import marked
-from tests.support.pods.podman_rig import IMAGE, Rig, pod_document
+from tests.support.pods.podman_rig import IMAGE, NODE, Rig, pod_document
 
 SECRET = ObjectKey("Secret", "default", "db")
 FROM_SECRET = {"envFrom": [{"secretRef": {"name": "db"}}]}
@@ -204,12 +204,15 @@ async def test_a_start_after_a_power_cut_makes_the_checks_too(service, autojump_
 
 
 @pytest.mark.parametrize(
-    ("error", "is_kept"), [("layer not known", False), ("no space left on device", True)]
+    ("error", "is_disk_full", "is_kept"),
+    [("layer not known", False, False), ("too many open files", False, True), ("EIO", True, True)],
 )
 async def test_only_a_damaged_container_is_replaced_for_failed_starts(
-    service, autojump_clock, error, is_kept
+    service, autojump_clock, error, is_disk_full, is_kept
 ):
     await service.up()
+    status = {"conditions": [{"type": "DiskPressure", "status": str(is_disk_full)}]}
+    service.rig.store.commit_now([PutStatus(ObjectKey("Node", "", NODE), status)])
     service.rig.runtime.refuse["start"] = error
     await service.crash()
     await service.rig.until(lambda: service.main.restart_count == 2)
