@@ -60,6 +60,9 @@ class FakeRuntime:
         self.controllers: frozenset[str] = frozenset({"cpu", "memory"})
         self.users: dict[str, int] = {}  # the /etc/passwd of every container
         self.leftovers: set[str] = set()  # names in use by objects that no listing shows
+        self.makes_light = False  # whether a pod that may be light is
+        self._light: set[str] = set()  # the ids of such pods
+        self._ending: set[str] = set()  # those that end with their last container
         self._blobs: dict[str, bytes] = {}  # of installed images, by uncompressed digest
         self._installed: dict[str, Contents] = {}
         self._health = RuntimeHealth(True, 0.0)
@@ -115,6 +118,8 @@ class FakeRuntime:
         self._check_name(str(payload["name"]))
         self._check_name(str(payload["infra_name"]))
         pod, infra = next(self._ids), next(self._ids)
+        if light and self.makes_light:
+            self._light.add(infra := pod)
         self._add(infra, pod, payload, {"name": payload["infra_name"]}, infra=True)
         return Created(pod, infra)
 
@@ -139,7 +144,8 @@ class FakeRuntime:
         if c.phase is Phase.RUNNING:
             return c.pid
         self._ends.pop(id, None)
-        started = evolve(c, phase=Phase.RUNNING, pid=next(self._pids), started_at=self._now())
+        pid = 0 if id in self._light else next(self._pids)
+        started = evolve(c, phase=Phase.RUNNING, pid=pid, started_at=self._now())
         self.containers[id] = started
         return started.pid
 
@@ -149,11 +155,20 @@ class FakeRuntime:
     def cgroup_of(self, id: str, pid: int) -> Path | None:
         return oom.cgroup_of(pid, id)
 
-    def end_with_containers(self, id: str) -> int:
-        return 0
+    def end_with_containers(self, id: str, pid: int) -> int:
+        if id not in self._light:
+            return pid
+        if pid := self._running_pid(id):
+            self._ending.add(id)
+        return pid
+
+    def _running_pid(self, pod: str) -> int:
+        return next((c.pid for c in self.containers.values() if c.sandbox == pod and c.pid), 0)
 
     async def stop_pod(self, infra_id: str, pid: int) -> None:
-        if pid:
+        if infra_id in self._light:
+            self._exit(self.containers[infra_id], 137)
+        elif pid:
             self.signal(infra_id, pid, KILL)
         await trio.lowlevel.checkpoint()
 
@@ -349,6 +364,9 @@ class FakeRuntime:
         )
         self._exits[c.id] = Exit(code, at, oom)
         self._end(c.id).set()
+        if c.sandbox in self._ending and not self._running_pid(c.sandbox):
+            self._ending.remove(c.sandbox)
+            self._exit(self.containers[c.sandbox], 137)
 
     def _remove(self, id: str) -> None:
         self._exit(self.containers[id], 137)

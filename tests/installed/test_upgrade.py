@@ -10,8 +10,9 @@ import pytest
 from edgek import __version__
 from edgek.api.levels import LEVEL, LEVEL_MIN
 from edgek.host.install import environment, sample
-from tests.installed.harness import cache, environments, releases
-from tests.installed.harness.host import AS_EDGEK
+from tests.e2e.harness import fencing
+from tests.installed.harness import cache, environments, pod_remains, releases
+from tests.installed.harness.host import AS_EDGEK, stalled_agent
 from tests.installed.harness.traffic import traffic
 from tests.support import release
 from tests.support.objects import queued_jobs
@@ -85,6 +86,18 @@ def main_containers(host):
     return set(host.run(f"{AS_EDGEK} podman ps -q --filter ancestor={sample.IMAGE}").split())
 
 
+def assert_fences_a_new_light_pod(host):
+    """Its root stays mounted while the agent is stalled, so conmon's wrapper is in use too."""
+    before = pod_remains.light_pods(host)
+    host.run("edgek voters set $(hostname) --lease 5s; edgek apply -f -", fencing.POLICY)
+    host.run("edgek apply -f -", fencing.POD)
+    until_equal(lambda: pod_remains.light_pods(host), [*before, "once"])
+    with stalled_agent(host):
+        until_equal(lambda: host.run("pgrep -c 'conmon|flock'"), f"{len(before)}\n")
+        assert host.run(pod_remains.MOUNTS).count("/merged") == len(before) + 1
+    host.run("edgek delete pod/once workloadpolicy/once")
+
+
 def commands_of(heading):
     """Return the first block of commands under a heading of the manual's page on a host's state."""
     page = (ROOT / "edgek/docs/host-state.md").read_text()
@@ -144,6 +157,8 @@ def test_only_the_saved_state_leads_back_to_the_last_release_and_no_pod_runs_twi
     until_equal(lambda: len(host.get("pods")["items"]), 2)
     host.settle()
     servers, containers = main_containers(host), running(host)[1]
+    assert len(pod_remains.light_pods(host)) == len(servers) == 2
+    mounts = host.run(pod_remains.MOUNTS)
     cache.sh("cp", "-aT", environments.released_environment(), host.path("/root/last"))
     host.run(f"dpkg-query --show > /root/last/{environment.CONTENTS}")
     install_the_release = environments.INSTALL_THE_COPY.replace("/new/", "/last/")
@@ -156,6 +171,8 @@ def test_only_the_saved_state_leads_back_to_the_last_release_and_no_pod_runs_twi
     host.settle()
     assert f"edgek {__version__}" in host.run("edgek status")
     assert (main_containers(host), running(host)[1]) == (servers, containers)
+    assert host.run(pod_remains.MOUNTS) == mounts
+    assert_fences_a_new_light_pod(host)
 
     host.run(commands_of("Restore a host's state").replace("systemctl start edgek", "true"))
     host.run("edgek uninstall")
@@ -164,6 +181,8 @@ def test_only_the_saved_state_leads_back_to_the_last_release_and_no_pod_runs_twi
     assert level(host) == LEVEL_MIN
     until_equal(lambda: len(main_containers(host) - servers), 2)
     assert not main_containers(host) & servers
+    assert pod_remains.light_pods(host) == []
+    assert len(pod_remains.remains(host)["links"]) == 2
 
 
 @pytest.mark.long

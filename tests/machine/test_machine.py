@@ -189,6 +189,81 @@ def test_only_the_container_that_ran_out_of_memory_is_oom_killed(machine: Machin
     machine.run(f"{EDGEK} delete pod hungry", timeout_s=120)
 
 
+ALONE = """
+apiVersion: v1
+kind: Pod
+metadata: {name: %s, labels: {app: alone}}
+spec:
+  restartPolicy: Never
+  terminationGracePeriodSeconds: 1
+  containers:
+  - name: c
+    image: localhost/edgek-hello:1
+    command: [sh, -c, "%s"]
+    resources: {limits: {memory: 16Mi}}
+"""
+EATS = "x=x; while :; do x=$x$x; done"
+FENCED = """
+apiVersion: edgek.dev/v1
+kind: WorkloadPolicy
+metadata: {name: alone}
+spec:
+  targets: {kind: Pod, selector: {matchLabels: {app: alone}}}
+  onPartition: witness
+"""
+
+
+def start_alone(box: Machine, name: str, line: str) -> None:
+    box.run(f"{EDGEK} apply -f -", stdin=(ALONE % (name, line)).encode())
+
+
+def wait_state(box: Machine, name: str, field: str) -> str:
+    get = f"{EDGEK} get pod {name} -o 'jsonpath={{.status.containerStatuses[0].state.{field}}}'"
+    return box.out(f"until {get} | grep .; do sleep 1; done", timeout_s=400).strip()
+
+
+def cgroup_of(box: Machine, name: str) -> str:
+    """Return the cgroup of the container of a running light pod."""
+    wait_state(box, name, "running.startedAt")
+    (status,) = json.loads(box.out(f"{EDGEK} get pod {name} -o json"))["status"][
+        "containerStatuses"
+    ]
+    scope = f"libpod-{status['containerID'].removeprefix('podman://')}.scope"
+    (group,) = box.out(f"find /sys/fs/cgroup -path '*/user-edgek_pod_*.slice/{scope}'").split()
+    return group
+
+
+def test_an_oom_kill_counts_for_no_other_pod_now_or_later(machine: Machine) -> None:
+    """The second hungry pod and the last one get the cgroup that has counted the first kill."""
+    start_alone(machine, "beside", "trap 'exit 137' USR1; sleep 9999 & wait")
+    group = cgroup_of(machine, "beside")
+    for name in ("first", "second"):
+        start_alone(machine, name, EATS)
+        assert wait_state(machine, name, "terminated.reason") == "OOMKilled"
+    start_alone(machine, "later", "exit 137")
+    assert wait_state(machine, "later", "terminated.reason") == "Error"
+    machine.run(f"kill -USR1 $(cat $(find {group} -name cgroup.procs) | sort -n | head -1)")
+    assert wait_state(machine, "beside", "terminated.reason") == "Error"
+    machine.run(f"{EDGEK} delete pods -l app=alone", timeout_s=200)
+
+
+def test_the_fencer_ends_a_light_pod_by_its_cgroup_and_no_other(machine: Machine) -> None:
+    before = container_ids(machine)
+    machine.run(f"{EDGEK} voters set $(hostname) --lease 40s", timeout_s=300)
+    machine.run(f"{EDGEK} apply -f -", stdin=FENCED.encode())
+    start_alone(machine, "fenced", "trap '' TERM; setsid sleep 9999 & while :; do sleep 9; done")
+    group = cgroup_of(machine, "fenced")
+    machine.run("systemctl kill --kill-who=main --signal=STOP edgek")
+    try:
+        is_alive = f"grep -qs 'populated 1' {group}/cgroup.events"
+        machine.run(f"{is_alive} && while {is_alive}; do sleep 1; done", timeout_s=100)
+    finally:
+        machine.run("systemctl kill --kill-who=main --signal=CONT edgek")
+    assert wait_state(machine, "fenced", "terminated.exitCode") == "137"
+    assert container_ids(machine) == before
+    machine.run(f"{EDGEK} delete pod/fenced workloadpolicy/alone", timeout_s=200)
+
+
 def test_apps_run_beside_the_hardened_unit(machine: Machine) -> None:
     """What needs more than the agent's own rights: volumes in memory, of other owners, in parts;
     and the proxy's unit, started because there is an Ingress."""

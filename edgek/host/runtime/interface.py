@@ -136,9 +136,10 @@ class Runtime(Protocol):
     def cgroup_of(self, id: str, pid: int) -> Path | None:
         """Return the cgroup of a running pod, if it has one. It outlasts each container's."""
 
-    def end_with_containers(self, id: str) -> int:
-        """Make a light pod's namespaces last only as long as its running containers, and return
-        the pid of one, with which the pod ends. If none runs, do nothing and return 0."""
+    def end_with_containers(self, id: str, pid: int) -> int:
+        """Make a pod's network last only as long as its processes, and return the pid of one. That
+        is `pid` if it has an infra container. A light pod in which nothing runs stays as it is, and
+        gives 0. Raises OSError."""
 
     async def stop_pod(self, infra_id: str, pid: int) -> None:
         """End the namespaces of a pod whose containers have exited. It can be started again."""

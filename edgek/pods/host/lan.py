@@ -10,6 +10,7 @@ takes effect in the running pod. The interface has only a link-local IPv6 addres
 
 from __future__ import annotations
 
+from contextlib import suppress
 from math import inf
 
 import trio
@@ -46,8 +47,7 @@ class LanAddress:
     def sync(self, policy: WorkloadPolicy | None, inputs: PlanInputs) -> str:
         """Return why the containers may not start, or "" if they may."""
         state, grant, goal = self._state, self._deps.grants.get("lan"), self._goal
-        if policy is not None and grant is not None:
-            self._end_sandbox_with_containers()
+        self._end_sandbox_with_containers(is_wanted=policy is not None and grant is not None)
         sandbox, lan = state.observed.sandbox, policy.spec.lan if policy else None
         pid = sandbox.pid if sandbox is not None and sandbox.phase is Phase.RUNNING else 0
         stopped = bool(inputs.held) and not state.running_ids()
@@ -76,12 +76,14 @@ class LanAddress:
         failed = self.condition is not None and self.condition.status == "False"
         return (self.condition.message if self.condition and failed else _WAITING.message) or ""
 
-    def _end_sandbox_with_containers(self) -> None:
+    def _end_sandbox_with_containers(self, *, is_wanted: bool) -> None:
         """A light pod that was running before its policy came has no process for the fencer to
-        kill, so its namespaces must not outlast its containers. The plan then replaces it."""
+        kill, so its network must not outlast its containers. The plan then replaces it."""
         state, sandbox = self._state, self._state.observed.sandbox
-        if sandbox is not None and sandbox.attached and not sandbox.pid:
-            pid = self._deps.runtime.end_with_containers(sandbox.id)
+        if sandbox is None or not sandbox.attached or not (is_wanted or sandbox.pid):
+            return
+        with suppress(OSError):  # Without a pid, it takes no address.
+            pid = self._deps.runtime.end_with_containers(sandbox.id, sandbox.pid)
             state.observed = evolve(state.observed, sandbox=evolve(sandbox, pid=pid))
 
     async def _run(self) -> None:

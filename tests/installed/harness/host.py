@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 import shlex
 import subprocess
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -120,3 +121,12 @@ class Host(Rig):
         except (RigError, subprocess.TimeoutExpired) as error:  # A test may have shut it down.
             return str(error)
         return done.stdout + done.stderr
+
+
+@contextmanager
+def stalled_agent(host: Host) -> Iterator[None]:
+    host.run("systemctl kill --kill-who=main --signal=STOP edgek")
+    try:
+        yield
+    finally:
+        host.run("systemctl kill --kill-who=main --signal=CONT edgek")

@@ -216,8 +216,8 @@ class Client:
     def cgroup_of(self, id: str, pid: int) -> Path | None:
         return oom.cgroup_of(pid, id)
 
-    def end_with_containers(self, id: str) -> int:
-        return 0
+    def end_with_containers(self, id: str, pid: int) -> int:
+        return pid
 
     async def stop_pod(self, infra_id: str, pid: int) -> None:
         if pid:

@@ -64,15 +64,17 @@ class _LightPod:
     labels: Mapping[str, str]
     namespaces: Namespaces
     pids: dict[str, int] = field(factory=dict)  # by container id; 0 unless it runs
-    stopped: trio.Event = field(factory=trio.Event)
+    stopped: trio.Event = field(factory=trio.Event)  # It ends once no container runs.
+    may_have_unknown: bool = False  # A creation has failed, but may have made its container.
 
     @property
     def running_pid(self) -> int:
-        return next(filter(None, self.pids.values()), 0)
+        return next(filter(_is_running, self.pids.values()), 0)
 
     @property
     def needs_slice(self) -> bool:
-        return not (self.stopped.is_set() and payloads.FINISHES in self.labels)
+        has_ended = self.stopped.is_set() and not any(self.pids.values())
+        return not (has_ended and payloads.FINISHES in self.labels)
 
 
 class LightClient(Client):
@@ -123,15 +125,23 @@ class LightClient(Client):
         return next(name for name in names if name not in taken)
 
     async def _start_pod(self, pod: _LightPod) -> None:
-        if self._pause_that_has(pod) or pod.running_pid:
+        if pod.running_pid:
             return
-        pause = pause_pid(self._config)
-        if pause is None:
-            raise RuntimeFailed("make the pod's namespaces: Podman has no pause process")
-        self._record(pod)
-        await pod.namespaces.mount(self._helper, pause, loopback=not self._config.network)
+        if not self._pause_that_has(pod):
+            pause = await self._live_pause()
+            self._record(pod)
+            await pod.namespaces.mount(self._helper, pause, loopback=not self._config.network)
         if pod.stopped.is_set():
             pod.stopped = trio.Event()
+
+    async def _live_pause(self) -> int:
+        """After a restart of the user's manager, only a call to Podman makes a pause process."""
+        if not _is_running(pause_pid(self._config) or 0):
+            await self.info()
+        pause = pause_pid(self._config) or 0
+        if not _is_running(pause):
+            raise RuntimeFailed("make the pod's namespaces: Podman has no pause process")
+        return pause
 
     def network_of(self, infra_id: str, pid: int) -> PodNamespace:
         pod = self._pods.get(infra_id)
@@ -150,12 +160,24 @@ class LightClient(Client):
             return None
         return manager / "user.slice" / pod.labels[SLICE]
 
-    def end_with_containers(self, id: str) -> int:
+    def end_with_containers(self, id: str, pid: int) -> int:
         pod = self._pods.get(id)
-        if pod is None or not pod.running_pid:
-            return 0
-        self._stop_pod(pod)
-        return pod.running_pid
+        if pod is None:
+            return super().end_with_containers(id, pid)
+        pid = pod.running_pid
+        if pid and not pod.namespaces.is_linked():
+            pod.namespaces.link_network(pid)
+            pod.stopped.set()
+        return pid
+
+    def _renew_link(self, pod: _LightPod) -> None:
+        """The process that the link names may have exited, and its pid may be another's by now."""
+        if not pod.namespaces.is_linked():
+            return
+        if pid := pod.running_pid:
+            pod.namespaces.link_network(pid)
+        else:
+            self._stop_pod(pod)
 
     async def stop_pod(self, infra_id: str, pid: int) -> None:
         if pod := self._pods.get(infra_id):
@@ -172,6 +194,8 @@ class LightClient(Client):
         if pod is None:
             await super().remove_pod(id)
             return
+        if pod.may_have_unknown:
+            await self.list(pod.labels[payloads.UID])
         for container in tuple(pod.pids):
             await self.remove_container(container, with_dependents=True)
         self._stop_pod(pod)
@@ -190,7 +214,12 @@ class LightClient(Client):
             nursery.start_soon(wait_unmounted)
             await pod.stopped.wait()
             nursery.cancel_scope.cancel()
-        await wait_process(pod.running_pid)
+        exited = {0}
+        while pid := next(iter({*pod.pids.values()} - exited), 0):
+            await wait_process(pid)
+            exited.add(pid)
+            if not pod.namespaces.is_linked():
+                break  # No container could start again.
         return Exit(_KILLED_EXIT, time.time())
 
     def _pause_that_has(self, pod: _LightPod) -> int:
@@ -222,26 +251,34 @@ class LightClient(Client):
         pod = self._pods.get(payload["pod"])
         if pod is None:
             return await super().create_container(payload)
+        self._renew_link(pod)
         pod.namespaces.make_places()  # A boot has removed them.
-        id = await super().create_container(_joining(pod, payload))
+        try:
+            id = await super().create_container(_joining(pod, payload))
+        except BaseException:
+            pod.may_have_unknown = True
+            raise
         self._note_container(pod, id, 0)
         return id
 
     async def init(self, id: str) -> int:
-        if id in self._pod_of:
-            await self._cleanups.take_over(id)
+        await self._prepare_start(id)
         return await super().init(id)
 
     async def start(self, id: str) -> int:
         if pod := self._pods.get(id):
             await self._start_pod(pod)
             return 0
+        await self._prepare_start(id)
+        pid = await super().start(id)
+        if pod := self._pod_of.get(id):
+            pod.pids[id] = pid
+        return pid
+
+    async def _prepare_start(self, id: str) -> None:
         if pod := self._pod_of.get(id):
             await self._cleanups.take_over(id)
-        pid = await super().start(id)
-        if pod is not None:
-            self._note_container(pod, id, pid)
-        return pid
+            self._renew_link(pod)
 
     async def wait_exit(self, id: str, pid: int) -> Exit:
         if pod := self._pods.get(id):
@@ -287,7 +324,7 @@ class LightClient(Client):
             return c
         if c.id not in known and c.id not in self._pod_of:
             self._note_container(self._note_pod(c.labels), c.id, c.pid)
-        elif c.id in self._pod_of and c.pid and _is_running(c.pid):
+        elif c.id in self._pod_of and _is_running(c.pid):
             self._pod_of[c.id].pids[c.id] = c.pid  # The reply to its start was lost.
         return evolve(c, sandbox=c.labels[SANDBOX])
 
@@ -315,7 +352,8 @@ def _names_a_pod(labels: Mapping[str, str]) -> bool:
 
 
 def _is_running(pid: int) -> bool:
-    return Path(f"/proc/{pid}").exists()
+    """A process that has exited has no namespaces, even before it is reaped."""
+    return os.path.exists(f"/proc/{pid}/ns/net")
 
 
 def _joining(pod: _LightPod, payload: Mapping[str, Any]) -> dict[str, Any]:

@@ -43,8 +43,20 @@ class Namespaces:
     def make_places(self) -> None:
         """Podman wants to see the paths when it creates a container. Raises OSError."""
         self.shm.mkdir(parents=True, exist_ok=True)
-        self.network.touch()
         self.ipc.touch()
+        if not self.is_linked():
+            self.network.touch()
+
+    def link_network(self, pid: int) -> None:
+        """Put a link to a process of the pod in place of the network's mount. The network then
+        ends with the pod's last process, and other containers can still join it. Raises OSError."""
+        link = self.network.with_suffix(".new")
+        link.unlink(missing_ok=True)
+        link.symlink_to(f"/proc/{pid}/ns/net")
+        link.replace(self.network)
+
+    def is_linked(self) -> bool:
+        return self.network.is_symlink()
 
     async def mount(self, helper: MountNamespace, pause_pid: int, *, loopback: bool) -> None:
         """Make new namespaces, in place of whatever an interrupted call has left. `loopback`
@@ -68,6 +80,8 @@ class Namespaces:
 
     def is_mounted(self, pause_pid: int) -> bool:
         """The tmpfs tells, because it is mounted last and unmounted first."""
+        if self.is_linked():
+            return False
         try:
             return seen_by(pause_pid, self.shm).stat().st_dev != self.folder.stat().st_dev
         except OSError:

@@ -9,10 +9,11 @@ from edgek.api.grant import Grant
 from edgek.api.kinds.workloadpolicy import LAN_ADDRESS
 from edgek.api.meta import ObjectKey, get_condition
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
-from edgek.cluster.store.api import Create, Delete
+from edgek.cluster.store.api import Create, Delete, RaiseLevel
 from edgek.host.facts import grant_file
 from edgek.host.runtime.model import Phase
 from edgek.network.links.lan_device import LanOutcome
+from edgek.pods.sandbox import LIGHT_LEVEL
 from tests.shell.pods.host.lan_waits import waits
 from tests.support.pods.podman_rig import pod_document, running_rig
 
@@ -38,7 +39,8 @@ class Device:
 
 
 @asynccontextmanager
-async def on_lan(folder, *, granted=True, **spec):
+async def on_lan(folder, *, granted=True, before=None, **spec):
+    """`before` is awaited with the rig when the pod exists as a light one, but no policy yet."""
     file, grant = folder / "grants.json", Grant(type="lan", options={"interface": "eth0"})
     grant_file.write(file, [grant_file.GrantEntry(grant)] * granted)
     spec = {"targets": {"selector": {}}, "lan": {"address": "dhcp"}, **spec}
@@ -47,8 +49,18 @@ async def on_lan(folder, *, granted=True, **spec):
     async with running_rig(folder, grants_file=file) as rig:
         device = Device()
         rig.network.lan = lambda uid: device
+        if before:
+            rig.runtime.makes_light = True
+            rig.store.commit_now([RaiseLevel(LIGHT_LEVEL)])
+            uid = rig.create(pod_document("web"))
+            await before(rig)
+            assert (sandbox(rig, uid).phase, sandbox(rig, uid).pid) == (Phase.RUNNING, 0)
         rig.store.commit_now([Create(POLICY, policy)])
-        yield rig, device, rig.create(pod_document("web"))
+        yield rig, device, uid if before else rig.create(pod_document("web"))
+
+
+def sandbox(rig, uid):
+    return rig.pods.workers[uid].state.observed.sandbox
 
 
 def told(rig):
@@ -111,3 +123,39 @@ async def test_a_pod_that_is_stopped_for_a_partition_gives_the_address_up(tmp_pa
         await rig.until(lambda: not device.has)
         rig.cache.present(NodeLiveness())
         await rig.until(lambda: device.has and rig.runtime.find("main").phase is Phase.RUNNING)
+
+
+async def test_a_running_light_pod_takes_the_address_and_gets_an_infra_container_at_its_next_run(
+    tmp_path, autojump_clock
+):
+    async def run(rig):
+        await rig.until_phase("web", "Running")
+
+    async with on_lan(tmp_path, before=run) as (rig, _, uid):
+        first = rig.runtime.find("main")
+        await rig.until(lambda: told(rig) == ("True", None))
+        assert rig.runtime.find("main") == first
+        assert sandbox(rig, uid).pid == first.pid
+
+        rig.runtime.finish(first.id, 1)
+        await rig.until(lambda: any(is_other_run(c, first) for c in rig.runtime.containers.values()))
+        assert sandbox(rig, uid).pid not in (0, rig.runtime.find("main").pid)
+        await rig.until(lambda: told(rig) == ("True", None))
+
+
+async def test_a_light_pod_in_which_nothing_runs_gets_an_infra_container_for_the_address(
+    tmp_path, autojump_clock
+):
+    async def stall(rig):
+        rig.runtime.refuse["create_container"] = "not yet"
+        await trio.sleep(5)
+
+    async with on_lan(tmp_path, before=stall) as (rig, _, uid):
+        await rig.until(lambda: told(rig) == ("True", None))
+        rig.runtime.refuse.clear()
+        await rig.until_phase("web", "Running")
+        assert sandbox(rig, uid).pid not in (0, rig.runtime.find("main").pid)
+
+
+def is_other_run(c, first):
+    return c.phase is Phase.RUNNING and not c.infra and c.sandbox != first.sandbox
