@@ -268,7 +268,9 @@ def test_it_comes_back_once_with_its_address(host, fault: Callable[[Host], None]
 def test_a_lan_address_comes_without_a_restart_and_ends_with_the_lease(host):
     def answers() -> bool:
         ask = ["curl", "-sm", "1", f"http://{LAN_ADDRESS}:8080/"]
-        return cache.sh("ip", "netns", "exec", host.switch, "sh", "-c", '"$@" || :', "-", *ask) != ""
+        return (
+            cache.sh("ip", "netns", "exec", host.switch, "sh", "-c", '"$@" || :', "-", *ask) != ""
+        )
 
     host.run("edgek host lan eth0; edgek voters set $(hostname) --lease 10s")
     host.run("edgek create -f -", POLICY)

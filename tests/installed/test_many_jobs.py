@@ -14,6 +14,7 @@ from collections.abc import Callable
 
 import pytest
 
+from edgek.config import Config
 from edgek.host.install import sample
 from tests.installed.harness import environments, pod_remains
 from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
@@ -60,7 +61,6 @@ def cut_power(host: Host) -> None:
     host.cut_power_and_boot()
 
 
-# A boot would hide most remains, so they are counted before each power cut.
 FAULTS = (cut_power, kill_agent, kill_service, kill_agent, kill_service)
 
 
@@ -103,17 +103,20 @@ def test_nothing_remains_and_no_pod_runs_twice(boot):
     assert len(pod_remains.light_pods(host)) == 2
     host.run("edgek delete deployment,service hello")
     pod_remains.assert_nothing_remains(host)
-    locks = free_locks(host)
+    all_locks = free_locks(host)
 
     names = [f"job-{number}" for number in range(JOBS)]
     for number, first in enumerate(range(0, JOBS, BATCH)):
         fault = FAULTS[number % len(FAULTS)]
+        before = all_locks if fault is cut_power else free_locks(host)
         run_batch(host, names[first : first + BATCH], fault, rng)
-        if fault is FAULTS[-1] or first + BATCH >= JOBS:
-            pod_remains.assert_nothing_remains(host)
-            assert free_locks(host) == locks
-            assert len(pod_remains.slices(host)) <= 2 * BATCH
-        print(f"{first + BATCH} Jobs, {len(runs(host))} runs, after {fault.__name__}", flush=True)
+        pod_remains.assert_nothing_remains(host)
+        assert len(pod_remains.slices(host)) <= 2 * BATCH
+        # Podman takes a lock before it records a container, and frees it after the record has gone.
+        # If it is killed in between, that lock is lost until the next boot.
+        interrupted = 2 * Config(node_name="jobs").podman_calls_max if fault is kill_service else 0
+        assert before - interrupted <= free_locks(host) <= before
+        print(f"{first + BATCH} Jobs, {len(runs(host))} runs, {free_locks(host)} free locks")
 
     assert {name for name, _ in runs(host)} == set(names)
     assert [pod for pod, times in Counter(pod for _, pod in runs(host)).items() if times > 1] == []

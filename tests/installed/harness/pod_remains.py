@@ -12,7 +12,7 @@ MOUNTS = f"cut -d' ' -f2 /proc/{PAUSE}/mounts | grep -E '/(sandboxes|merged|user
 # These are all there is to see of a host without Podman's service.
 OF_THE_KERNEL = {
     "processes": "grep -lE 'libpod-|edgek_pod_' /proc/[0-9]*/cgroup; pgrep -ax 'conmon|crun|runc'",
-    "namespaces": "lsns -nt net -o NS | grep -vx \" *$(stat -Lc %i /proc/1/ns/net)\"",
+    "namespaces": 'lsns -nt net -o NS | grep -vx " *$(stat -Lc %i /proc/1/ns/net)"',
     "links": "ip -o link show type veth | grep -v ' eth0@'",
     "routes": "ip -o route show table all root 10.42.0.0/16 scope link | grep -v broadcast",
 }

@@ -138,7 +138,9 @@ async def test_a_running_light_pod_takes_the_address_and_gets_an_infra_container
         assert sandbox(rig, uid).pid == first.pid
 
         rig.runtime.finish(first.id, 1)
-        await rig.until(lambda: any(is_other_run(c, first) for c in rig.runtime.containers.values()))
+        await rig.until(
+            lambda: any(is_other_run(c, first) for c in rig.runtime.containers.values())
+        )
         assert sandbox(rig, uid).pid not in (0, rig.runtime.find("main").pid)
         await rig.until(lambda: told(rig) == ("True", None))
 
