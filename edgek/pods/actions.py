@@ -72,6 +72,7 @@ from edgek.host.runtime.model import (
     Release,
     RemoveContainer,
     RemoveSandbox,
+    ResetSandbox,
     RunPostStart,
     Sandbox,
     StartContainer,
@@ -134,6 +135,8 @@ class ActionRunner:
                 await self._sandbox.kill()
             case Release():
                 await self._sandbox.release()
+            case ResetSandbox():
+                await self._sandbox.reset()
             case Disconnect():
                 await self._sandbox.disconnect()
             case RemoveSandbox():

@@ -41,6 +41,7 @@ from edgek.api.kinds.pod_state import (
     is_evicted,
     is_told_to_stop,
     keeps_containers,
+    kept_containers,
 )
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
@@ -65,6 +66,7 @@ from edgek.host.runtime.model import (
     Release,
     RemoveContainer,
     RemoveSandbox,
+    ResetSandbox,
     RunPostStart,
     StartContainer,
     StartSandbox,
@@ -129,7 +131,7 @@ def plan(
         _abandon_sandbox(draft, observed, "the host rebooted, so init containers run again")
     elif vpn.has_left(pod, observed):
         _replace_network(draft, pod, observed, backoff)
-    elif _is_rebooted(observed) and vpn_client.client_of(pod):
+    elif _is_rebooted(observed) and vpn_client.client_of(pod) and not keeps_containers(pod):
         # A resumed client could pass its health check with what it wrote before.
         _abandon_sandbox(draft, observed, "the host rebooted, so the containers are created again")
     else:
@@ -220,8 +222,9 @@ def _run(draft: PlanBuilder, pod: Pod, observed: ObservedPod, backoff: RestartBa
     sandbox = observed.sandbox
     if sandbox is None:
         draft.do(CreateSandbox())
-    elif sandbox.phase is not Phase.RUNNING or (
-        inputs.network and inputs.address and not sandbox.attached
+    elif not vpn.awaits_new_client(pod, observed) and (
+        sandbox.phase is not Phase.RUNNING
+        or (inputs.network and inputs.address and not sandbox.attached)
     ):
         draft.do(StartSandbox())
     if _init_containers(draft, pod, observed, backoff):
@@ -321,7 +324,7 @@ def _create(
     inputs, name = draft.inputs, container.name
     image = container.image or ""
     action = CreateContainer(name, kind, attempt, crashes, image)
-    if old is not None and keeps_containers(draft.pod) and not old.removed:
+    if old is not None and name in kept_containers(draft.pod) and not old.removed:
         action = evolve(action, reuse=old.id)
     initializing = kind is ContainerKind.APP and attempt == 0 and _has_init(observed)
     policy = container.image_pull_policy or "IfNotPresent"
@@ -450,8 +453,8 @@ def _backs_off(
 def _replace_network(
     draft: PlanBuilder, pod: Pod, observed: ObservedPod, backoff: RestartBackoff
 ) -> None:
-    """Stop the containers behind a VPN client that has ended. When its restart is due, remove the
-    sandbox, so that the next plan creates a new one."""
+    """Stop the containers behind a VPN client that has ended. When its restart is due, end the
+    sandbox, so that the next plan makes a new network."""
     client, *others = pod.spec.containers
     alive = _end_all(draft, pod, observed, grace_s(pod), 0.0, CUT_OFF)
     for other in (other for other in others if not _running(observed, other.name)):
@@ -464,7 +467,7 @@ def _replace_network(
         return
     draft.waiting[client.name] = WaitingReason("ContainerCreating", "it gets a new network")
     if not alive and not any(t.startswith("container ") for t in draft.inputs.busy):
-        draft.do(RemoveSandbox())
+        draft.do(ResetSandbox() if keeps_containers(pod) else RemoveSandbox())
 
 
 def _remove_old_attempts(

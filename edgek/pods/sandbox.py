@@ -109,7 +109,7 @@ class SandboxActions:
                 lost = evolve(sandbox, phase=Phase.EXITED, is_broken=True)
                 state.observed = evolve(state.observed, sandbox=lost)
                 return
-            sandbox = evolve(sandbox, phase=Phase.RUNNING, pid=pid)
+            sandbox = evolve(sandbox, phase=Phase.RUNNING, pid=pid, disconnected=False)
             state.observed = evolve(state.observed, sandbox=sandbox)
             self._context.wake()  # to watch for its exit while the network is being attached
         if self._deps.network is not None and state.address:
@@ -153,6 +153,10 @@ class SandboxActions:
         state.blocked.clear()
         state.failures.clear()
         state.released = True
+
+    async def reset(self) -> None:
+        await self._end()
+        self._state.refresh_volumes()  # A VPN client's next start needs the cluster's resolver.
 
     async def _end(self) -> None:
         state = self._state

@@ -181,18 +181,24 @@ def logs(host: Host, service: str, flags: str = "") -> str:
     return host.attempt(f"edgek logs -n media deploy/tunnel -c {service} {flags}").stdout
 
 
-def fetcher_id(host: Host) -> str:
+def fetcher_run(host: Host) -> str:
     (pod,) = host.get("pods -n media")["items"]
     statuses = {status["name"]: status for status in pod["status"]["containerStatuses"]}
-    return statuses["fetcher"]["containerID"] if statuses["fetcher"]["ready"] else ""
+    fetcher = statuses["fetcher"]
+    return f"{fetcher['restartCount']} {fetcher['state']}" if fetcher["ready"] else ""
 
 
 def assert_all_is_tunnelled(host: Host, earlier_fetcher: str = "") -> None:
-    until(lambda: fetcher_id(host) not in ("", earlier_fetcher), "a new fetcher", PATIENCE_S)
+    until(
+        lambda: fetcher_run(host) not in ("", earlier_fetcher),
+        "a new run of the fetcher",
+        PATIENCE_S,
+    )
     assert_more_arrive(host, "tunnelled")
     assert_more_arrive(host, "lan")
     assert (arrived(host, "leaked"), arrived(host, "dns")) == (0, 0)
-    assert logs(host, "fetcher") == "nameserver 127.0.0.1\n"
+    *earlier, last = logs(host, "fetcher").splitlines()  # It has one log for all its runs.
+    assert {last, *(line for line in earlier if "devices" not in line)} == {"nameserver 127.0.0.1"}
     assert logs(host, "tunnel").startswith("found 0 rules and 0 resolvers\n")
 
 
@@ -233,7 +239,7 @@ def test_a_visitor_of_a_published_port_gets_an_answer(host):
 
 
 def test_when_the_client_is_killed_while_the_agent_is_down(host):
-    earlier = fetcher_id(host)
+    earlier = fetcher_run(host)
     (pid,) = host.run("pgrep -xf 'wireguard-go -f wg0'").split()
     host.run(f"systemctl stop edgek; kill -9 {pid}")
     try:
@@ -248,7 +254,7 @@ def test_when_the_client_is_killed_while_the_agent_is_down(host):
 
 
 def test_when_the_program_restarts_after_the_agent(host):
-    earlier = fetcher_id(host)
+    earlier = fetcher_run(host)
     host.run("systemctl restart edgek")
     host.settle()
     host.run("edgek exec -n media deploy/tunnel -c fetcher -- rm /tmp/on")
@@ -256,14 +262,14 @@ def test_when_the_program_restarts_after_the_agent(host):
 
 
 def test_when_the_client_restarts(host):
-    earlier = fetcher_id(host)
+    earlier = fetcher_run(host)
     host.attempt("edgek exec -n media deploy/tunnel -c tunnel -- rm /tmp/up")
     assert_all_is_tunnelled(host, earlier)
     assert "devices at the end: 0" in logs(host, "fetcher", "--previous")
 
 
 def test_after_a_power_cut(host):
-    earlier = fetcher_id(host)
+    earlier = fetcher_run(host)
     host.sync()
     host.cut_power_and_boot()
     host.settle()
@@ -272,7 +278,7 @@ def test_after_a_power_cut(host):
 
 def test_up_starts_both_again_after_the_client_was_killed(host):
     host.run("cd /srv/media; timeout 100 edgek compose restart tunnel; edgek compose kill tunnel")
-    until(lambda: not fetcher_id(host), "the fetcher's stop", PATIENCE_S)
+    until(lambda: not fetcher_run(host), "the fetcher's stop", PATIENCE_S)
     until(lambda: "Unsettled" in host.attempt("edgek status").stdout, "the verdict", PATIENCE_S)
     host.run("cd /srv/media; timeout 100 edgek compose up -d --wait")
     assert_all_is_tunnelled(host)

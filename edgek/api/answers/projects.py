@@ -45,7 +45,8 @@ class Unready(TypedDict):
 class Activity(TypedDict):
     unreachable: list[str]  # nodes
     agentStopped: list[str]
-    keptPods: NotRequired[list[str]]  # the pods that a stop would keep, with their files and logs
+    # The pods that a stop would keep, each with the containers that keep their files and logs.
+    keptPods: NotRequired[dict[str, list[str]]]
     awaited: str  # what is replacing the project's data, or ""
     remedy: str
 

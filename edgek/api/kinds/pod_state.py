@@ -48,9 +48,17 @@ def is_terminal(pod: Pod) -> bool:
 def keeps_containers(pod: Pod) -> bool:
     """Return whether its containers are started again in place, as Docker's are.
 
-    Those of a VPN client's pod are not, because each start of the client needs a new network."""
-    is_plain = not pod.spec.init_containers and not vpn_client.client_of(pod)
-    return COMPOSE_SERVICE in pod.metadata.labels and is_plain
+    No Compose file gives a pod init containers, which would have to run again first."""
+    return COMPOSE_SERVICE in pod.metadata.labels and not pod.spec.init_containers
+
+
+def kept_containers(pod: Pod) -> list[str]:
+    """Return the names of the containers that are started again in place.
+
+    A VPN client is not. It could pass its health check with what it wrote before, and so let the
+    others start without a tunnel."""
+    specs = pod.spec.containers if keeps_containers(pod) else ()
+    return [spec.name for spec in specs if spec.name != vpn_client.client_of(pod)]
 
 
 def is_told_to_stop(pod: Pod) -> bool:

@@ -63,7 +63,7 @@ def change_pod(context: ComposeContext, pod: str, method: str, patch: Doc | None
 
 def start_anew(context: ComposeContext, pods: Collection[str]) -> None:
     """Restart pods that have exited or cannot start. Replace those that cannot be kept."""
-    kept = ending.kept_pods(context.client, context.namespace) if pods else ()
+    kept = ending.kept_pods(context.client, context.namespace) if pods else {}
     for pod in pods:
         if pod in kept:
             change_pod(context, pod, "PATCH", stopping.RESTART_PATCH)

@@ -98,9 +98,9 @@ def unreachable_hosts(client: Client, namespace: str) -> list[str]:
     return list(_activity(client, namespace).get("unreachable", ()))
 
 
-def kept_pods(client: Client, namespace: str) -> list[str]:
-    """Return the project's pods that a stop would keep, with their files and logs."""
-    return list(_activity(client, namespace).get("keptPods", ()))
+def kept_pods(client: Client, namespace: str) -> dict[str, list[str]]:
+    """Return the pods that a stop would keep, each with the containers that keep their files."""
+    return dict(_activity(client, namespace).get("keptPods", {}))
 
 
 def warn_of_silent_hosts(client: Client, namespace: str, project: str) -> list[str]:

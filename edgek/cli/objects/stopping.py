@@ -132,7 +132,7 @@ def start_workloads(
     pods_of = partial(_pods_of, client)
 
     def kept_of(workload: Document) -> list[str]:
-        return ending.kept_pods(client, _target(workload).namespace)
+        return list(ending.kept_pods(client, _target(workload).namespace))
 
     steps = list(stopping.plan_start(workloads, peers_of, pods_of, kept_of, by_name=by_name))
     _send_all(client, steps)

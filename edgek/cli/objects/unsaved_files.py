@@ -1,6 +1,6 @@
 """Tells a terminal of the files outside volumes that a stop discards, and Docker would keep.
 
-Most Compose pods are kept. Those of a Job or a VPN client are not, nor any beside an older member.
+Most Compose containers are kept. A Job's or a VPN client's is not, nor any beside an older member.
 """
 
 from __future__ import annotations
@@ -29,14 +29,15 @@ def warn_of_discarding(client: Client, pods: Sequence[Doc]) -> None:
     """Name the newest such files of each container, and leave time for Ctrl-C."""
     namespaces = {pod["metadata"]["namespace"] for pod in pods}
     away = {node for name in namespaces for node in ending.unreachable_hosts(client, name)}
-    kept = {(name, pod) for name in namespaces for pod in ending.kept_pods(client, name)}
+    kept = {name: ending.kept_pods(client, name) for name in namespaces}
     has_warned = False
     for pod in {pod["metadata"]["uid"]: pod for pod in pods}.values():
-        meta = pod["metadata"]
-        if pod["spec"].get("nodeName") in away or (meta["namespace"], meta["name"]) in kept:
+        if pod["spec"].get("nodeName") in away:
             continue
+        staying = kept[pod["metadata"]["namespace"]].get(pod["metadata"]["name"], ())
         for status in pod.get("status", {}).get("containerStatuses", ()):
-            paths = _written(pod, status["name"]) if "running" in status.get("state", {}) else []
+            is_lost = "running" in status.get("state", {}) and status["name"] not in staying
+            paths = _written(pod, status["name"]) if is_lost else []
             if paths:
                 shown = ", ".join(map(escaped, paths[:SHOWN_MAX]))
                 more = " and more" if len(paths) > SHOWN_MAX else ""

@@ -275,6 +275,13 @@ class Release:
 
 
 @frozen
+class ResetSandbox:
+    """End the sandbox and keep its containers, so that its next start makes a new network."""
+
+    target = "sandbox"
+
+
+@frozen
 class Disconnect:
     """Remove the veth of a sandbox whose containers must send nothing more."""
 
@@ -367,6 +374,7 @@ Action = (
     | RemoveSandbox
     | KillSandbox
     | Release
+    | ResetSandbox
     | Disconnect
     | CreateContainer
     | StartContainer

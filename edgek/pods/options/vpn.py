@@ -33,9 +33,15 @@ def _in_sandbox(pod: Pod, observed: ObservedPod) -> ObservedContainer | None:
 def has_left(pod: Pod, observed: ObservedPod) -> bool:
     """Return whether the client has ended in the pod's present network, or is about to."""
     client = _in_sandbox(pod, observed)
-    if client is None or observed.sandbox is None:
+    if client is None or observed.sandbox is None or observed.sandbox.phase is not Phase.RUNNING:
         return False
     return client.phase is Phase.EXITED or observed.sandbox.disconnected
+
+
+def awaits_new_client(pod: Pod, observed: ObservedPod) -> bool:
+    """Return whether the sandbox may not start yet, since its network would count as left."""
+    client = _in_sandbox(pod, observed)
+    return client is not None and client.phase is Phase.EXITED
 
 
 def must_disconnect(pod: Pod, observed: ObservedPod, inputs: PlanInputs) -> bool:

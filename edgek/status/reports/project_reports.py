@@ -143,12 +143,13 @@ def activity(project: Project) -> answers.Activity:
     """Say which hosts of the project's pods are unreachable, and what is replacing its data."""
     pods = project.snapshot.list(Pod, project.name)
     hosts = {pod.spec.node_name or "" for pod in pods if not podstate.is_stopped(pod)}
+    kept = (pod for pod in pods if can_be_kept(pod, project.snapshot))
     waits = _data_changes(project)
     wait = min(waits, key=lambda wait: not wait.steps, default=group_waits.NOTHING)
     return {
         "unreachable": sorted(host for host in hosts if host in project.snapshot.presence.away),
         "agentStopped": sorted(hosts & project.snapshot.presence.restarting),
-        "keptPods": [pod.key.name for pod in pods if can_be_kept(pod, project.snapshot)],
+        "keptPods": {pod.key.name: podstate.kept_containers(pod) for pod in kept},
         "awaited": wait.awaited,
         "remedy": wait.remedy,
     }

@@ -1,6 +1,7 @@
 """What the containers behind a VPN client wait for."""
 
 import time
+from functools import partial
 
 import pytest
 import trio
@@ -52,4 +53,27 @@ async def test_the_wait_for_a_tunnel_ends_but_not_the_watch(tmp_path, autojump_c
         # The fake's containers have no cgroups.
         assert any("no cgroup v2" in message for message in rig.events("NoKillSwitch"))
         assert bool(rig.events("LateTunnel")) is (tunnel_s > TUNNEL_WAIT_S)
+        rig.stop()
+
+
+async def test_a_new_client_gets_a_new_network_and_the_others_are_kept(tmp_path, autojump_clock):
+    rig, doc = Rig(tmp_path), behind_vpn()
+    doc["metadata"]["annotations"][RESTART] = "vpn=always"
+    rig.network.tunnelled = True
+
+    def has_run(restarts):
+        statuses = rig.status("vpn").container_statuses
+        return [(c.ready, c.restart_count) for c in statuses] == [(True, restarts)] * 2
+
+    async with trio.open_nursery() as nursery:
+        await rig.start(nursery)
+        uid = rig.create(doc)
+        clients, apps, networks = set(), set(), set()
+        for restarts in range(3):
+            await rig.until(partial(has_run, restarts))
+            clients.add(rig.runtime.find("vpn").id)
+            apps.add(rig.runtime.find("app").id)
+            networks.add(rig.network.pods[uid])
+            rig.runtime.finish(rig.runtime.find("vpn").id, 1)
+        assert (len(clients), len(apps), len(networks)) == (3, 1, 3)
         rig.stop()

@@ -14,9 +14,10 @@ from edgek.host.runtime.model import (
     Disconnect,
     Phase,
     ProbeFacts,
-    RemoveSandbox,
+    ResetSandbox,
     Signal,
     StartContainer,
+    StartSandbox,
     Stopping,
 )
 from edgek.pods.plan import plan
@@ -49,8 +50,8 @@ def test_the_network_is_disconnected_and_replaced_when_the_client_ends():
     pod = behind_vpn()
     assert plan(pod, seen(vpn(Phase.EXITED), app()), READY).actions == (Disconnect(), STOP)
     stopped = seen(vpn(Phase.EXITED), app(Phase.EXITED, reason=CUT_OFF), sandbox=DISCONNECTED)
-    assert plan(pod, stopped, READY).actions == (RemoveSandbox(),)
-    renewed = evolve(stopped, sandbox=evolve(RUNNING, id="new"))
+    assert plan(pod, stopped, READY).actions == (ResetSandbox(),)
+    renewed = evolve(stopped, sandbox=evolve(DISCONNECTED, phase=Phase.EXITED))
     made = plan(pod, renewed, READY)
     assert made.actions == (CreateContainer("vpn", ContainerKind.APP, 1, 1, IMAGE),)
     assert made.waiting["app"].message == "it waits for the container vpn to start"
@@ -73,7 +74,7 @@ def test_a_failing_client_backs_off_and_one_that_stays_ended_holds_the_others():
     made = plan(behind_vpn(), stopped, READY)
     assert (made.actions, made.wake_at) == ((), 110.0)
     assert made.waiting["vpn"].reason == "CrashLoopBackOff"
-    assert plan(behind_vpn(), stopped, evolve(READY, now=110.0)).actions == (RemoveSandbox(),)
+    assert plan(behind_vpn(), stopped, evolve(READY, now=110.0)).actions == (ResetSandbox(),)
     made = plan(behind_vpn(restart="no"), stopped, evolve(READY, now=1e6))
     assert made.actions == ()
     assert made.waiting["app"].reason == "WaitingForDependency"
@@ -85,14 +86,17 @@ def test_a_failing_client_backs_off_and_one_that_stays_ended_holds_the_others():
 )
 def test_every_start_waits_for_the_condition(goal, ready, starts):
     inputs = evolve(READY, probes={"vpn": ProbeFacts(ready=ready)})
-    made = plan(behind_vpn(goal), seen(vpn(), app(Phase.CREATED, attempt=3)), inputs)
+    made = plan(
+        behind_vpn(goal), seen(vpn(), app(Phase.CREATED, attempt=3, is_prepared=True)), inputs
+    )
     assert made.actions == (StartContainer("app", "a0"),) * starts
 
 
-def test_a_reboot_resumes_no_container():
+def test_a_reboot_does_not_resume_the_client():
     rebooted = evolve(RUNNING, phase=Phase.CREATED, attached=False, before_reboot=True)
     both = vpn(Phase.CREATED, started_at=5.0), app(Phase.CREATED, started_at=6.0)
-    assert plan(behind_vpn(), seen(*both, sandbox=rebooted), READY).actions == (RemoveSandbox(),)
+    made = plan(behind_vpn(), seen(*both, sandbox=rebooted), READY)
+    assert made.actions == (StartSandbox(), CreateContainer("vpn", ContainerKind.APP, 1, 0, IMAGE))
 
 
 @pytest.mark.parametrize("pod", [behind_vpn(context={}), behind_vpn(label="app")])

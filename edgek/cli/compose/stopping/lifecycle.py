@@ -40,7 +40,7 @@ timeout_option = click.option(
 def stop(context: ComposeContext, names: Sequence[str], timeout: int | None) -> None:
     """Stop services, and wait until they have ended. They stay stopped through reboots.
 
-    They keep their containers, with their files and logs. Where they cannot, as behind a VPN
+    They keep their containers, with their files and logs. Where one cannot, such as a VPN
     client, a terminal is first told of files outside volumes, and has five seconds for Ctrl-C.
 
     If a host is unreachable, the command fails, and its containers stop when it is back. -t needs
