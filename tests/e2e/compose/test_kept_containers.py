@@ -109,6 +109,7 @@ def test_a_crash_a_stop_a_restart_and_a_power_cut_keep_files_and_log(project: Pr
     assert "Recreated" not in project.edgek("events -n kept")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("start", ["compose start", "compose up -d", "start -n kept --all"])
 def test_a_service_that_has_ended_starts_with_its_files(project: Project, start: str) -> None:
     project.edgek("compose kill task")
@@ -120,6 +121,7 @@ def test_a_service_that_has_ended_starts_with_its_files(project: Project, start:
     until_equal(lambda: project.runs("task"), 3)
 
 
+@pytest.mark.long
 def test_an_edit_a_changed_secret_and_a_restore_recreate_it(project: Project) -> None:
     project.edgek("compose stop")
     (project.folder / "compose.yaml").write_text(PROJECT.replace("MODE: one", "MODE: two"))

@@ -300,6 +300,26 @@ async def test_a_stopped_pod_holds_no_mount(service, autojump_clock):
     assert "bind" in [request["do"] for request in service.rig.root.asked]
 
 
+async def test_a_stopped_pod_holds_no_lease_and_needs_it_to_start(service, autojump_clock):
+    leases, identity = service.rig.leases, "Pod/default/web"
+    policy = {"apiVersion": "edgek.dev/v1", "kind": "WorkloadPolicy"}
+    policy["metadata"] = {"name": "one", "namespace": "default"}
+    targets = {"selector": {"matchLabels": {COMPOSE_SERVICE: "main"}}}
+    policy["spec"] = {"targets": targets, "lostAfter": "30s", "onPartition": "witness"}
+    service.rig.store.commit_now([Create(ObjectKey("WorkloadPolicy", "default", "one"), policy)])
+    leases.grant(identity, 1)
+    await service.up()
+    assert service.uid in leases.wanted
+    await service.stop()
+    assert not leases.wanted
+    leases.grant(identity, None)
+    service.annotate(None)
+    await trio.sleep(60)
+    assert service.main.state.waiting.reason == "WaitingForLease"
+    leases.grant(identity, 2)
+    assert await service.runs(1) == service.first
+
+
 async def test_deleting_a_stopped_pod_removes_its_container(service, autojump_clock):
     await service.up()
     await service.stop()

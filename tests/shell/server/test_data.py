@@ -107,7 +107,8 @@ async def test_a_project_without_its_grant_is_told_that_one_grant():
     async with serving() as world:
         await world.store.commit([Create(ObjectKey(doc["kind"], "default", meta["name"]), doc)])
         answer = (await (await world.client()).ask("GET", "/apis/edgek.dev/v1/data")).json()
-    outside, inside = answer["notes"]
+    outside, inside, unsaved = answer["notes"]
+    assert unsaved.startswith("No copy has the files that a container writes outside")
     assert outside.startswith("To protect /mnt/media like")
     assert inside.endswith("folder /home/pi/blog --keep-owners`, then apply the project again.")
 
