@@ -136,7 +136,7 @@ class ActionRunner:
             case Release():
                 await self._sandbox.release()
             case ResetSandbox():
-                await self._sandbox.reset()
+                await self._sandbox.end()
             case Disconnect():
                 await self._sandbox.disconnect()
             case RemoveSandbox():

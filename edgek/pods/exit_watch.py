@@ -14,6 +14,7 @@ import trio
 from attrs import evolve
 
 from edgek.api.kinds.pod_state import CUT_OFF, STOPPED
+from edgek.api.podspec import vpn_client
 from edgek.host.runtime.interface import Exit
 from edgek.host.runtime.model import ContainerKind, Hook, Phase
 from edgek.host.runtime.podman.oom import OomKills
@@ -129,6 +130,8 @@ class ExitWatcher:
             )
         )
         self._probes.forget(c.name)
+        if c.name == vpn_client.client_of(state.pod):
+            state.refresh_volumes()  # Its next start needs the cluster's resolver.
         if c.kind is ContainerKind.INIT:  # later containers may need the same device
             self._deps.devices.release(state.uid, c.name)
         # A CronJob's successful runs write nothing to the journal, which wears flash storage.

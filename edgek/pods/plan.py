@@ -119,7 +119,7 @@ def plan(
         _terminate(draft, pod, observed)
     elif finished(pod, observed):
         _finish(draft, pod, observed)
-    elif is_told_to_stop(pod):
+    elif is_told_to_stop(pod) or Release.target in inputs.busy:
         _stop(draft, pod, observed)
     elif inputs.held:
         _hold(draft, pod, observed)

@@ -137,28 +137,25 @@ class SandboxActions:
         self._deps.devices.release(state.uid)  # other pods may be waiting for them
         if state.pod.spec.results is None:  # Those stay until they have arrived (`results.py`).
             await self._deps.empty(state.uid)  # first, so that it is repeated after a crash
-        await self._end()
+        await self.end()
 
     async def release(self) -> None:
         """Free what a stopped pod holds. Its next start takes and checks everything anew."""
         state = self._state
         self._deps.devices.release(state.uid)
+        state.refresh_volumes()
         await self._deps.unmount(state.uid)
-        await self._end()
+        await self.end()
         for spec in state.pod.spec.containers:
             if (c := state.observed.newest(spec.name)) is not None:
                 state.replace(_stopped(c))
-        state.refresh_volumes()
         state.images.clear()
         state.blocked.clear()
         state.failures.clear()
         state.released = True
 
-    async def reset(self) -> None:
-        await self._end()
-        self._state.refresh_volumes()  # A VPN client's next start needs the cluster's resolver.
-
-    async def _end(self) -> None:
+    async def end(self) -> None:
+        """End the sandbox's namespaces and its network. It can be started again."""
         state = self._state
         sandbox = state.observed.sandbox
         if sandbox is not None:
@@ -195,7 +192,6 @@ class SandboxActions:
             containers=tuple(evolve(c, removed=True) for c in state.observed.containers),
         )
         if vpn_client.client_of(state.pod):
-            state.refresh_volumes()  # The client's next start needs the cluster's resolver.
             await self._forget_old_attempts()
 
     async def _forget_old_attempts(self) -> None:

@@ -271,7 +271,7 @@ class KillSandbox:
 class Release:
     """Free a stopped pod's sandbox, devices and mounts. Its containers and their files stay."""
 
-    target = "sandbox"
+    target = "sandbox release"
 
 
 @frozen

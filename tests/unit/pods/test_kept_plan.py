@@ -62,6 +62,7 @@ def test_a_stop_signals_and_then_releases_once():
     assert plan(pod, ended, evolve(READY, busy=frozenset({"container main"}))).actions == ()
     assert plan(pod, ended, READY).actions == (Release(),)
     assert plan(pod, ended, evolve(READY, released=True)).actions == ()
+    assert plan(service(), ended, evolve(READY, busy=frozenset({Release.target}))).actions == ()
     assert plan(service(stop=True, label="app"), seen(container()), READY).actions == ()
 
 

@@ -378,3 +378,24 @@ def test_a_restart_with_a_refused_step_restarts_nothing(page, agent):
         page.keyboard.press("Escape")
         page.unroute(refused)
     assert "restartedAt" not in str([agent.ask("GET", path(it)) for it in pair])
+
+
+def test_a_restart_of_a_compose_service_keeps_its_pod(page, agent):
+    labels = {"app": "web", "edgek.dev/compose-service": "web"}
+    web, its_set = workload("Deployment", "web", "kept"), workload("ReplicaSet", "web", "kept")
+    agent.put(doc("Namespace", "kept"), web, its_set)
+    owner = {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "controller": True}
+    owner["uid"] = agent.ask("GET", path(its_set))["metadata"]["uid"]
+    one = pod("web-1", "kept", meta={"labels": labels, "ownerReferences": [owner]})
+    agent.put(one)
+    running = {"name": "c", "containerID": "podman://1", "state": {"running": {}}}
+    agent.commit(
+        PutStatus(ObjectKey("Pod", "kept", "web-1"), RUNNING | {"containerStatuses": [running]})
+    )
+    page.goto(f"{page.url.partition('#')[0]}#/projects/kept")
+    press(page.get_by_role("group", name="Actions on kept"), "Restart")
+    expect(page.get_by_role("dialog")).to_contain_text("These stop and start again")
+    press(page.get_by_role("dialog"), "Restart")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert "edgek.dev/stop" in agent.ask("GET", path(one))["metadata"]["annotations"]
+    assert "restartedAt" not in str(agent.ask("GET", path(web)))
