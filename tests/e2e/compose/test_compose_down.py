@@ -60,7 +60,7 @@ def test_delete_returns_with_closed_files_and_the_trash_gives_them_back(pair):
     project.host.edgek("delete", "-f", str(project.folder))
     closed = ["opens", "opens", "app", "db"]
     assert project.log() == closed
-    assert "nothing was removed" in project.compose("down", "-v", input="", check=False).stderr
+    assert "nothing was changed" in project.compose("down", "-v", input="", check=False).stderr
     file = project.folder / "external.yaml"
     file.write_text("volumes: {data: {external: true, name: till_data}}")
     project.up()
