@@ -71,6 +71,7 @@ def host(request, boot) -> Iterator[Host]:
 @pytest.fixture(autouse=True)
 def nothing_remains(host) -> Iterator[None]:
     yield
+    host.run("edgek compose -p kept down || :")
     host.run("edgek delete pods,networkpolicies,workloadpolicies --all")
     pod_remains.assert_nothing_remains(host)
 
@@ -187,7 +188,7 @@ def test_a_policy_holds_for_the_first_packet(host):
 
 def test_a_pod_on_the_hosts_network_that_mounts_the_host_sees_no_other_pods_memory(host):
     host.run("edgek host host-network; edgek host host-mounts")
-    create(host, "early", container(line="touch /dev/shm/private; exec sleep 9999"))
+    create(host, "early", container(line="touch /dev/shm/of-a-pod; exec sleep 9999"))
     await_restarts(host, "early", 0)
     paths = {"root": "/", "run": "/run", "dev": "/dev"}
     volumes = [{"name": name, "hostPath": {"path": path}} for name, path in paths.items()]
@@ -195,14 +196,14 @@ def test_a_pod_on_the_hosts_network_that_mounts_the_host_sees_no_other_pods_memo
     mounts = [{"name": name, "mountPath": f"/host/{name}", **follows} for name in paths]
     create(host, "node", container(volumeMounts=mounts), hostNetwork=True, volumes=volumes)
     await_page(host, "127.0.0.1", host.run("hostname").strip())
-    create(host, "later", container(line="touch /dev/shm/private; exec sleep 9999"))
+    create(host, "later", container(line="touch /dev/shm/of-a-pod; exec sleep 9999"))
     await_restarts(host, "later", 0)
 
     assert light_pods(host) == ["early", "later", "node"]
     find = "find /host/root/run /host/root/dev /host/run /host/dev /dev/shm"
     seen = lines(host, f"edgek exec node -- {find}")
     assert "/host/run/edgek" in seen
-    assert [path for path in seen if "/edgek/" in path or path.endswith("/private")] == []
+    assert [path for path in seen if "/edgek/" in path or path.endswith("/of-a-pod")] == []
 
 
 def restart_agent(host: Host) -> None:
@@ -262,7 +263,6 @@ def test_it_comes_back_once_with_its_address(host, fault: Callable[[Host], None]
     write = "edgek compose -p kept exec -T app touch /dev/shm/file"
     until(lambda: host.attempt(write).returncode == 0, "the Compose service", PATIENCE_S)
     until_equal(lambda: len(pod_remains.remains(host)["links"]), 2)
-    host.run("cd kept; edgek compose down")
 
 
 def test_a_lan_address_comes_without_a_restart_and_ends_with_the_lease(host):

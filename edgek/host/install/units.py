@@ -26,6 +26,14 @@ _PLACES = {
     "user.conf.d": _USER_UNITS.with_name("user.conf.d"),
 }
 _ORDERING = _SYSTEM / "edgek.service.d" / "10-user-manager.conf"
+# No container outlives the user manager, but a restart of it keeps Podman's state. Podman 5 then
+# refuses to start if a container was killed with its conmon. Without these files, it starts as
+# after a boot. "+" keeps the command out of a login session.
+_FRESH_PODMAN = f"""[Service]
+ExecStartPre=-+setpriv --reuid={USER} --regid={USER} --clear-groups rm -rf \\
+  /run/user/%i/libpod/tmp/alive /run/user/%i/libpod/tmp/pause.pid \\
+  /run/user/%i/crun /run/user/%i/runc /dev/shm/libpod_rootless_lock_%i
+"""
 _ENABLED = ("edgek-fencer.service", "edgek-ingress.path", "edgek.service")
 _DOCKER_WATCH = "edgek-adopted.service"  # It starts and stops with Docker.
 _USER_SOCKETS = ("podman.socket", "edgek-exec.socket")
@@ -81,6 +89,7 @@ def enable(record: InstallRecord) -> None:
     uid = pwd.getpwnam(USER).pw_uid
     # At shutdown the agent ends its pods, so it must be stopped before their user manager.
     write(record, {_ORDERING: f"[Unit]\nAfter=user@{uid}.service\n".encode()})
+    write(record, {_SYSTEM / f"user@{uid}.service.d/edgek.conf": _FRESH_PODMAN.encode()})
     if not Path(f"/run/user/{uid}").exists():
         # Podman then starts as after a boot, and cannot restore pods whose locks are still taken.
         Path(f"/dev/shm/libpod_rootless_lock_{uid}").unlink(missing_ok=True)
