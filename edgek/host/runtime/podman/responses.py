@@ -62,7 +62,7 @@ def listed(c: Any) -> Listed:
     running = state in ("running", "paused", "stopping")
     phase = Phase.RUNNING if running else Phase.CREATED
     if state in ("exited", "stopped", "removing"):
-        phase = Phase.EXITED
+        phase = Phase.CREATED if _ended_with_host(c) else Phase.EXITED
     return Listed(
         id=str(c["Id"]),
         sandbox=str(c.get("Pod", "")),
@@ -76,6 +76,14 @@ def listed(c: Any) -> Listed:
         finished_at=max(0.0, float(c.get("ExitedAt") or 0)),
         exit_code=int(c.get("ExitCode") or 0),
     )
+
+
+def _ended_with_host(c: Any) -> bool:
+    """Podman 4.3 calls a container "created" that was running before a boot. Podman 5 calls it
+    "exited" with the code 0, as if it had succeeded, but has no record of that exit."""
+    started_at, finished_at = c.get("StartedAt") or 0, c.get("ExitedAt") or 0
+    is_recorded = c.get("Exited", True) or finished_at > started_at
+    return c["State"] == "exited" and started_at > 0 and not is_recorded
 
 
 def lacks_runtime(error: str) -> bool:
