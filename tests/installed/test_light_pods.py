@@ -236,10 +236,10 @@ def restart_user_manager(host: Host) -> None:
 
 
 def install_again(host: Host) -> None:
-    host.run(f"cp -aT {VENV.parent} /root/kept; edgek uninstall")
+    host.run(f"cp -aT {VENV.parent} /root/program; edgek uninstall")
     assert pod_remains.remains(host, pod_remains.OF_THE_KERNEL) == {}
     assert not host.exists("/run/edgek")
-    host.run(f"cp -aT /root/kept {VENV.parent}; {VENV}/bin/edgek install")
+    host.run(f"cp -aT /root/program {VENV.parent}; {VENV}/bin/edgek install")
 
 
 @pytest.mark.parametrize(
