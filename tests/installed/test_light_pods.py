@@ -142,6 +142,7 @@ def test_the_agent_and_not_conmon_cleans_up_after_an_exit(host):
     assert ended(host, "once") == 137
     until_equal(lambda: lines(host, f"{pod_remains.MOUNTS}; ls /run/edgek/cleanups"), [])
     assert "podman.cleanup" not in host.run("journalctl -u edgek")
+    assert "/sandboxes/" not in host.run("journalctl -t podman")
 
 
 @pytest.mark.parametrize("runtime", ["crun", "runc"])

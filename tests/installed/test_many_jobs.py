@@ -23,7 +23,7 @@ from tests.support.storage import disks
 
 JOBS = int(os.environ.get("EDGEK_JOBS", "1000"))
 SEED = int(os.environ.get("EDGEK_SEED", "1"))
-BATCH = 25
+BATCH = 50
 RUNS = "/srv/runs"
 BATCH_TIMEOUT_S = 400
 
@@ -80,8 +80,10 @@ def run_batch(host: Host, names: list[str], fault: Callable, rng: random.Random)
         len(names),
         BATCH_TIMEOUT_S,
     )
-    # A finished pod keeps only its container, for the log.
-    until_equal(lambda: pod_remains.lines(host, pod_remains.MOUNTS), [], PATIENCE_S)
+    # A finished pod keeps only its container, for the log. If Podman was killed between mounting a
+    # container and recording that, the container stays mounted until it is removed.
+    mounts = pod_remains.MOUNTS + (" | grep -v /merged$" if fault is kill_service else "")
+    until_equal(lambda: pod_remains.lines(host, mounts), [], PATIENCE_S)
     host.run(f"{AS_EDGEK} systemctl --user start podman.service")
     host.run("edgek delete jobs --all --wait=false")
     time.sleep(rng.uniform(0.0, 1.0))  # The moment of the fault is the test's input.

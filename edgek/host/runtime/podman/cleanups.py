@@ -25,7 +25,7 @@ import shlex
 import shutil
 import tomllib
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
@@ -139,17 +139,21 @@ def _markers(config: Config) -> Path:
 
 
 class Cleanups:
-    """`state_of` asks Podman for a container's state, which makes it record an exit."""
+    """`states_of` asks Podman for containers' states, which makes it record their exits."""
 
     def __init__(
-        self, config: Config, helper: Zygote, state_of: Callable[[str], Awaitable[str]]
+        self,
+        config: Config,
+        helper: Zygote,
+        states_of: Callable[[Collection[str]], Awaitable[Mapping[str, str]]],
     ) -> None:
         self._config = config
         self._helper = helper
-        self._state_of = state_of
+        self._states_of = states_of
         self._folder = _markers(config)
         self._marked = {marker.name for marker in self._folder.glob("*")}
         self._to_check = set(self._marked)  # They may have exited.
+        self._checking: set[str] = set()  # An exit during that call is checked again.
         self._to_clean: set[str] = set()
         self._cleaning: Collection[str] = ()
         self._removing: set[str] = set()
@@ -200,6 +204,7 @@ class Cleanups:
         while id in self._cleaning:
             await self._batch_done.wait()
         self._to_check.discard(id)
+        self._checking.discard(id)
         self._to_clean.discard(id)
         del self._tries[id]
 
@@ -222,7 +227,7 @@ class Cleanups:
 
     async def _check_exits(self) -> None:
         while True:
-            if not self._to_check:
+            if not (self._to_check or self._checking):
                 self._has_exits = trio.Event()
                 await self._has_exits.wait()
             await trio.sleep(RECORD_AFTER_S)
@@ -233,13 +238,13 @@ class Cleanups:
                 await trio.sleep(RETRY_S)
 
     async def record_exits(self) -> None:
-        for id in tuple(self._to_check):
-            if id not in self._to_check:
-                continue
-            state = await self._state_of(id)
-            if id not in self._to_check:
-                continue  # It was started or removed meanwhile.
-            self._to_check.remove(id)
+        self._checking |= self._to_check
+        self._to_check.clear()
+        asked = set(self._checking)
+        states = await self._states_of(asked) if asked else {}
+        for id in asked & self._checking:  # The others were started or removed meanwhile.
+            self._checking.remove(id)
+            state = states.get(id, "")
             if state == _UNCLEAN:
                 self._schedule(id)
             elif state in _CLEAN:

@@ -22,7 +22,7 @@ import os
 import signal
 import socket
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
@@ -407,12 +407,12 @@ class Client:
     async def record_exits(self) -> None:
         """conmon sees to that."""
 
-    async def state_of(self, id: str) -> str:
-        """Return Podman's word for a container's state, or "" if there is no such container."""
-        path = f"/containers/{id}/json"
-        return await self._call(
-            f"inspect {id[:12]}", lambda api: responses.state(api.get(path, ok=(_GONE,)))
-        )
+    async def states_of(self, ids: Collection[str]) -> dict[str, str]:
+        """Return Podman's word for the state of each of these containers that exists. An inspect
+        would make Podman log an error for each container of a light pod that has ended."""
+        filters = quote(json.dumps({"id": sorted(ids)}))
+        path = f"/containers/json?all=true&sync=true&filters={filters}"  # Podman 5 needs `sync`.
+        return await self._call("list containers", lambda api: responses.states(api.get(path)))
 
     def signal(self, id: str, pid: int, number: int) -> None:
         # The agent's user owns the container's user namespace, so it may signal any user in it. The

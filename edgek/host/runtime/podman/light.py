@@ -83,7 +83,7 @@ class LightClient(Client):
         self._config = config
         self._helper = helper
         self._folder = config.run_dir / "sandboxes"
-        self._cleanups = Cleanups(config, helper, self.state_of)
+        self._cleanups = Cleanups(config, helper, self.states_of)
         self._exits.on_exit = self._cleanups.exited
         self._pods: dict[str, _LightPod] = {}  # by id
         self._pod_of: dict[str, _LightPod] = {}  # by container id

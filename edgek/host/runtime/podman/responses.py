@@ -107,8 +107,8 @@ def uid(archive: bytes, user: str) -> int | None:
     return next((int(number) for number in found if number.isdigit() and len(number) <= 10), None)
 
 
-def state(found: Any) -> str:
-    return "" if found is None else str(found["State"]["Status"])
+def states(found: Any) -> dict[str, str]:
+    return {str(c["Id"]): str(c["State"]) for c in found}
 
 
 def layer(found: Any) -> Path | None:

@@ -95,11 +95,11 @@ class Podman:
     def __init__(self):
         self.states, self.batches, self.cleans, self.answers = {}, [], True, True
 
-    async def state_of(self, id):
+    async def states_of(self, ids):
         await trio.lowlevel.checkpoint()
         if not self.answers:
             raise RuntimeUnavailable("hung")
-        return self.states.get(id, "")
+        return {id: self.states[id] for id in ids if id in self.states}
 
     async def run_on_host(self, argv):
         ids = argv[argv.index("cleanup") + 1 :]
@@ -118,7 +118,7 @@ def podman():
 @pytest.fixture
 async def agent(config, podman, nursery, autojump_clock):
     cleanups.wrap_conmon(config)
-    made = Cleanups(config, podman, podman.state_of)
+    made = Cleanups(config, podman, podman.states_of)
     await nursery.start(made.run)
     return made
 
@@ -176,7 +176,7 @@ async def test_a_container_is_cleaned_up_after_its_removal_has_failed(agent, pod
     podman.answers = False
     with pytest.raises(RuntimeUnavailable):
         async with agent.removing(ID):
-            await podman.state_of(ID)
+            await podman.states_of([ID])
     await trio.sleep(60)
     podman.answers = True
     await trio.sleep(60)
