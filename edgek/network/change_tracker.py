@@ -312,9 +312,11 @@ class ChangeTracker:
         # a pod in this host's network has the host's address: none of ours to route or to guard
         every = self._cache.snapshot.on_node(config.node_name)
         pods = [pod for pod in every if not pod.spec.host_network]
+        # No policy applies to a stopped pod, so its next start has to wait for the table again.
+        pods = [pod for pod in pods if not is_terminal(pod)]
         self.pods = frozenset((p.metadata.uid or "", p.status.pod_ip or "") for p in pods)
         self._desired.set_hairpins(hairpins((a for _, a in self.pods), address))
-        self._publishing = [pod for pod in pods if host_ports(pod) and not is_terminal(pod)]
+        self._publishing = [pod for pod in pods if host_ports(pod)]
 
     def _read_hosts(self) -> None:
         nodes = self._cache.snapshot.list(Node)

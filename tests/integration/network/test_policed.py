@@ -5,7 +5,10 @@ from __future__ import annotations
 import socket
 
 import pytest
+from attrs import evolve
 
+from edgek.api.podspec.options import STOP
+from edgek.controllers.runtime.writes import with_annotations
 from tests.integration.network.dataplane import (
     BOTH,
     READY,
@@ -13,6 +16,7 @@ from tests.integration.network.dataplane import (
     A,
     document,
     ip,
+    pod_object,
     policy,
     service,
     slice_,
@@ -109,6 +113,18 @@ async def test_a_pod_is_guarded_when_its_policies_are_in_the_kernel_and_not_befo
         assert heard[-1]
         assert "10.42.0.9" in s.host.sh("nft list map inet edgek isolated")
         assert await s.ask(s.pods["client"], "tcp", "10.42.0.9", 8080) == REFUSED
+
+
+async def test_a_stopped_pod_is_not_guarded_until_its_policies_are_back():
+    async with staged() as s:
+        s.world.put(policy())
+        pod = pod_object("a", A)
+        waking = evolve(pod, status=evolve(pod.status, phase="Succeeded", reason="Stopped"))
+        for stop, is_guarded in (("true", False), (None, True)):
+            s.world.put(with_annotations(waking, {STOP: stop}))
+            await s.settled()
+            assert (f"{A} " in s.host.sh("nft list map inet edgek isolated")) == is_guarded
+            assert s.plane.guards("a", A) == is_guarded
 
 
 async def test_a_hundred_policies_cost_no_rule_and_one_transaction_each_change():
