@@ -6,12 +6,12 @@ limits hold for a group whose project has a history. Other failures leave the pr
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.kinds.restorepoint import HISTORY, ProjectHistory, RestorePoint
 from edgek.api.machinery import times
-from edgek.api.pod import ContainerStatus, Pod
+from edgek.api.pod import ContainerStateTerminated, ContainerStatus, Pod
 from edgek.api.stored import digests
 from edgek.api.stored.group_record import PROBATION
 from edgek.api.stored.update_record import as_run, group_of
@@ -121,18 +121,27 @@ def _interruptions(attempt: Attempt, snapshot: Snapshot) -> Iterator[str]:
         yield "a service was taken down during the probation"
     for part in attempt.judged():
         pods = probation.pods_of(as_run(part.workload), snapshot).new
-        if not part.workload.desired() or any(map(podstate.is_deleting, pods)):
-            yield f"{part.title(snapshot)} was stopped during the probation"
         containers = (c for pod in pods for c in podstate.container_statuses(pod))
-        if any(_was_killed(container, attempt.since) for container in containers):
+        ends = list(_ends_since(containers, attempt.since))
+        is_leaving = not part.workload.desired() or any(map(podstate.is_deleting, pods))
+        if is_leaving or any(end.reason == podstate.STOPPED for end in ends):
+            yield f"{part.title(snapshot)} was stopped during the probation"
+        if any(map(_is_kill, ends)):
             yield f"{part.title(snapshot)} was killed during the probation"
 
 
-def _was_killed(container: ContainerStatus, since: float) -> bool:
-    """Return whether a person's signal ended the container's last run after `since`."""
-    end = container.state.terminated or container.last_state.terminated
-    if not (end and end.finished_at) or times.to_epoch(end.finished_at) < int(since):
-        return False
+def _ends_since(
+    containers: Iterable[ContainerStatus], since: float
+) -> Iterator[ContainerStateTerminated]:
+    """Yield the end of each container's last run, unless it came before `since`."""
+    for container in containers:
+        end = container.state.terminated or container.last_state.terminated
+        if end and end.finished_at and times.to_epoch(end.finished_at) >= int(since):
+            yield end
+
+
+def _is_kill(end: ContainerStateTerminated) -> bool:
+    """Return whether a person's signal ended the run."""
     if end.reason == podstate.SIGNALLED:
         return True
     return end.exit_code in KILLED and end.reason not in NOT_BY_A_PERSON

@@ -158,6 +158,7 @@ def down_and_up(site):
         (down_and_up, "was taken down"),
         (lambda site: site.commit(delete(site.pod_of("db"))), "db was stopped"),
         (lambda site: site.end_run("db", exit_code=137), "db was killed"),
+        (lambda site: site.end_run("db", exit_code=0, reason="Stopped"), "db was stopped"),
         (reboot, "restarted during"),
         (restart_agent, "edgek on node"),
         (leave_for_days, "open for too long"),
