@@ -112,13 +112,15 @@ def _place(pod: Pod, rs: Workload, room: chain.Room, snapshot: Snapshot, out: Re
     """Start a stopped pod on its node, replace it by one on another, or let it wait for room."""
     home = pod.spec.node_name or ""
     nodes = (_in_order(n) if n.key.name == home else n for n in snapshot.list(Node))
-    placement = place(pod, snapshot, [room_of(node, snapshot, without=pod) for node in nodes])
+    rooms = [room_of(node, snapshot, without=pod) for node in nodes]
+    placement = place(pod, snapshot, rooms)
     reasons = placement.refused.get(home, ())
     if reasons and placement.node is not None and not rs.template().spec.node_name:
         out.writes.append(delete(pod))
         return
     refusal = room.take(with_annotations(pod, {STOP: None}))
-    if _NO_ROOM.intersection(codes_of(reasons)):
+    is_full = any(here.name == home and here.left("pods") < 1 for here in rooms)
+    if is_full or _NO_ROOM.intersection(codes_of(reasons)):
         message = f"the stopped pod {pod.key.name} cannot start on {home}: {', '.join(reasons)}"
         refusal = chain.Refusal(message, node=home)
     if refusal is None:

@@ -25,6 +25,7 @@ from edgek.controllers.lifecycle.gc import FOREGROUND, ORPHAN
 from edgek.controllers.lifecycle.namespace import FINALIZER as NAMESPACE_FINALIZER
 from edgek.controllers.lifecycle.namespace import completed
 from edgek.errors import AlreadyExists, BadRequest, Conflict, Forbidden, NotFound
+from edgek.projects.stopping import is_waking
 from edgek.server import statuses
 from edgek.server.context import (
     Context,
@@ -324,7 +325,7 @@ def grace_of(doc: Document, asked_s: int | None) -> int:
     spec, status = doc.get("spec") or {}, doc.get("status") or {}
     if doc.get("kind") != "Pod" or not spec.get("nodeName"):
         return 0
-    if status.get("phase") in ("Succeeded", "Failed"):
+    if status.get("phase") in ("Succeeded", "Failed") and not is_waking(doc):
         return 0
     if asked_s is not None:
         return asked_s

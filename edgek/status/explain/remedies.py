@@ -350,6 +350,8 @@ def of_exit(
         return Step("Podman rejects the CDI spec: see", edgek("help", "devices"), host=host or "")
     if cause:
         own = change("it cannot start, so check its command and its mounts", pod, snapshot)
+        if container.name in podstate.kept_containers(pod) and not podstate.is_one_off(pod):
+            own = _of_kept_start(pod, container.name)
         return start_errors.limit_remedy(cause, host or "") or own
     logs = wording.logs(pod, container.name, snapshot, previous=not last)
     return Step("read why it exits:", logs)
@@ -451,3 +453,10 @@ def probe_condition(probe: Probe) -> str:
         return f"the gRPC health service on port {probe.grpc.port} reports SERVING {timeout}"
     port = probe.tcp_socket.port if probe.tcp_socket is not None else "?"
     return f"TCP port {port} accepts a connection {timeout}"
+
+
+def _of_kept_start(pod: Pod, name: str) -> Step:
+    """The cause may be in the container's own files, which only its owner may give up."""
+    check = "it cannot start, so check its command and its mounts, or run"
+    again = UP.plus("--force-recreate", name)
+    return Step(check, again, ", which discards its files outside volumes")

@@ -8,11 +8,14 @@ from edgek.api.apps import Deployment
 from edgek.api.cluster import Member
 from edgek.api.core import Node
 from edgek.api.kinds import pod_state as podstate
+from edgek.api.pod import ContainerState, ContainerStateTerminated
 from edgek.api.podspec.options import COMPOSE_SERVICE, REPLICAS_BEFORE_STOP, STOP
-from edgek.controllers.runtime.writes import edit, with_annotations
+from edgek.api.quantity import Quantity
+from edgek.controllers.runtime.writes import edit, put_status, with_annotations
 from edgek.controllers.scheduler.placement import room_of
 from edgek.projects import stopping
 from edgek.status.behaviours.registry import settled
+from edgek.status.explain import remedies
 from tests.support.benches.controllerkit import Bench, deployment_yaml
 from tests.support.objects.memberkit import member, node
 
@@ -143,3 +146,24 @@ def test_it_waits_with_its_files_if_no_host_can_take_it():
     it.cordon("n1", None)
     it.advance(6)
     assert (it.uids(), podstate.is_waking(it.pods()[0])) == (it.first, True)
+
+
+def test_it_waits_while_its_host_runs_its_limit_of_pods():
+    it = Service()
+    it.stop()
+    before = it.node()
+    allocatable = {**before.status.allocatable, "pods": Quantity.parse("0")}
+    it.commit(*put_status(before, evolve(before.status, allocatable=allocatable)))
+    it.ask(1, None)
+    assert [podstate.is_stopped(pod) for pod in it.pods()] == [True]
+    assert "Too many pods" in settled(it.deployment(), it.snapshot, it.now).reason
+
+
+def test_the_owner_of_a_container_that_cannot_start_is_told_how_to_recreate_it():
+    it = Service()
+    (pod,) = it.pods()
+    end = ContainerStateTerminated(exit_code=128, reason="StartError", facts={"cause": "Other"})
+    status = evolve(pod.status.container_statuses[0], last_state=ContainerState(terminated=end))
+    step = remedies.of_exit(pod, status, it.snapshot)
+    assert step.command.words[-2:] == ("--force-recreate", "c")
+    assert "discards its files" in step.after

@@ -131,6 +131,7 @@ async def test_bodies_of_unknown_types_are_refused():
         ({"nodeName": "n", "terminationGracePeriodSeconds": 5}, {}, None, 5),
         ({"nodeName": "n", "terminationGracePeriodSeconds": 0}, {}, None, 0),
         ({"nodeName": "n"}, {"phase": "Succeeded"}, None, 0),
+        ({"nodeName": "n"}, {"phase": "Succeeded", "reason": "Stopped"}, None, 30),  # It may run.
         ({"nodeName": "n"}, {"phase": "Running"}, 2, 2),
         ({"nodeName": "n"}, {"phase": "Running"}, 0, 0),
         ({}, {}, 60, 0),
