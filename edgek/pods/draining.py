@@ -26,7 +26,8 @@ def must_drain(
     """`services` select the pod. With `is_rerouted`, a proxy may still follow an older route."""
     if not services:
         return False
-    if is_rerouted or not has_no_successor(pod, snapshot):
+    is_behind = snapshot.presence.behind is not None  # A successor may be among what it lacks.
+    if is_rerouted or is_behind or not has_no_successor(pod, snapshot):
         return True
     return any(_goes_on(service, snapshot) for service in services)
 

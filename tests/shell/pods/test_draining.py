@@ -9,6 +9,7 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_SERVICE
+from edgek.cluster.replication.backlog import Behind
 from edgek.cluster.store.api import Create
 from edgek.pods.plan import DRAIN_FAR_S, DRAIN_S, LINGER_S
 from tests.support.pods.podman_rig import Rig, pod_document, running_rig
@@ -53,6 +54,12 @@ INGRESS = document(
     "site",
     spec={"defaultBackend": {"service": {"name": "green", "port": {"number": 80}}}},
 )
+STOPS_WHEN_CUT_OFF = document(
+    "edgek.dev/v1",
+    "WorkloadPolicy",
+    "one",
+    spec={"targets": {"selector": {"matchLabels": LABELS}}, "onPartition": "stop"},
+)
 
 
 def add(rig: Rig, made: dict[str, Any]) -> None:
@@ -73,6 +80,7 @@ async def serve(rig: Rig, replicas: int = 0, labels: dict[str, str] = LABELS) ->
     rig.create(pod)
     await rig.until_phase("web", "Running")
     rig.reach.move(rig.status("web").pod_ip or "")
+    await trio.sleep(0.01)  # The worker has seen that.
 
 
 async def signalled_after_s(rig: Rig) -> float:
@@ -124,3 +132,11 @@ async def test_a_route_that_the_proxies_already_follow_delays_nothing(tmp_path, 
         add(rig, INGRESS)
         await trio.sleep(DRAIN_FAR_S + 1)
         assert await signalled_after_s(rig) < LINGER_S
+
+
+async def test_it_serves_on_while_the_store_may_lack_its_successor(tmp_path, autojump_clock):
+    async with running_rig(tmp_path) as rig:
+        await serve(rig)
+        add(rig, STOPS_WHEN_CUT_OFF)  # Other pods ignore their deletion until the store is whole.
+        rig.cache.set_behind(Behind.REPLAYING)
+        assert await signalled_after_s(rig) >= DRAIN_S - 0.01

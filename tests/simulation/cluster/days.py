@@ -16,14 +16,16 @@ from random import Random
 from attrs import evolve
 
 from edgek.api.apps import EndpointSlice
-from edgek.api.core import Node
+from edgek.api.core import Node, Service
+from edgek.api.kinds.pod_state import is_ready
 from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
-from edgek.cluster.store.api import Scale
+from edgek.cluster.store.api import Delete, Scale
 from edgek.controllers.networking.endpoints import is_listed
 from edgek.controllers.runtime.writes import edit
 from edgek.errors import EdgekError
 from edgek.host.runtime.model import PlanInputs
+from edgek.pods.draining import must_drain
 from edgek.pods.plan import drained_at
 from tests.simulation.cluster import manifests
 from tests.simulation.cluster.agent import Agent, Machine
@@ -48,6 +50,16 @@ def cordon(agent: Agent, name: str, is_on: bool) -> None:
     node = agent.snapshot.get(Node, "", name)
     changed = evolve(node, spec=evolve(node.spec, unschedulable=is_on or None))
     agent.commit(*edit(node, changed), who="person")
+
+
+def _is_signalled_at_once(pod: Pod, agent: Agent) -> bool:
+    """Decide with what the pod's own host has received so far."""
+    snapshot = agent.snapshot
+    found = snapshot.find(pod.key)
+    if found is not None and found.metadata.deletion_timestamp is None:
+        return False
+    services = snapshot.selecting(Service, pod.key.namespace, pod.metadata.labels)
+    return not must_drain(found or pod, services, snapshot, is_rerouted=False)
 
 
 class Days:
@@ -83,6 +95,7 @@ class Days:
             self.world.net.run(self.rng.choice(PAUSES_S))
         self._uncordon()
         self.world.calm()
+        self._hand_over()
 
     # --- what happens ----------------------------------------------------------------------------
 
@@ -143,6 +156,21 @@ class Days:
         key = ObjectKey("Deployment", "default", self.rng.choice(SEVERAL))
         self._anyone().commit(Scale(key, self.rng.randint(1, 5)), who="person")
 
+    def _hand_over(self) -> None:
+        """A Service's workload is deleted as soon as one with another name serves beside it."""
+        app, agent = self.rng.choice(SINGLES), self._anyone()
+        self.world.is_calm = False
+        text = deployment_yaml(app, replicas=1).replace(f"{{name: {app}}}", "{name: next}")
+        self.world.people._apply(agent, text)
+        self.world.net.run(HEALED_S, lambda: self._serving(agent, app) == 2)
+        key = ObjectKey("Deployment", "default", app)
+        self._anyone().commit(Delete(key), who="person")
+        self.world.net.run(HEALED_S)
+
+    def _serving(self, agent: Agent, app: str) -> int:
+        pods = agent.snapshot.list(Pod, "default")
+        return sum(is_ready(pod) and pod.metadata.labels.get("app") == app for pod in pods)
+
     def _anyone(self) -> Agent:
         return self.rng.choice(self.world.agents)
 
@@ -188,6 +216,8 @@ class Days:
         if deleted_at is not None and uid in self._pods:
             if machine.agent is not None and is_listed(self._pods[uid], machine.agent.snapshot):
                 self._listed_at[uid] = now
+            if machine.agent is not None and _is_signalled_at_once(self._pods[uid], machine.agent):
+                return False
             inputs = PlanInputs(now=now, shared=True, listed_at=self._listed_at.get(uid))
             if now < drained_at(inputs, deleted_at, GRACE_S):
                 return True
