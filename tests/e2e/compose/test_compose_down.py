@@ -68,11 +68,12 @@ def test_delete_returns_with_closed_files_and_the_trash_gives_them_back(pair):
     project.host.edgek("compose", *files, "down", "-v", cwd=project.folder)
     closed *= 2
     assert project.log() == closed
-    lines = project.compose("down", "-v", input="y").stderr.splitlines()
+    asked = ("script", "-qec", "edgek compose -p till down -v", "/dev/null")
+    lines = project.other.run(*asked, input="r\n").stdout.splitlines()
     project.up()
     assert project.log() == ["opens", "opens"]
     project.compose("stop", "-t", "0")
-    project.host.run(*shlex.split(lines[-1]))
+    project.host.run(*shlex.split(lines[-1]), "--yes")
     assert project.log() == closed
 
 
