@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import trio
 
 from edgek.api.container import Container, EphemeralContainer
-from edgek.api.core import Node, Secret, Service
+from edgek.api.core import Secret, Service
 from edgek.api.grant import PRIVILEGED
 from edgek.api.kinds.job import Job
 from edgek.api.kinds.pod import unkept_message
@@ -445,8 +445,7 @@ class ActionRunner:
 
             made_of = reuse.made_of(state, spec, inputs, deps.snapshot)
             old = state.container(action.reuse)
-            node = deps.snapshot.get(Node, "", deps.config.node_name)
-            if old is not None and not (why := reuse.why_not(old, made_of, node)):
+            if old is not None and not (why := reuse.why_not(old, made_of)):
                 await self._reuse(old, action, made_of)
                 await self._give_volumes(old.id, mounts, user)
                 return

@@ -18,6 +18,8 @@ from edgek.host.runtime.model import Hook, LogPosition, ObservedContainer, Phase
 from edgek.util import atomic
 from edgek.util.classes import evolve
 
+# The part of `made_of` that covers mounted Secrets. On disk, it could give a weak one away.
+UNRECORDED = "files"
 _COUNTS = ("attempt", "reruns", "crashes")
 _TIMES = ("started_at", "finished_at", "ran_s")
 _OF_ENDED = (*_COUNTS, *_TIMES, "id", "exit_code", "reason", "message", "probe_failed")
@@ -50,7 +52,8 @@ def next_of(
 
 def write(path: Path, c: ObservedContainer) -> None:
     """Raises OSError."""
-    doc = _fields(c, _COUNTS) | {"made_of": c.made_of}
+    made_of = [(part, digest) for part, digest in c.made_of if part != UNRECORDED]
+    doc = _fields(c, _COUNTS) | {"made_of": made_of}
     if c.earlier is not None:
         doc["earlier"] = _fields(c.earlier, _OF_ENDED)
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -90,7 +90,7 @@ from edgek.host.runtime.model import (
 )
 from edgek.images.manager import COPYING
 from edgek.pods import adopt as adopting
-from edgek.pods import catching_up, lease, runs
+from edgek.pods import catching_up, lease
 from edgek.pods.actions import ActionRunner
 from edgek.pods.dependencies import Dependencies, addresses_of
 from edgek.pods.dependency_waits import StartWaits, StopWaits
@@ -313,15 +313,8 @@ class PodWorker:
             return
         from edgek.pods.options import reuse
 
-        statuses = {status.name: status for status in state.pod.status.container_statuses}
         for listed in [c for c in state.observed.containers if not (c.made_of or c.removed)]:
-            c = runs.read(state.files.record(listed), listed)
-            c = runs.with_status(c, statuses.get(c.name))
-            if not c.made_of:
-                c = evolve(c, made_of=reuse.assumed(state, c, self._deps.snapshot))
-                with suppress(OSError):  # The next agent then assumes them again.
-                    runs.write(state.files.record(c), c)
-            state.replace(c)
+            state.replace(reuse.adopted(state, listed, self._deps.snapshot))
 
     def close(self, message: str, signal_by: float) -> None:
         """Stop the containers within their grace period. This agent will not restart them.

@@ -1,7 +1,9 @@
 """A Compose container is started again in place, over a fake runtime."""
 
+import json
 import shutil
 import time
+from pathlib import Path
 
 import pytest
 import trio
@@ -10,14 +12,16 @@ from attrs import evolve
 from edgek.api.kinds import pod_state as podstate
 from edgek.api.meta import ObjectKey
 from edgek.api.podspec.options import COMPOSE_SERVICE, STOP
-from edgek.cluster.store.api import Create, PutStatus, Replace
+from edgek.cluster.store.api import Create, Replace
 from edgek.controllers.runtime.writes import edit, with_annotations
-from edgek.host.runtime.model import Image, Phase
+from edgek.host.runtime.model import ContainerKind, Image, ObservedContainer, Phase
+from edgek.pods import runs
 from edgek.pods.exec.io import NodePodIO
 from edgek.pods.logs.reader import log_path
 from tests.shell.pods.helpers import marked
-from tests.support.pods.podman_rig import IMAGE, NODE, Rig, pod_document
+from tests.support.pods.podman_rig import IMAGE, Rig, pod_document
 
+SAMPLE = Path(__file__).parents[3] / "fixtures" / "kept-containers" / "v1.json"
 SECRET = ObjectKey("Secret", "default", "db")
 FROM_SECRET = {"envFrom": [{"secretRef": {"name": "db"}}]}
 REBOOTS = {
@@ -204,20 +208,77 @@ async def test_a_start_after_a_power_cut_makes_the_checks_too(service, autojump_
 
 
 @pytest.mark.parametrize(
-    ("error", "is_disk_full", "is_kept"),
-    [("layer not known", False, False), ("too many open files", False, True), ("EIO", True, True)],
+    "error",
+    [
+        "too many open files",
+        "runtime crun is missing",
+        "crun: executable file `app` not found in $PATH: No such file or directory",
+        "mounting storage for container 72c3: creating overlay mount: cannot allocate memory",
+    ],
 )
-async def test_only_a_damaged_container_is_replaced_for_failed_starts(
-    service, autojump_clock, error, is_disk_full, is_kept
-):
+async def test_failed_starts_do_not_cost_the_container(service, autojump_clock, error):
     await service.up()
-    status = {"conditions": [{"type": "DiskPressure", "status": str(is_disk_full)}]}
-    service.rig.store.commit_now([PutStatus(ObjectKey("Node", "", NODE), status)])
     service.rig.runtime.refuse["start"] = error
     await service.crash()
-    await service.rig.until(lambda: service.main.restart_count == 2)
+    await service.rig.until(lambda: service.main.restart_count == 3)
     del service.rig.runtime.refuse["start"]
-    assert (await service.runs(3) == service.first) == is_kept
+    assert await service.runs(4) == service.first
+
+
+@pytest.mark.parametrize("cause", ["layer not known", "no such container"])
+async def test_one_whose_storage_is_gone_is_replaced(service, autojump_clock, cause):
+    await service.up()
+    service.rig.runtime.refuse["start"] = f"mounting storage for container 72c3: {cause}"
+    await service.crash()
+    await service.rig.until(lambda: service.main.restart_count == 1)
+    del service.rig.runtime.refuse["start"]
+    assert await service.runs(2) != service.first
+    (event,) = service.rig.events("Recreated")
+    assert "lost its storage" in event
+
+
+async def test_no_digest_of_a_mounted_secret_is_on_disk(service, autojump_clock):
+    volumes = [{"name": "db", "secret": {"secretName": "db"}}]
+    mounts = [{"name": "db", "mountPath": "/run/a", "subPath": "A"}]
+    await service.up(volumes=volumes, container={"volumeMounts": mounts})
+    await service.stop()
+    new_secret(service.rig)
+    await service.next_agent()
+    service.annotate(None)
+    assert await service.runs(1) != service.first
+    records = service.rig.config.state_dir.glob("pods/*/termination/main/*.record")
+    old, new = (json.loads(record.read_bytes())["made_of"] for record in records)
+    assert old == new
+
+
+@pytest.mark.parametrize("is_from_release", [False, True])
+async def test_a_changed_variable_is_noticed_after_a_reboot(
+    service, autojump_clock, is_from_release
+):
+    await service.up(container=FROM_SECRET)
+    new_secret(service.rig)
+    if is_from_release:
+        next(service.rig.config.state_dir.glob("pods/*/termination/main/*.record")).unlink()
+        await service.next_agent()
+    await service.next_agent(REBOOTS["shutdown"])
+    assert await service.runs(1) != service.first
+
+
+def test_the_first_form_of_the_record_is_read():
+    listed = ObservedContainer(id="c1", name="main", kind=ContainerKind.APP, attempt=0)
+    c = runs.read(SAMPLE, listed)
+    assert (c.attempt, c.first_attempt, c.crashes, c.log_from) == (2, 0, 2, (1, 64))
+    assert (c.earlier.attempt, c.earlier.exit_code, c.earlier.log_from) == (1, 7, (1, 32))
+    assert len(c.made_of) == 7
+
+
+async def test_the_recorded_digests_still_fit_the_same_container(service, autojump_clock):
+    """A digest that is computed differently would recreate every container after an upgrade."""
+    await service.up(container=FROM_SECRET)
+    (record,) = service.rig.config.state_dir.glob("pods/*/termination/main/*.record")
+    now, then = (dict(json.loads(path.read_bytes())["made_of"]) for path in (record, SAMPLE))
+    del now["mounts"], then["mounts"]  # They name the test's folder.
+    assert now == then
 
 
 async def test_one_that_was_removed_by_hand_is_replaced(service, autojump_clock):

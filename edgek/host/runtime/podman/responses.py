@@ -91,6 +91,12 @@ def lacks_runtime(error: str) -> bool:
     return re.search(r"runtime \S+ is missing", error) is not None
 
 
+def lacks_storage(error: str) -> bool:
+    """Return whether an error says that Podman's store no longer has a container's files."""
+    unknown = "layer not known|container not known|no such container"
+    return re.search(f"(mounting storage for|from store).*: ({unknown})", error) is not None
+
+
 def uid(archive: bytes, user: str) -> int | None:
     """Find a user's id in a tar archive of /etc/passwd."""
     import io
