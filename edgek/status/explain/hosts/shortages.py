@@ -21,7 +21,7 @@ from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.pod import Pod
 from edgek.api.kinds.restorepoint import RestorePoint
 from edgek.api.meta import Condition, ObjectKey
-from edgek.api.remedies.advice import command, largest_folders, namespace_words
+from edgek.api.remedies.advice import UP, command, largest_folders, namespace_words
 from edgek.api.remedies.steps import Command, Expanded, Step, Steps, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.settled import Caution, Explanation
@@ -131,10 +131,11 @@ def _of_largest_user(facts: Mapping[str, str], node: str, snapshot: Snapshot) ->
     if facts.get(USED_BY) == USED_BY_PODS and (pod := snapshot.get(Pod, namespace, name)):
         remove = edgek("exec", *namespace_words(pod.key), name, "--", "rm", "FILE")
         first = Step("remove that pod's files with", remove)
-        if wording.service_of(pod, snapshot):
+        anew = command("delete", pod.key)
+        if service := wording.service_of(pod, snapshot):
             du = wording.compose_command("exec", pod, snapshot).plus("du", "-xh", "-d", "2", "/")
             first = Step("find the service's files with", du, ", and remove some")
-        anew = wording.compose_command("restart", pod, snapshot) or command("delete", pod.key)
+            anew = UP.plus("--force-recreate", service)
         discard = "to discard all that it wrote outside its volumes"
         return first, Step("run", anew, condition=discard)
     claim = snapshot.get(PersistentVolumeClaim, namespace, name)

@@ -206,3 +206,12 @@ def test_a_failing_disk_is_the_one_cause_of_what_fails_on_it():
     refuse_writes(cluster, "Read-only file system")
     causes = summary(cluster.snapshot, cluster.now).causes
     assert [cause.source.kind for cause in causes if cause.state == "Unsettled"] == ["Node"]
+
+
+def test_a_service_that_fills_the_disk_is_recreated_since_a_restart_keeps_its_files():
+    snapshot = site().snapshot
+    (pod,) = snapshot.list(Pod)
+    facts = {PATH: "/var/lib/edgek", USED_BY: "Pods", USER: f"default/{pod.key.name}"}
+    full = Condition(type=DISKS_HAVE_ROOM, status="False", facts=facts)
+    _, discard = shortages.of_disk(full, "n2", snapshot)
+    assert str(discard.command) == "edgek compose up -d --force-recreate db"
