@@ -17,6 +17,9 @@ import trio
 
 from edgek.api.container import Container
 from edgek.api.core import ConfigMap, Node, Secret
+from edgek.api.ingress import Ingress
+from edgek.api.kinds.httproute import HTTPRoute
+from edgek.api.kinds.ingressroute import IngressRoute
 from edgek.api.kinds.pod_state import is_deleting
 from edgek.api.meta import Object, ObjectKey
 from edgek.api.pod import Pod
@@ -159,6 +162,7 @@ class Dependencies:
     # Otherwise a change that wakes all workers would delay the API and probes until all are done
     # (with 200 crashing containers: 0.6 s instead of 40 ms).
     turn: trio.Lock
+    routes: RouteChanges
     clear: Callable[[str], Awaitable[object]]  # removes the pod's directories, given its uid
     empty: Callable[[str], Awaitable[object]]  # removes the emptyDirs of a finished pod
     unmount: Callable[[str], Awaitable[object]]  # removes the mounts of a stopped pod
@@ -202,6 +206,25 @@ class RuntimeInfo:
         """Return where Podman has mounted a pod's /dev/shm, if that is the usual place."""
         place = Path(self.info.bundles, infra_id, "userdata/shm") if self.info else None
         return place if place and place.is_absolute() and place.is_dir() else None
+
+
+class RouteChanges:
+    """Notes when the proxy's routes change. A worker may see that before the manager does."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._routes = _routes(snapshot)
+        self._changed_at = float("-inf")
+
+    def changed_at(self, snapshot: Snapshot) -> float:
+        """Return the monotonic time of the first call that saw the present routes."""
+        routes = _routes(snapshot)
+        if routes != self._routes:
+            self._routes, self._changed_at = routes, trio.current_time()
+        return self._changed_at
+
+
+def _routes(snapshot: Snapshot) -> list[Object]:
+    return [*snapshot.list(Ingress), *snapshot.list(HTTPRoute), *snapshot.list(IngressRoute)]
 
 
 def addresses_of(pod: Pod) -> tuple[str, ...]:

@@ -80,6 +80,7 @@ from edgek.pods.dependencies import (
     Leases,
     Network,
     Probing,
+    RouteChanges,
     RuntimeInfo,
     ServiceRouting,
 )
@@ -125,7 +126,6 @@ ROUTING = (
     ReferenceGrant,
 )
 ROUTING_KINDS = tuple(cls.KIND for cls in ROUTING)
-ROUTE_KINDS = (Ingress.KIND, HTTPRoute.KIND, IngressRoute.KIND)
 
 
 @frozen(kw_only=True)
@@ -217,6 +217,7 @@ def _make_dependencies(
         runtime_info=RuntimeInfo(),
         logs=LogKeeper(config.container_log_files_max),
         turn=trio.Lock(),
+        routes=RouteChanges(cache.snapshot),
         clear=lambda uid: cleanup(config, uid, helper, pause_pid(config)),
         empty=lambda uid: empty(config, uid, helper, pause_pid(config)),
         unmount=lambda uid: unmount(config, uid, helper, pause_pid(config)),
@@ -350,10 +351,9 @@ class _PodManager:
                 self._pods_changed(pods)
                 for key in keys - routing - pods:
                     self._changed(key)
-                is_rerouted = any(key.kind in ROUTE_KINDS for key in routing)
+                if routing:
+                    self._deps.routes.changed_at(self._deps.snapshot)
                 for worker in self._pods.workers.values() if routing else ():
-                    if is_rerouted:
-                        worker.rerouted_at = trio.current_time()
                     if worker.ports.is_outdated():
                         worker.wake()
                 self._pods.report_health()

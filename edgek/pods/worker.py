@@ -165,7 +165,6 @@ class PodWorker:
         self.lan: LanAddress | None = None  # set once the pod has or had a LAN address
         self.no_port = ""  # `port_refusal` at the last pass
         self.left = False  # it belongs to a cluster that this host left: treat it as deleted
-        self.rerouted_at = float("-inf")  # when a route of the proxy last changed
         self.rivals: set[PodWorker] = set()  # pods with its name or some of its data
         self._obstacle = Obstacle()  # why it may not start because of a claim or a rival
         self._fetching: str | None = None  # the request for its successor's images
@@ -723,8 +722,8 @@ class PodWorker:
             return False
         from edgek.pods.draining import must_drain
 
-        is_rerouted = self._deleting_since < self.rerouted_at + DRAIN_FAR_S
         pod, snapshot = self.state.pod, self._deps.snapshot
+        is_rerouted = self._deleting_since < self._deps.routes.changed_at(snapshot) + DRAIN_FAR_S
         return must_drain(pod, self._services(), snapshot, is_rerouted=is_rerouted)
 
     def _shared(self) -> bool:

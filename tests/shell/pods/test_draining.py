@@ -80,7 +80,6 @@ async def serve(rig: Rig, replicas: int = 0, labels: dict[str, str] = LABELS) ->
     rig.create(pod)
     await rig.until_phase("web", "Running")
     rig.reach.move(rig.status("web").pod_ip or "")
-    await trio.sleep(0.01)  # The worker has seen that.
 
 
 async def signalled_after_s(rig: Rig) -> float:
