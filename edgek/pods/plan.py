@@ -566,7 +566,7 @@ def _has_lost_sandbox(pod: Pod, observed: ObservedPod) -> bool:
     if sandbox is None or sandbox.phase is not Phase.EXITED:
         return False
     runs = any(c.phase is Phase.RUNNING for c in observed.containers)
-    return runs or sandbox.is_broken or not keeps_containers(pod)
+    return runs or not keeps_containers(pod)
 
 
 def _must_rerun_init(pod: Pod, observed: ObservedPod) -> bool:

@@ -7,7 +7,7 @@ import time
 import trio
 
 from edgek.api.grant import HOST_NETWORK
-from edgek.api.kinds.pod_state import STOPPED, is_evicted
+from edgek.api.kinds.pod_state import STOPPED, is_evicted, keeps_containers
 from edgek.api.kinds.runtimeclass import NVIDIA_GPU
 from edgek.api.pod import Pod
 from edgek.api.podspec import vpn_client
@@ -28,6 +28,10 @@ LIGHT_LEVEL = 8  # The previous release cannot see a light pod, and would start 
 # After this many failed creations in a row, remove whatever has the same name first. A power cut
 # during a creation can leave a pod without containers, or storage that Podman does not list.
 REFUSALS_MAX = 2
+_WITHOUT_RUNTIME = (
+    "Install that runtime again, or run `edgek compose up -d --force-recreate`, which discards "
+    "the files outside volumes"
+)
 GUARD_TIMEOUT_S = 10.0  # for network policies to apply, which normally takes milliseconds
 
 
@@ -105,8 +109,10 @@ class SandboxActions:
             except RuntimeFailed as error:
                 if not responses.lacks_runtime(error.message):
                     raise
+                if keeps_containers(state.pod):
+                    raise RuntimeFailed(f"{error.message}. {_WITHOUT_RUNTIME}") from error
                 # The next plan replaces it by one under the runtime that the host has now.
-                lost = evolve(sandbox, phase=Phase.EXITED, is_broken=True)
+                lost = evolve(sandbox, phase=Phase.EXITED)
                 state.observed = evolve(state.observed, sandbox=lost)
                 return
             sandbox = evolve(sandbox, phase=Phase.RUNNING, pid=pid, disconnected=False)

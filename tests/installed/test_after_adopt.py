@@ -148,13 +148,15 @@ def test_removing_docker_removes_nothing_that_edgek_needs(pi):
     pi.settle()
 
 
-def test_a_runtime_that_is_gone_all_the_same_is_reported_and_a_restart_ends(pi):
+def test_a_runtime_that_is_gone_all_the_same_is_reported_and_its_steps_help(pi):
     pi.run("rm /opt/edgek/libexec/runc")
     assert "has been removed" in pi.attempt(f"cd {FOLDER}; edgek compose exec -T db true").stderr
     assert "sudo apt-get install runc" in pi.attempt("edgek doctor").stdout
     until(lambda: verdict(pi) == "Unsettled", "the verdict", PATIENCE_S)
     assert "edgek compose -p ledger restart db" in pi.attempt("edgek status").stdout
-    pi.run("edgek compose -p ledger restart")
+    pi.attempt("timeout 30 edgek compose -p ledger restart db")
+    until(lambda: "--force-recreate" in pi.attempt("edgek status").stdout, "the step", PATIENCE_S)
+    compose(pi, "up -d --force-recreate")
     compose(pi, "exec -T db true")
     pi.settle()
     assert runtimes(pi) == {"crun"}

@@ -211,7 +211,7 @@ def _programs(facts: Rootless) -> Iterator[Finding]:
     for name in facts.lost_runtimes:
         message = (
             f"Running containers were started with {name}, which has been removed. Their health "
-            "checks and `exec` fail until it is back or they have been restarted."
+            "checks and `exec` fail until it is back or they have been recreated."
         )
         fix = packages.install_command([Package(name, name, (name,))])
         yield Finding("podman", ERROR, message, (fix,))

@@ -92,7 +92,6 @@ class Sandbox:
     attached: bool = False  # has its address on a veth
     disconnected: bool = False  # its veth was removed for good
     before_reboot: bool = False  # it ran before a reboot, so its namespaces are gone
-    is_broken: bool = False  # it has exited, and cannot be started again
 
 
 @frozen(kw_only=True)

@@ -2,6 +2,7 @@
 
 import trio
 
+from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.errors import RuntimeFailed
 from edgek.host.runtime.model import Phase
 from tests.support.pods.podman_rig import Rig, pod_document
@@ -13,10 +14,12 @@ def runs(rig):
     return [c for c in rig.runtime.containers.values() if c.phase is Phase.RUNNING]
 
 
-async def without_runtime(folder, nursery):
+async def without_runtime(folder, nursery, labels=None):
     """Return a rig with a running pod, whose runtime is gone, and the ids of its containers."""
     await (rig := Rig(folder)).start(nursery)
-    rig.create(pod_document("web"))
+    pod = pod_document("web")
+    pod["metadata"]["labels"] = labels or {}
+    rig.create(pod)
     await rig.until(lambda: len(runs(rig)) == 2)
     runtime, old = rig.runtime, {*rig.runtime.containers}
     start, remove_pod = runtime.start, runtime.remove_pod
@@ -52,3 +55,14 @@ async def test_after_a_reboot_the_containers_are_created_again(tmp_path, nursery
     with trio.fail_after(20):
         await rig.until(lambda: len(runs(rig)) == 2)
     assert old.isdisjoint(rig.runtime.containers)
+
+
+async def test_a_compose_container_waits_with_its_files(tmp_path, nursery, autojump_clock):
+    rig, old = await without_runtime(tmp_path, nursery, {COMPOSE_SERVICE: "web"})
+    rig.stop()
+    await trio.sleep(1)
+    rig.runtime.boot()
+    await rig.start(nursery)
+    await trio.sleep(600)
+    assert set(rig.runtime.containers) == old
+    assert "--force-recreate" in rig.status("web").container_statuses[0].state.waiting.message

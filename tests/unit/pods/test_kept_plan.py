@@ -10,7 +10,6 @@ from edgek.host.runtime.model import (
     CreateContainer,
     Phase,
     Release,
-    RemoveSandbox,
     Signal,
     StartContainer,
     StartSandbox,
@@ -52,8 +51,6 @@ def test_an_exited_sandbox_starts_again_once_nothing_runs_in_it():
     assert kill.kill
     ended = container(Phase.EXITED, reason=CUT_OFF)
     assert plan(service(), seen(ended, sandbox=EXITED), READY).actions == (StartSandbox(), again())
-    broken = seen(ended, sandbox=evolve(EXITED, is_broken=True))
-    assert plan(service(), broken, READY).actions == (RemoveSandbox(),)
 
 
 def test_a_stop_signals_and_then_releases_once():

@@ -83,7 +83,7 @@ def exec_request(
     if (program := oci_runtimes.locate(runtime)) is None:
         raise RuntimeFailed(
             f"the container was started with {runtime}, which has been removed",
-            hint="restart the container",
+            hint="install it again, or recreate the container",
         )
     process = _main_process(conmon)
     process |= {"args": list(argv), "terminal": tty}
