@@ -80,9 +80,9 @@ def run_batch(host: Host, names: list[str], fault: Callable, rng: random.Random)
         len(names),
         BATCH_TIMEOUT_S,
     )
-    # A finished pod keeps only its container, for the log. If Podman is killed while it mounts or
-    # unmounts one, that stays mounted until it is removed. A batch of cleanups dies with the agent.
-    mounts = pod_remains.MOUNTS + ("" if fault is cut_power else " | grep -v /merged$")
+    # A finished pod keeps only its container, for the log. If Podman is killed while it mounts
+    # one, it counts that mount twice, and the container stays mounted until it is removed.
+    mounts = pod_remains.MOUNTS + (" | grep -v /merged$" if fault is kill_service else "")
     until_equal(lambda: pod_remains.lines(host, mounts), [], PATIENCE_S)
     host.run(f"{AS_EDGEK} systemctl --user start podman.service")
     host.run("edgek delete jobs --all --wait=false")

@@ -129,10 +129,13 @@ def command(config: Config) -> list[str]:
 
 
 def local_command(config: Config) -> list[str]:
-    """Return the beginning of a command line that acts on the service's containers."""
+    """Return the beginning of a command line that acts on the service's containers.
+
+    The command outlives the agent, because Podman does not take up what it was killed in."""
     runtime = f"XDG_RUNTIME_DIR={config.podman_socket.parent.parent}"
-    environment = [] if config.podman_spawn else ["env", runtime]
-    return [*_unprivileged(), *environment, *_podman(config)]
+    scope = ["env", runtime, "systemd-run", "--user", "--scope", "--quiet", "--collect", "--"]
+    apart = ["setsid", "--fork", "--wait", *([] if config.podman_spawn else scope)]
+    return [*_unprivileged(), *apart, *_podman(config)]
 
 
 def _podman(config: Config) -> list[str]:
