@@ -266,6 +266,29 @@ def test_it_comes_back_once_with_its_address(host, fault: Callable[[Host], None]
     until_equal(lambda: len(pod_remains.remains(host)["links"]), 2)
 
 
+def test_a_container_whose_start_podman_did_not_record_runs_once_and_stops(host):
+    def copies() -> list[str]:
+        return lines(host, "pgrep -fx 'sleep 9999'")
+
+    host.run("mkdir -p kept; cd kept; cat > compose.yaml; edgek compose up -d --wait", KEPT)
+    id = host.run(f"{AS_EDGEK} podman ps --quiet --no-trunc").strip()
+    host.run("systemctl stop edgek")
+    # These are the steps of a start up to the one in which Podman's service would store it.
+    host.run(f"{AS_EDGEK} sh -ec 'podman stop -t 0 {id}; podman init {id}'")
+    host.run(f"{AS_EDGEK} podman unshare crun start {id}")
+    until(copies, "its start")
+    (copy,) = copies()
+
+    host.run("systemctl start edgek")
+    host.settle()
+    assert copies() == [copy]
+    host.run("edgek compose -p kept stop")
+    assert copies() == []
+    host.run("edgek compose -p kept start")
+    until_equal(lambda: len(copies()), 1)
+    assert host.run(f"{AS_EDGEK} podman ps --quiet --no-trunc").strip() == id
+
+
 def test_a_lan_address_comes_without_a_restart_and_ends_with_the_lease(host):
     def answers() -> bool:
         ask = ["curl", "-sm", "1", f"http://{LAN_ADDRESS}:8080/"]

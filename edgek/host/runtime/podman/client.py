@@ -37,6 +37,7 @@ from edgek.host.facts.usage import read_number
 from edgek.host.runtime import image_names
 from edgek.host.runtime.breaker import Breaker
 from edgek.host.runtime.credentials import Credentials
+from edgek.host.runtime.exec.oci import container_id
 from edgek.host.runtime.interface import (
     CHUNK_BYTES,
     TEMPORARY,
@@ -51,12 +52,13 @@ from edgek.host.runtime.interface import (
     Send,
 )
 from edgek.host.runtime.model import Image, Phase, StoredImage
-from edgek.host.runtime.podman import oom, responses
+from edgek.host.runtime.podman import oom, responses, unrecorded
 from edgek.host.runtime.podman import payload as payloads
 from edgek.host.runtime.podman.exits import Exits, wait_process
 from edgek.host.runtime.podman.responses import MESSAGE_CHARS_MAX
 from edgek.host.runtime.podman.seccomp_cache import SeccompCache
 from edgek.util import atomic
+from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
     from edgek.host.runtime.podman.loopback import Registry
@@ -102,13 +104,14 @@ class Client:
         self._in_progress: dict[trio.CancelScope, float] = {}
         self._calling = trio.Event()
         self._exits = Exits()
-        self._filters = SeccompCache(config.podman_socket.parent.parent / "crun")
-        self._usual_exits = config.podman_socket.parent.parent / "libpod/tmp/exits"
+        self._runtime_dir = config.podman_socket.parent.parent
+        self._filters = SeccompCache(self._runtime_dir / "crun")
         self._pause: trio.Event | None = None  # is set when containers may be created again
         self._sessions: list[Any] = []  # idle ones; taken and given back by worker threads
         self._info: Info | None = None
         self._paths: responses.StoragePaths | None = None
         self._has_made_pod = False
+        self._unrecorded: set[str] = set()  # started containers that Podman calls initialized
         self._digests: dict[str, tuple[str, ...]] = {}  # by image id
 
     def __enter__(self) -> Client:
@@ -153,6 +156,7 @@ class Client:
             "list containers", lambda api: tuple(responses.listed(c) for c in api.get(path))
         )
         paths = await self.storage_paths()
+        listed = tuple(self._as_it_is(c, paths) for c in listed)
         for c in listed:
             if c.phase is Phase.RUNNING:
                 self._exits.learn_directory(paths.run(c.id, "conmon.pid"))
@@ -160,6 +164,14 @@ class Client:
             with suppress(RuntimeFailed):
                 await self.image(id)  # for `digests`
         return listed
+
+    def _as_it_is(self, c: Listed, paths: responses.StoragePaths) -> Listed:
+        """A container that has run unrecorded counts as running until `wait_exit` has its exit."""
+        if c.phase is not Phase.CREATED or not unrecorded.was_started(c.id, self._runtime_dir):
+            return c
+        self._unrecorded.add(c.id)
+        pid = unrecorded.first_pid(c.id, paths)
+        return evolve(c, phase=Phase.RUNNING, pid=pid, started_at=time.time())
 
     async def create_pod(self, payload: Mapping[str, Any], *, light: bool = False) -> Created:
         def create(api: _Api) -> Created:
@@ -194,11 +206,18 @@ class Client:
     async def start(self, id: str) -> int:
         paths = await self.storage_paths()
         with suppress(OSError):  # A short run's conmon is gone before it can be asked.
-            self._exits.add_directory(self._usual_exits)
+            self._exits.add_directory(self._runtime_dir / "libpod/tmp/exits")
         self._exits.expect_next(id)
 
         def start(api: _Api) -> int:
-            api.post(f"/containers/{id}/start", ok=(304,))
+            try:
+                api.post(f"/containers/{id}/start", ok=(304,))
+            except RuntimeFailed:
+                states = responses.states(api.get(_states_path([id])))
+                has_run = unrecorded.was_started(id, self._runtime_dir)
+                if not has_run or states.get(id) != "initialized":
+                    raise
+                self._unrecorded.add(id)
             return _read_pid(paths.run(id, "pidfile"))
 
         try:
@@ -234,7 +253,10 @@ class Client:
         path = f"/containers/{id}?force=true&timeout=0&volumes=true"
         if with_dependents:  # A debug container depends on the one whose processes it sees.
             path += "&depend=true"
+        pid = unrecorded.first_pid(id, self._paths) if self._paths else 0
         await self._change(f"remove container {id[:12]}", lambda api: api.delete(path, ok=(_GONE,)))
+        if pid and container_id(pid) == id:
+            self.signal(id, pid, signal.SIGKILL)
 
     async def layer(self, id: str) -> Path | None:
         path = f"/containers/{id}/json"
@@ -399,6 +421,10 @@ class Client:
 
     async def wait_exit(self, id: str, pid: int) -> Exit:
         exit = await self._exits.wait(id, pid)
+        if id in self._unrecorded:
+            self._unrecorded.remove(id)
+            with suppress(RuntimeFailed, RuntimeUnavailable):  # Its next start then finds it so.
+                await self.stop(id)  # Only this makes Podman record the exit, and clean up.
         if exit.code is None:
             exit = await self._ask_exit(id, exit)
         is_oom = exit.code == 137 and self._paths is not None and self._paths.oom(id).exists()
@@ -410,8 +436,7 @@ class Client:
     async def states_of(self, ids: Collection[str]) -> dict[str, str]:
         """Return Podman's word for the state of each of these containers that exists. An inspect
         would make Podman log an error for each container of a light pod that has ended."""
-        filters = quote(json.dumps({"id": sorted(ids)}))
-        path = f"/containers/json?all=true&sync=true&filters={filters}"  # Podman 5 needs `sync`.
+        path = _states_path(ids)
         return await self._call("list containers", lambda api: responses.states(api.get(path)))
 
     def signal(self, id: str, pid: int, number: int) -> None:
@@ -779,6 +804,11 @@ def _accepted(status: int, body: bytes) -> bytes:
     if status >= 400:
         raise RuntimeFailed(responses.refusal(status, body))
     return body
+
+
+def _states_path(ids: Collection[str]) -> str:
+    filters = quote(json.dumps({"id": sorted(ids)}))
+    return f"/containers/json?all=true&sync=true&filters={filters}"  # Podman 5 needs `sync`.
 
 
 def _tag_query(name: str) -> str:

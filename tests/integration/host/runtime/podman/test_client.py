@@ -16,6 +16,7 @@ import trio
 from edgek.config import Config
 from edgek.errors import RuntimeUnavailable
 from edgek.host.runtime.interface import RuntimeHealth
+from edgek.host.runtime.model import Phase
 from edgek.host.runtime.podman import client as client_module
 from edgek.host.runtime.podman import seccomp_cache
 from edgek.host.runtime.podman.client import Client
@@ -202,4 +203,25 @@ async def test_a_reused_seccomp_filter_is_the_one_that_crun_compiles(runtime, ho
     assert usual != wider
     assert await run(seccomp_profile_path="unconfined") == (False, b"")
     assert await run() == (True, usual)
+    await runtime.remove_pod(made.id)
+
+
+async def test_a_start_that_podman_was_killed_in_counts_as_one(runtime, host):
+    found = await runtime.image(IMAGE)
+    made = await runtime.create_pod(pod_payload("half"))
+    await runtime.start(made.infra_id)
+    id = await runtime.create_container(container_payload("half", made.id, found.id))
+
+    async def listed():
+        return next((c.phase, c.pid) for c in await runtime.list("half") if c.id == id)
+
+    pid = await runtime.init(id)
+    assert await listed() == (Phase.CREATED, 0)
+    host.podman("unshare", "crun", "start", id)  # Podman's next step would be to store that.
+    assert await listed() == (Phase.RUNNING, pid)
+    assert await runtime.start(id) == pid
+    runtime.signal(id, pid, signal.SIGKILL)
+    with trio.fail_after(30):
+        assert (await runtime.wait_exit(id, pid)).code == 137
+    assert await runtime.start(id) not in (0, pid)
     await runtime.remove_pod(made.id)
