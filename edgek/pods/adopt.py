@@ -120,6 +120,14 @@ def _kind(pod: Pod, spec: Container) -> ContainerKind:
     return ContainerKind.APP if spec in pod.spec.containers else ContainerKind.EPHEMERAL
 
 
+def was_oom_killed(pod: Pod, c: ObservedContainer) -> bool:
+    """Only the pod's status remembers that. The cgroup's counter was read at the exit."""
+    oom = (f"podman://{c.id}", c.exit_code, end_reason(c.exit_code, oom=True))
+    not_running = (status for status in container_statuses(pod) if status.state.running is None)
+    ends = (status.state.terminated or status.last_state.terminated for status in not_running)
+    return any(end and (end.container_id, end.exit_code, end.reason) == oom for end in ends)
+
+
 def interrupted(c: ObservedContainer, wall: float) -> ObservedContainer:
     """Mark a container that ran when the host lost power as failed. Podman offers to start it
     again, although it may have done all or part of its work."""

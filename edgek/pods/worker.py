@@ -106,6 +106,7 @@ from edgek.pods.probes.listening import PortWatch
 from edgek.pods.probes.state import ProbeTasks
 from edgek.pods.reporting.status import (
     StatusInputs,
+    end_reason,
     health_condition,
     limits_condition,
     probes_condition,
@@ -294,6 +295,8 @@ class PodWorker:
                 and state.files.is_cut_off(c, c.finished_at, grace_s(state.pod))
             ):
                 state.replace(evolve(c, reason=CUT_OFF))
+            elif c.phase is Phase.EXITED and adopting.was_oom_killed(state.pod, c):
+                state.replace(evolve(c, reason=end_reason(c.exit_code, oom=True)))
             elif c.phase is Phase.CREATED and c.started_at and never_restarts:
                 state.replace(adopting.interrupted(c, time.time()))
         noted = state.files.start_before_boot

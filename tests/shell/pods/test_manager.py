@@ -262,6 +262,18 @@ async def test_while_another_host_is_there_its_dataplane_gets_longer(tmp_path, a
         assert LINGER_FAR_S - 0.01 <= rig.runtime.signals[0][0] - told < DRAIN_FAR_S
 
 
+async def test_a_new_agent_still_knows_of_an_oom_kill(tmp_path, nursery, autojump_clock):
+    await (rig := Rig(tmp_path)).start(nursery)
+    rig.create(pod_document("web", restartPolicy="Never"))
+    await rig.until_phase("web", "Running")
+    rig.runtime.finish(rig.runtime.find("main").id, 137, oom=True)
+    await rig.until_phase("web", "Failed")
+    rig.stop()
+    await rig.start(nursery)
+    await trio.sleep(100)
+    assert rig.status("web").container_statuses[0].state.terminated.reason == "OOMKilled"
+
+
 async def test_a_new_agent_adopts_what_runs(tmp_path, autojump_clock):
     rig = Rig(tmp_path)
     async with trio.open_nursery() as nursery:
