@@ -1,7 +1,7 @@
 """The protocol that a container runtime implements.
 
-`podman/client.py` is the real implementation, to which `podman/light.py` adds light pods, and
-`tests.fakes.podman` is a fake. The tests in tests/support/pods/podman_contract.py run against all.
+`podman/client.py` is the real implementation and `tests.fakes.podman` is a fake. The contract
+tests in tests/support/pods/podman_contract.py run against both. `podman/light.py` adds light pods.
 
 RuntimeUnavailable means that there was no usable response. The call may still have had an effect,
 so list the containers before repeating it. RuntimeFailed means that the runtime returned an error.

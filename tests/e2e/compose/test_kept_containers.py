@@ -93,7 +93,8 @@ def test_a_crash_a_stop_a_restart_and_a_power_cut_keep_files_and_log(project: Pr
     project.edgek("compose start app")
     assert [project.runs(service) for service in ("db", "app", "task")] == [3, 2, 0]
 
-    project.edgek("compose restart db")
+    said = project.node.run("edgek", "compose", "-p", "kept", "restart", "db").stderr
+    assert "recreated" not in said
     project.edgek("compose up -d")
     assert [project.runs(service) for service in ("db", "app", "task")] == [4, 2, 2]
     assert project.edgek("compose exec -T db cat /run/secrets/key") == "first"
@@ -133,7 +134,8 @@ def test_an_edit_a_changed_secret_and_a_restore_recreate_it(project: Project) ->
     (secret,) = (volume["secret"]["secretName"] for volume in volumes if "secret" in volume)
     (key,) = project.node.json("get", "secret", secret, "-n", "kept")["data"]
     project.edgek(f"""patch secret {secret} -n kept -p '{{"data": {{"{key}": "c2Vjb25k"}}}}'""")
-    project.edgek("compose restart db")
+    said = project.node.run("edgek", "compose", "-p", "kept", "restart", "db").stderr
+    assert "service db was recreated" in said
     assert project.edgek("compose exec -T db cat /run/secrets/key") == "second"
     assert project.runs("db") == 1
     assert "because a Secret" in project.edgek("events -n kept")

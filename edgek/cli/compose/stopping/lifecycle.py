@@ -89,6 +89,7 @@ def start(context: ComposeContext, names: Sequence[str], wait: bool, wait_timeou
         if is_starting or (wait and not is_down(service)):
             awaited.append(service.name)
     _wait_started(context, awaited, healthy=wait, timeout_s=wait_timeout)
+    _tell_of_recreated(context, chosen)
 
 
 @click.command()
@@ -124,6 +125,7 @@ def restart(context: ComposeContext, names: Sequence[str], timeout: int | None) 
     finally:
         signal.signal(signal.SIGHUP, on_hangup)
     _wait_started(context, started, is_restart=True)
+    _tell_of_recreated(context, chosen)
 
 
 @click.command()
@@ -300,6 +302,20 @@ def _wait_started(
             watches=not healthy,
         )
         wait.run(timeout_s)
+
+
+def _tell_of_recreated(context: ComposeContext, before: Sequence[Service]) -> None:
+    """Name the services that have not kept their containers, as after a move or a changed mount."""
+    now = {service.name: _container_ids(service) for service in services.listed(context)}
+    for service in before:
+        old, new = _container_ids(service), now.get(service.name)
+        if old and new and old.isdisjoint(new):
+            warn(f"service {service.name} was recreated, without its files outside volumes")
+
+
+def _container_ids(service: Service) -> set[str]:
+    statuses = (container.status for container in service.containers)
+    return {status["containerID"] for status in statuses if "containerID" in status}
 
 
 def _refuse_ended_jobs(named: Sequence[Service]) -> None:
