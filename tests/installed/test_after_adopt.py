@@ -138,6 +138,9 @@ def test_removing_docker_removes_nothing_that_edgek_needs(pi):
     before = pi.workloads()
     pi.run(f"dpkg -i crun.deb; apt-mark auto {NEEDED} podman")
     pi.run(f"{APT} purge --autoremove docker.io docker-cli docker-compose ufw")
+    assert pi.workloads() == before
+    compose(pi, "restart db")  # Podman's service then runs while runc is removed.
+    before = pi.workloads()
     pi.run("dpkg --purge runc; ! which runc")  # Docker's own containerd.io takes it along.
     assert set(pi.run(f"dpkg-query -Wf '${{db:Status-Status}} ' {NEEDED}").split()) == {"installed"}
     compose(pi, "exec -T db true")

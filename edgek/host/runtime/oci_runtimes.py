@@ -21,6 +21,11 @@ def locate(runtime: str) -> str | None:
     return next((path for path in (runtime, *others) if os.access(path, os.X_OK)), None)
 
 
+def has_only_spare_runc() -> bool:
+    """Return whether runc's package is gone, and edgek's copy of it is left."""
+    return locate("runc") == f"{SPARE_DIRECTORY}/runc"
+
+
 def in_use(uid: int, proc: Path = Path("/proc")) -> set[str]:
     """Return the paths of the runtimes that this user's running containers were started with."""
     found = set()

@@ -34,7 +34,7 @@ import trio
 from edgek.config import Config
 from edgek.errors import RuntimeFailed, RuntimeUnavailable, first_of
 from edgek.host.facts.usage import read_number
-from edgek.host.runtime import image_names
+from edgek.host.runtime import image_names, oci_runtimes
 from edgek.host.runtime.breaker import Breaker
 from edgek.host.runtime.credentials import Credentials
 from edgek.host.runtime.exec.oci import container_id
@@ -52,7 +52,7 @@ from edgek.host.runtime.interface import (
     Send,
 )
 from edgek.host.runtime.model import Image, Phase, StoredImage
-from edgek.host.runtime.podman import oom, responses, unrecorded
+from edgek.host.runtime.podman import oom, registry_config, responses, unrecorded
 from edgek.host.runtime.podman import payload as payloads
 from edgek.host.runtime.podman.exits import Exits, wait_process
 from edgek.host.runtime.podman.responses import MESSAGE_CHARS_MAX
@@ -200,7 +200,7 @@ class Client:
 
     async def init(self, id: str) -> int:
         paths, path = await self.storage_paths(), f"/containers/{id}/init"
-        await self._change(f"start container {id[:12]}", lambda api: api.post(path, ok=(304,)))
+        await self._starting(id, lambda api: api.post(path, ok=(304,)))
         return _read_pid(paths.run(id, "pidfile"))
 
     async def start(self, id: str) -> int:
@@ -221,13 +221,27 @@ class Client:
             return _read_pid(paths.run(id, "pidfile"))
 
         try:
-            pid = await self._change(f"start container {id[:12]}", start)
+            pid = await self._starting(id, start)
         except BaseException:
             self._exits.forget(id)
             raise
         self._exits.learn_directory(paths.run(id, "conmon.pid"))
         self._filters.started(id)
         return pid
+
+    async def _starting(self, id: str, call: Callable[[_Api], T]) -> T:
+        """Podman's service looks for runc only once. If its package has been removed since, try
+        again with a new service, which finds the spare copy."""
+        verb = f"start container {id[:12]}"
+        try:
+            return await self._change(verb, call)
+        except RuntimeFailed as error:
+            if not (responses.may_lack_runc(error.message) and oci_runtimes.has_only_spare_runc()):
+                raise
+        with suppress(OSError), trio.move_on_after(SLOW_CALL_S):
+            if pid := await trio.to_thread.run_sync(registry_config.end_service, self._path):
+                await wait_process(pid)
+        return await self._change(verb, call)
 
     def network_of(self, infra_id: str, pid: int) -> PodNamespace:
         return PodNamespace(pid)

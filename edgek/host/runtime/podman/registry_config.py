@@ -84,21 +84,23 @@ def write(config: Config, folder: Path) -> bool:
     return found != wanted
 
 
-def end_service(path: Path) -> None:
+def end_service(path: Path) -> int:
     """End a running service, since Podman 6 cannot reload its settings. Its socket starts the next.
 
-    systemd created the socket, so only the credentials attached to a response identify the
-    process."""
+    Return its pid, or 0. systemd created the socket, so only the credentials attached to a response
+    identify the process."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as asking:
         asking.settimeout(PING_TIMEOUT_S)
         asking.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
         try:
             asking.connect(str(path))
         except (FileNotFoundError, ConnectionRefusedError):
-            return  # it reads them when it starts
+            return 0  # it reads them when it starts
         asking.sendall(b"GET /_ping HTTP/1.0\r\n\r\n")
         _, extra, _, _ = asking.recvmsg(4096, socket.CMSG_SPACE(_CREDENTIALS.size))
     for _, _, data in extra:
         pid = _CREDENTIALS.unpack(data)[0]
         if pid > 0 and b"\0system\0service\0" in Path(f"/proc/{pid}/cmdline").read_bytes():
             os.kill(pid, signal.SIGTERM)
+            return int(pid)
+    return 0

@@ -91,6 +91,11 @@ def lacks_runtime(error: str) -> bool:
     return re.search(r"runtime \S+ is missing", error) is not None
 
 
+def may_lack_runc(error: str) -> bool:
+    """Return whether Podman or conmon may have failed because runc is not where it was."""
+    return re.search("conmon failed|/runc: no such file", error) is not None
+
+
 def lacks_storage(error: str) -> bool:
     """Return whether an error says that Podman's store no longer has a container's files."""
     unknown = "layer not known|container not known|no such container"
