@@ -156,8 +156,9 @@ def test_a_runtime_that_is_gone_all_the_same_is_reported_and_its_steps_help(pi):
     assert "has been removed" in pi.attempt(f"cd {FOLDER}; edgek compose exec -T db true").stderr
     assert "sudo apt-get install runc" in pi.attempt("edgek doctor").stdout
     until(lambda: verdict(pi) == "Unsettled", "the verdict", PATIENCE_S)
-    assert "edgek compose -p ledger restart db" in pi.attempt("edgek status").stdout
-    pi.attempt("timeout 30 edgek compose -p ledger restart db")
+    status = pi.attempt("edgek status").stdout
+    assert "sudo edgek doctor" in status.partition("ledger restart")[0], status
+    pi.attempt("timeout 30 edgek compose -p ledger restart")
     until(lambda: "--force-recreate" in pi.attempt("edgek status").stdout, "the step", PATIENCE_S)
     compose(pi, "up -d --force-recreate")
     compose(pi, "exec -T db true")

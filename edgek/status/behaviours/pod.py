@@ -302,12 +302,16 @@ def _unchecked(pod: Pod, snapshot: Snapshot, now: float) -> Verdict | None:
     if probes is None or probes.reason != PROBE_NOT_RUN:
         return None
     host = pod.spec.node_name or ""
-    doctor = Step("run", sudo_edgek("doctor"), host=host, condition="if that does not help")
+    # The doctor comes first: a container whose OCI runtime is gone would not start again.
+    doctor = Step("run", sudo_edgek("doctor"), host=host)
+    restart = Step(
+        "restart it with", remedies.restart(pod, snapshot), condition="if that finds nothing"
+    )
     return Verdict(
         UNSETTLED,
         f"its health is not checked: {probes.message}",
         seconds_since(probes.last_transition_time, now),
-        remedy=(Step("restart it with", remedies.restart(pod, snapshot)), doctor),
+        remedy=(doctor, restart),
     )
 
 
