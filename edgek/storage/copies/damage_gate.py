@@ -20,6 +20,7 @@ from edgek.controllers.storage import retention
 from edgek.errors import Conflict
 from edgek.storage.context import Context
 from edgek.storage.copies.node import NodeCopies, damage_summary
+from edgek.storage.worker import jobs
 from edgek.util import progress
 
 if TYPE_CHECKING:
@@ -77,9 +78,9 @@ class DamageGate:
         where = f"{what} on node {self._context.config.node_name}"
 
         async def compare(*, mends: bool) -> Answer:
-            job = {"place": place, "within": within, "mends": mends}
+            job = jobs.DAMAGE(place=place, within=within, mends=mends)
             with progress.step("Checking the copy"):
-                found: Answer = await self._copies.query(f"check {what}", "damage", **job)
+                found = await self._copies.workers.query(f"check {what}", job)
             if replaces and found["topmost"] is None:
                 raise Damaged(where, found, "it is too damaged to replace live files; use another")
             return found

@@ -35,7 +35,8 @@ from edgek.storage.layout import checks, mounts
 from edgek.storage.layout.on_disk import TRASH
 from edgek.storage.local import disks, room
 from edgek.storage.local.directories import Directories, directory_of
-from edgek.storage.worker.folders.differences import Differences, listed, shortened
+from edgek.storage.worker import jobs
+from edgek.storage.worker.folders.differences import listed, shortened
 from edgek.storage.worker.folders.late_edits import DRAFT
 from edgek.util.classes import asdict, frozen
 
@@ -63,6 +64,7 @@ class FolderRestore:
     ) -> None:
         self._context, self._volumes = context, volumes
         self._copies, self._snapshots = copies, snapshots
+        self._workers = copies.workers
 
     async def prepare(self, folder: PersistentVolume, source: str) -> None:
         """Check that the folder's files can be replaced, and pre-copy them while its pods run."""
@@ -110,8 +112,8 @@ class FolderRestore:
         draft = _draft_path(folder, copy)
         await self._snapshots.note(draft, move.id_in(copy))
         try:
-            what = "copy a folder ahead"
-            await self._copies.run(what, "make_draft", folder=folder, source=source, draft=draft)
+            job = jobs.MAKE_DRAFT(folder=folder, source=source, draft=draft)
+            await self._workers.run("copy a folder ahead", job)
         except EdgekError as error:
             log.warning("volumes.draft_failed folder=%s error=%s", folder, error)
             await self._snapshots.discard(draft)
@@ -124,10 +126,10 @@ class FolderRestore:
     def _drafts(self, copy: str) -> list[str]:
         return [key for key in self._volumes.state.snapshots if key == _draft_path(key, copy)]
 
-    def _draft_argument(self, volume: PersistentVolume, folder: str) -> dict[str, str]:
-        """Return the worker's argument for the duplicate that `_make_draft` has made, or {}."""
+    def _draft(self, volume: PersistentVolume, folder: str) -> str:
+        """Return the path of the duplicate that `_make_draft` has made, or ""."""
         draft = _draft_path(folder, volume.metadata.annotations.get(pv.FROM_COPY, ""))
-        return {"draft": draft} if draft in self._volumes.state.snapshots else {}
+        return draft if draft in self._volumes.state.snapshots else ""
 
     async def rewound_scope(
         self, volume: PersistentVolume, directory: str, points: Sequence[str] = ()
@@ -152,10 +154,8 @@ class FolderRestore:
         the name by which the owner knows the `folder`."""
         if not scope.spared:
             return ""
-        differing = await self._copies.query(
-            f"compare {path}", "differing", folder=folder, source=source, names=scope.spared
-        )
-        names = listed(shortened(differing))
+        job = jobs.DIFFERING(folder=folder, source=source, names=scope.spared)
+        names = listed(shortened(await self._workers.query(f"compare {path}", job)))
         note = f"The project's own files in {path} were not restored, and these differ: {names}."
         return note if names else ""
 
@@ -168,10 +168,10 @@ class FolderRestore:
         left_out: Sequence[str] | None = None,
     ) -> str:
         """Return a note on the files that lose metadata because they are replaced, or ""."""
-        job = {"parts": scope.parts, "spared": scope.spared, "left_out": left_out}
-        found = await self._copies.query(
-            f"compare {path}", "losing_metadata", folder=folder, source=source, **job
+        job = jobs.LOSING_METADATA(
+            folder=folder, source=source, parts=scope.parts, spared=scope.spared, left_out=left_out
         )
+        found = await self._workers.query(f"compare {path}", job)
         note = f"These were replaced, and have lost an ACL or attributes: {listed(found)}."
         return note if found["count"] else ""
 
@@ -210,12 +210,13 @@ class FolderRestore:
         if scope.parts == [""] and not scope.spared:
             return new
         what = "keep the project's own files"
-        query = partial(self._copies.query, what, folder=present)
-        kept = await query("untouched", parts=scope.parts, spared=scope.spared)
+        untouched = jobs.UNTOUCHED(folder=present, parts=scope.parts, spared=scope.spared)
+        kept = await self._workers.query(what, untouched)
         if not kept:
             return new
-        names = listed(shortened(await query("differing", source=new.path(), names=scope.spared)))
-        await self._copies.run(what, "put", folder=new.path(), source=present, parts=kept)
+        differing = jobs.DIFFERING(folder=present, source=new.path(), names=scope.spared)
+        names = listed(shortened(await self._workers.query(what, differing)))
+        await self._workers.run(what, jobs.PUT(folder=new.path(), source=present, parts=kept))
         note = f"The project's own files were not restored, and these differ: {names}."
         noted: PersistentVolume = with_annotations(new, {pv.PLACED: note if names else None})
         return noted
@@ -344,13 +345,8 @@ class FolderRestore:
         inspection = await self._volumes.disks.inspect(self._volumes.reach(plan.path))
         if inspection.mount.is_remote:  # There, every file may look open.
             return
-        found = await self._copies.query(
-            f"look for open files in {plan.path}",
-            "open_files",
-            folder=plan.folder,
-            parts=plan.scope.parts,
-            spared=plan.scope.spared,
-        )
+        job = jobs.OPEN_FILES(folder=plan.folder, parts=plan.scope.parts, spared=plan.scope.spared)
+        found = await self._workers.query(f"look for open files in {plan.path}", job)
         if names := listed(found):
             raise Unavailable(
                 f"a program has files in {plan.path} open for writing: {names}",
@@ -390,17 +386,16 @@ class FolderRestore:
     ) -> None:
         """Replace the folder's files in the plan's scope with those of the volume."""
         created = volume.metadata.creation_timestamp
-        draft = self._draft_argument(volume, plan.folder) if plan.scope.parts == [""] else {}
-        await self._copies.run(
-            f"write {plan.path}",
-            "put_draft" if draft else "put",
+        draft = self._draft(volume, plan.folder) if plan.scope.parts == [""] else ""
+        put = partial(jobs.PUT_DRAFT, draft=draft) if draft else jobs.PUT
+        job = put(
             folder=plan.folder,
             source=plan.source,
             entries=self._trash_paths(former) if former else [],
             since=times.to_epoch(created) if created else 0,
             **asdict(plan.scope),
-            **draft,
         )
+        await self._workers.run(f"write {plan.path}", job)
         await self.discard_draft(volume.metadata.annotations[pv.FROM_COPY])
 
     async def _remove_if_replaced(self, volume: PersistentVolume) -> None:
@@ -428,10 +423,8 @@ class FolderRestore:
 
     async def _find(self, pattern: str, *directories: str) -> list[str]:
         """Return the names of the files in the directories that match the pattern."""
-        names: list[str] = await self._copies.query(
-            "list the folder", "find", directories=directories, pattern=pattern
-        )
-        return names
+        job = jobs.FIND(directories=directories, pattern=pattern)
+        return await self._workers.query("list the folder", job)
 
     async def _scope(
         self,
@@ -462,15 +455,16 @@ class FolderRestore:
         """Find the differing files that are preserved, or that go to the trash with `saved`."""
         path = volume.metadata.annotations[pv.INTO_FOLDER]
         folder = await self._volumes.as_pods_see(path)
-        query = partial(self._copies.query, f"compare {path}", folder=folder, source=source)
         note = await self.metadata_note(path, folder, source, scope)
         if scope.spared or saved is None or folders.is_rewind(volume):
             spared = await self.spared_note(path, folder, source, scope)
             return Findings(note=f"{spared} {note}".strip())
+        since = folder_restore.left_at(saved)
+        job = jobs.COMPARE(
+            folder=folder, source=source, part=saved.only(), since=since, own=scope.own
+        )
         with advising_grant(volume, path):
-            differences: Differences = await query(
-                "compare", part=saved.only(), since=folder_restore.left_at(saved), own=scope.own
-            )
+            differences = await self._workers.query(f"compare {path}", job)
         if names := listed(differences["replaced"]):
             note = (
                 f"Files in {path} that differed went to the trash of host {saved.node()}, "
@@ -523,18 +517,18 @@ class FolderRestore:
     ) -> None:
         """Raise Unavailable unless the files of `source` can safely be put into the folder."""
         folder = await self._volumes.as_pods_see(path)
+        job = jobs.CHECK(
+            folder=folder,
+            parts=scope.parts,
+            source=source,
+            replaces=replaces,
+            spared=scope.spared,
+            unsaved=unsaved,
+            draft=self._draft(volume, folder),
+        )
+        target = Path(path, *scope.parts) if len(scope.parts) == 1 else path
         with advising_grant(volume, path):
-            await self._copies.run(
-                f"restore into {Path(path, *scope.parts) if len(scope.parts) == 1 else path}",
-                "check",
-                folder=folder,
-                parts=scope.parts,
-                source=source,
-                replaces=replaces,
-                spared=scope.spared,
-                unsaved=unsaved,
-                **self._draft_argument(volume, folder),
-            )
+            await self._workers.run(f"restore into {target}", job)
 
     async def _trash(self, folder: PersistentVolume, stale_since: float) -> None:
         """Copy a host folder's files to the trash before a restore overwrites them. The entry stays

@@ -1,10 +1,8 @@
-"""One node's copies. The agent starts the workers, relays their stream, and pauses the volume."""
+"""One node's copies. The agent relays the workers' stream, and pauses the volume."""
 
 from __future__ import annotations
 
-import json
 import re
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from functools import partial
@@ -14,7 +12,6 @@ from typing import Any
 import trio
 from attrs import evolve, fields_dict
 
-from edgek import LOCATION
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.persistentvolume import CREATED, FROM_COPY, MOVED, PersistentVolume
 from edgek.cluster.cache import claims
@@ -22,28 +19,22 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import emptied, retention
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, PeerUnavailable, Unavailable
-from edgek.host.mounts.cleanup import pause_pid
-from edgek.host.runtime.exec.nsexec import Session
 from edgek.network import pacing
 from edgek.projects.wording import claim_title, is_of_compose
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay
 from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
 from edgek.storage.copies.staged import StagedCopies, Unchanged
+from edgek.storage.copies.workers import Workers
 from edgek.storage.layout import checks, on_disk, records
 from edgek.storage.local import room
 from edgek.storage.local.directories import Directories, directory_of
-from edgek.storage.worker import wire
+from edgek.storage.worker import jobs, wire
 from edgek.util.humanize import first_few
-from edgek.util.inotify import LIBRARY_FOLDER
 
 OFFER_TIMEOUT_S = 30.0
 STARTING_S = 30.0  # for which an offer waits for a host that has just booted
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9._-]{0,254}")
-_START = (
-    f"import sys; sys.path += [sys.argv.pop(1), {LIBRARY_FOLDER!a}]; "
-    "from edgek.storage.worker.main import main; main()"
-)
 
 PrepareMove = Callable[[PersistentVolume, bool], Awaitable[None]]  # see `FolderRestore`
 
@@ -61,6 +52,7 @@ class NodeCopies:
         self._sending = set[tuple[str, str]]()  # by node and name
         self._receiving: dict[str, trio.CancelScope] = {}  # by name
         self._staged = StagedCopies(volumes)
+        self.workers = Workers(context, volumes)
         self.serve_results: Callable[[wire.Message, str, relay.Connection], Awaitable[None]]
 
     async def send(
@@ -118,18 +110,16 @@ class NodeCopies:
         self._sending.add((node, name))
         try:
             source = await self._volumes.source_of(volume)
-            job: dict[str, Any] = {"source": source}
-            if volume.only():
-                job["only"] = volume.only()
+            job = jobs.SEND(source=source, only=volume.only(), left_out=left_out)
             if left_out:
-                job["left_out"] = offer["left_out"] = left_out
+                offer["left_out"] = left_out
             target = (
                 self._local_receiver(offer, volume, source, basis)
                 if local
                 else self.connect(offer, node)
             )
             check = partial(self._check_source, volume)
-            async with target as receiver, await self._start("send", **job) as sender:
+            async with target as receiver, await self.workers.start(job) as sender:
                 record = await relay.send(
                     relay.Worker(sender), receiver, what, pause, pacer, progress, check
                 )
@@ -253,8 +243,8 @@ class NodeCopies:
     async def damage(self, name: str, shown: int = 10) -> str:
         """Compare a replica or snapshot with its listing, once a running pass has ended, and return
         the `damage_summary`. This reads no content and writes nothing. Raises NotFound."""
-        found = await self.query(f"check the copy {name}", "damage", place=await self._place(name))
-        return damage_summary(found, shown)
+        job = jobs.DAMAGE(place=await self._place(name))
+        return damage_summary(await self.workers.query(f"check the copy {name}", job), shown)
 
     async def _place(self, name: str) -> str:
         """Return the directory that has a copy's record and generations. Raises NotFound."""
@@ -263,8 +253,8 @@ class NodeCopies:
     async def refetch(self, name: str, paths: Sequence[str] = ()) -> None:
         """Have a replica's next pass take these files anew from the source, and also all that
         differ from its listing. The request is stored with the replica. Raises NotFound."""
-        place = await self._place(name)
-        await self.run(f"prepare the repair of {name}", "refetch", place=place, paths=paths)
+        job = jobs.REFETCH(place=await self._place(name), paths=paths)
+        await self.workers.run(f"prepare the repair of {name}", job)
 
     async def ask_for_check(self, node: str, name: str, step: str, **job: Any) -> Any:
         """Have another node do one step of a check on its replica `name`, and return the answer."""
@@ -277,9 +267,13 @@ class NodeCopies:
             return await self.damage(name, shown=3)
         if step == "refetch":
             return await self.refetch(name, job["paths"])
-        return await self.query(
-            f"read the copy {name}", "digests", job, place=await self._place(name)
-        )
+        if step == "digests":
+            place = await self._place(name)
+            call = jobs.DIGESTS(
+                place=place, tenth=job["tenth"], only=job["only"], after=job["after"]
+            )
+            return await self.workers.query(f"read the copy {name}", call, is_large=True)
+        raise BadRequest(f"node {self._me} knows no step {step[:50]!r} of a check")
 
     async def require_room(
         self, name: str, volume: PersistentVolume, *, keep: bool = False, trashes: bool = False
@@ -319,9 +313,7 @@ class NodeCopies:
             await self.require_room(name, volume, keep=keep, trashes=trashes)
         # Without a uid, no tombstone can apply to it.
         unborn = evolve(volume, metadata=evolve(volume.metadata, uid=None))
-        await self.run(
-            what,
-            "activate",
+        job = jobs.ACTIVATE(
             directory=directory,
             name=name,
             target=f"{home}/{target}",
@@ -329,6 +321,7 @@ class NodeCopies:
             record=records.record(unborn, records.claim_in(volumes.record(volume))),
             in_use=known is not None and FROM_COPY not in known.metadata.annotations,
         )
+        await self.workers.run(what, job)
         volumes.problems.pop(target, None)
         volumes.touched.add(target)
 
@@ -343,15 +336,9 @@ class NodeCopies:
             if not former:
                 former = await self._owner_record(copy)
             owner = records.of_copy(former, directory, self._me, copy["epoch"]) | dict(about)
-            what = f"move the copy {name} to the trash"
-            await self.run(
-                what,
-                "discard",
-                directory=directory,
-                name=name,
-                owner=owner,
-                confirmed=self._confirmed(name),
-            )
+            confirmed = self._confirmed(name)
+            job = jobs.DISCARD(directory=directory, name=name, owner=owner, confirmed=confirmed)
+            await self.workers.run(f"move the copy {name} to the trash", job)
 
     async def _owner_record(self, copy: Mapping[str, Any]) -> Any:
         """Return the metadata of the volume that `copy` was taken from, wherever found, or None."""
@@ -384,7 +371,8 @@ class NodeCopies:
         self._interrupt(name)
         for directory, copies in (await self._staged.stored()).items():
             if name in copies:
-                await self.run(f"remove the copy {name}", "remove", directory=directory, name=name)
+                job = jobs.REMOVE(directory=directory, name=name)
+                await self.workers.run(f"remove the copy {name}", job)
 
     async def serve(self, stream: trio.abc.Stream, node: str) -> None:
         """Receive a copy of a volume from another member."""
@@ -483,24 +471,24 @@ class NodeCopies:
         if is_replica:
             await self._staged.expect(name, offer.get("point", ""))
         self._interrupt(name)
+        job = jobs.RECEIVE(
+            directory=directory,
+            name=name,
+            record=record,
+            source=source,
+            pauses=offer["pauses"],
+            verify=offer["verify"],
+            moved=offer["moved"],
+            guarded=is_replica,
+            basis=basis,
+            is_inbox=emptied.is_inbox(claim),
+            skips_unchanged=offer.get("skips_unchanged", False),
+            confirmed=self._confirmed(name),
+        )
         scope = self._receiving[name] = trio.CancelScope()
         try:
             with scope:
-                async with await self._start(
-                    "receive",
-                    directory=directory,
-                    name=name,
-                    record=record,
-                    source=source,
-                    pauses=offer["pauses"],
-                    verify=offer["verify"],
-                    moved=offer["moved"],
-                    guarded=is_replica,
-                    basis=basis,
-                    is_inbox=emptied.is_inbox(claim),
-                    skips_unchanged=offer.get("skips_unchanged", False),
-                    confirmed=self._confirmed(name),
-                ) as session:
+                async with await self.workers.start(job) as session:
                     worker = relay.Worker(session)
                     if "point" in offer:  # Templates may have passwords, which argv would show.
                         with suppress(trio.BrokenResourceError):  # The relay reports why.
@@ -567,60 +555,6 @@ class NodeCopies:
             hint = "try again when `edgek members` shows that it is back; the copy then resumes"
             raise PeerUnavailable(f"copy a volume: node {node} is unreachable", hint=hint)
 
-    # --- disks and workers ---------------------------------------------------------------------
-
-    async def _start(self, do: str, **job: Any) -> Session:
-        """Start a worker for the job `do` in Podman's namespaces."""
-        return await self.start(worker_command(do, **job))
-
-    async def start(self, argv: Sequence[str]) -> Session:
-        """Start a program in Podman's namespaces."""
-        helper = self._context.helper
-        pid = pause_pid(self._context.config)
-        if helper is None or pid is None:
-            raise Unavailable("cannot copy volumes: Podman has not created its user namespace yet")
-        return await helper.start(pid, argv, stdin=True, in_mntns=True)
-
-    async def run(self, what: str, do: str, **job: Any) -> None:
-        """Have a worker do a job that needs no stream."""
-        try:
-            async with await self._start(do, **job) as session:
-                if failure := await relay.Worker(session).failure(f"{what} on node {self._me}"):
-                    raise failure
-        finally:
-            self._volumes.recheck()
-
-    async def follow(
-        self, what: str, do: str, progress: Callable[[Progress], Awaitable[None]], **job: Any
-    ) -> None:
-        """Have a worker do a job that reports its progress."""
-        async with await self._start(do, **job) as session:
-            frames = relay.Frames(relay.Worker(session), f"{what} on node {self._me}")
-            message = await frames.message()
-            while message["do"] == "progress":
-                done = message["done"]
-                total = message["total"]
-                await progress(Progress(phase="Restoring", done_bytes=done, total_bytes=total))
-                message = await frames.message()
-
-    async def query(self, what: str, do: str, more: Mapping[str, Any] = {}, /, **job: Any) -> Any:
-        """Return a worker's answer to one of `worker.QUERIES`. `more` is the part of the job that
-        is too large for a command line."""
-        if more:
-            job["has_input"] = True
-        async with await self._start(do, **job) as session:
-            worker = relay.Worker(session)
-            if more:
-                with suppress(trio.BrokenResourceError):  # Its failure tells why.
-                    await worker.send(wire.message("input", job=more))
-            answer = b""
-            while chunk := await worker.receive():
-                answer += chunk
-            failure = await worker.failure(f"{what} on node {self._me}")
-            if failure:
-                raise failure
-        return json.loads(answer)
-
     def _not_found(self, name: str) -> NotFound:
         return NotFound(f"node {self._me} has no complete copy {name}")
 
@@ -629,15 +563,6 @@ def damage_summary(found: Mapping[str, Any], shown: int = 10) -> str:
     """Return the first files of a `damage.Answer` as printable text, or "" if it has none."""
     first = [f"{path[-200:]!r} {problem}" for path, problem in found["first"][:shown]]
     return first_few(first, found["count"])
-
-
-def worker_command(do: str, **job: Any) -> list[str]:
-    """Return the command line that runs `worker.py` with the job `do`."""
-    confines = do in ("send", "receive", "put", "rewind", "rewind_cost", "snapshot_cost")
-    confines |= do in ("unportable", "make_draft", "put_draft", "compare_digests", "rewind_changes")
-    own_mounts = ["unshare", "--mount", "--propagation=slave"] if confines else []
-    python = [sys.executable, "-I", "-S", "-c", _START, LOCATION]
-    return [*own_mounts, *python, json.dumps({"do": do, **job})]
 
 
 def _has_same_claim(volume: PersistentVolume, copy: Mapping[str, Any]) -> bool:

@@ -32,6 +32,7 @@ from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import Snapshots, copy_name
 from edgek.storage.copies.together import LastPasses
 from edgek.storage.local.directories import STOPPED_POLL_S, Directories
+from edgek.storage.worker import jobs
 from edgek.storage.worker.folders.differences import listed, shortened
 from edgek.storage.worker.folders.sub_folders import Folder
 from edgek.util.classes import field, frozen
@@ -217,27 +218,26 @@ class Points:
         """Estimate what the volume's snapshot in a new restore point would write."""
         await self._volumes.ensure(volume)
         basis = await self._basis(volume)
-        cost = await self._copies.query(
-            f"measure the volume {volume.key.name}",
-            "snapshot_cost",
+        job = jobs.SNAPSHOT_COST(
             folder=await self._directory(volume),
             only=volume.only(),
             basis=basis.generation if basis else "",
             left_out=left_out,
         )
+        cost = await self._copies.workers.query(f"measure the volume {volume.key.name}", job)
         return Estimate(**cost)
 
     async def sub_folders(self, volume: PersistentVolume, left_out: Sequence[str]) -> list[Folder]:
         """Return the volume's largest folders, without those that are left out."""
         what = f"measure the volume {volume.key.name}"
-        folder = await self._directory(volume)
-        return list(await self._copies.query(what, "sub_folders", folder=folder, left_out=left_out))
+        job = jobs.SUB_FOLDERS(folder=await self._directory(volume), left_out=left_out)
+        return await self._copies.workers.query(what, job)
 
     async def unportable(self, volume: PersistentVolume) -> str:
         """Describe the volume's metadata that no copy can have, or return ""."""
         what = f"examine the volume {volume.key.name}"
-        folder = await self._directory(volume)
-        return str(await self._copies.query(what, "unportable", folder=folder, only=volume.only()))
+        job = jobs.UNPORTABLE(folder=await self._directory(volume), only=volume.only())
+        return await self._copies.workers.query(what, job)
 
     # --- rewinding -----------------------------------------------------------------------------
 
@@ -245,22 +245,24 @@ class Points:
         self, volume: PersistentVolume, name: str, left_out: Sequence[str] = ()
     ) -> Estimate:
         """Estimate what a rewind to the snapshot `name` would write. Raises if it is impossible."""
-        return Estimate(**await self._compare("rewind_cost", volume, name, left_out))
+        return Estimate(**await self._compare(jobs.REWIND_COST, volume, name, left_out))
 
     async def changes(
         self, volume: PersistentVolume, name: str, left_out: Sequence[str]
     ) -> FileChanges:
         """Count the files that a rewind to the snapshot `name` would change."""
-        return cast("FileChanges", await self._compare("rewind_changes", volume, name, left_out))
+        return cast("FileChanges", await self._compare(jobs.REWIND_CHANGES, volume, name, left_out))
 
     async def _compare(
-        self, do: str, volume: PersistentVolume, name: str, left_out: Sequence[str]
+        self, job: jobs.Job[..., Any], volume: PersistentVolume, name: str, left_out: Sequence[str]
     ) -> Any:
         await self._folders.writable_disk(volume)
         stored = await self._find(volume, name)
-        job = await self._job(volume, await self._plan(volume, name, "", left_out, stored), stored)
+        call = job(
+            **await self._job(volume, await self._plan(volume, name, "", left_out, stored), stored)
+        )
         with advising_grant(volume, volume.path()):
-            return await self._copies.query(f"restore {volume.data_path()}", do, **job)
+            return await self._copies.workers.query(f"restore {volume.data_path()}", call)
 
     def holding(
         self, volumes: Sequence[PersistentVolume]
@@ -327,8 +329,8 @@ class Points:
             with suppress(NotFound):  # That may be why it was abandoned.
                 job["abandoned"].append((await self._find(volume, name))[name].generation)
         with advising_grant(volume, volume.path()):
-            await self._copies.follow(
-                f"write {volume.data_path()}", "rewind", progress, is_remote=is_remote, **job
+            await self._copies.workers.follow(
+                f"write {volume.data_path()}", jobs.REWIND(is_remote=is_remote, **job), progress
             )
         self._snapshots.damage.forget(volume.claim_uid())
         self._volumes.note_shrunk(volume)

@@ -252,7 +252,9 @@ class Results:
                     await relay.await_done(worker, "remove unfinished results")
 
     async def _start(self, do: str, **job: Any) -> Session:
-        return await self._copies.start([*python_module(_WORKER), json.dumps({"do": do, **job})])
+        return await self._copies.workers.start_program(
+            [*python_module(_WORKER), json.dumps({"do": do, **job})]
+        )
 
 
 def _may_send(pod: Pod) -> bool:

@@ -35,6 +35,7 @@ from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import checks, records
 from edgek.storage.layout.on_disk import MARKER
 from edgek.storage.local.directories import Directories, directory_of
+from edgek.storage.worker import jobs
 
 log = logging.getLogger(__name__)
 
@@ -341,8 +342,9 @@ class Snapshots:
         if paths:
             what = "keep the present files"
             live = await self._volumes.source_of(volume)
-            parts = await self._copies.query(what, "present", folder=live, paths=paths)
-            await self._copies.run(what, "put", folder=new, source=live, parts=parts)
+            workers = self._copies.workers
+            parts = await workers.query(what, jobs.PRESENT(folder=live, paths=paths))
+            await workers.run(what, jobs.PUT(folder=new, source=live, parts=parts))
 
     async def replace_all(
         self,

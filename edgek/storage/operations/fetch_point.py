@@ -27,6 +27,7 @@ from edgek.storage.operations.context import Context
 from edgek.storage.operations.snapshots import ARCHIVE
 from edgek.storage.programs import Send
 from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.storage.worker import jobs
 from edgek.util.classes import asdict, frozen
 from edgek.util.tasks.nursery import tasks
 
@@ -146,13 +147,12 @@ class Fetch:
         await self.local.snapshots.note(key, "")
         self.local.room.leftovers.expect_point([volume], name)
         async with restoring.taken(self.local, directory, self.staged_name(claim)) as data:
-            await self.local.copies.run(
-                f"keep the fetched files of the claim {claim}",
-                "keep",
+            job = jobs.KEEP(
                 directory=directory,
                 name=key,
                 source=str(data),
                 only=volume.only(),
                 record=asdict(copy),
             )
+            await self.local.copies.workers.run(f"keep the fetched files of the claim {claim}", job)
         await self.local.snapshots.note(key, uid)

@@ -27,6 +27,7 @@ from edgek.errors import EdgekError, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.replicas.sender import report
 from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.storage.worker import jobs
 from edgek.util import progress
 from edgek.util.classes import evolve
 
@@ -144,9 +145,9 @@ class Checker:
             ):
                 with _limited():
                     source = await self._volumes.source_of(volume)
-                    outcomes = await self._volumes.copies.query(
-                        "read the volume", "compare_digests", {"pieces": pieces}, source=source
-                    )
+                    job = jobs.COMPARE_DIGESTS(source=source, pieces=pieces)
+                    workers = self._volumes.copies.workers
+                    outcomes = await workers.query("read the volume", job, is_large=True)
                 for (path, offset, length, *_), outcome in zip(pieces, outcomes, strict=True):
                     step.done_bytes += length
                     if outcome in ("same", "differs") and path != counted:

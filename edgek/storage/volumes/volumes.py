@@ -124,9 +124,13 @@ class NodeVolumes(Directories):
 
     async def _duplicate(self, entry: Entry, draft: Path) -> None:
         """Copy a former snapshot, so that pods cannot change the files that it shares."""
+        from edgek.storage.worker import jobs
+
         what = f"copy {entry.name}, which shares files with other snapshots"
         await room.require(self, str(entry.directory), entry.path, what)
-        await self.copies.run(what, "duplicate", source=str(entry.path), draft=str(draft))
+        await self.copies.workers.run(
+            what, jobs.DUPLICATE(source=str(entry.path), draft=str(draft))
+        )
 
     async def purge(self, directory: str, name: str) -> None:
         """Remove an entry of the trash or an orphan. It needs no free space, and has freed the

@@ -330,8 +330,10 @@ def work(wire: Wire, job: Record) -> Record | None:
         with opened(job["root"], os.O_RDONLY | os.O_DIRECTORY) as top:
             if job["do"] == "receive":
                 Receiver(wire, top, job).run()
-            else:
+            elif job["do"] == "discard":
                 discard(top, job["uid"])
+            else:
+                raise Failed(f"the worker has no job {job['do']!r}", "")
         wire.send("done")
     except (Failed, Refused) as error:
         message, hint, *_ = *error.args, ""

@@ -37,6 +37,10 @@ class Failed(Exception):
     """The arguments are a message and a hint for the user."""
 
 
+class Denied(Failed):
+    """A failure that a grant of the folder would fix."""
+
+
 def message(do: str, **fields: Any) -> bytes:
     """Encode a message of the type `do` as a frame."""
     return frame(True, json.dumps({"do": do, **fields}).encode())

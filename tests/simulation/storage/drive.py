@@ -24,7 +24,7 @@ import trio
 from edgek.server import app
 from edgek.server.http import connection
 from edgek.storage import task
-from edgek.storage.copies import node
+from edgek.storage.copies import workers
 from edgek.storage.layout import on_disk
 from edgek.storage.local import disks
 from edgek.storage.worker import host
@@ -96,7 +96,7 @@ class Drive:
             (on_disk, "_mount", lambda *_: (b"", [])), (on_disk, "_is_mounted", self._is_mounted),
             (on_disk, "probe", lambda _: {}), (disks, "_read", _table),
             (task, "os", SimpleNamespace(**{**vars(os), "major": lambda _: 8, "minor": bool})),
-            (host, "run", self._run), (stored, "lock", _lock), (node, "pause_pid", lambda _: 1),
+            (host, "run", self._run), (stored, "lock", _lock), (workers, "pause_pid", lambda _: 1),
             (app.log, "exception", _raise_again), (connection.log, "exception", _raise_again),
         ))  # fmt: skip
 

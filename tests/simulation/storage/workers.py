@@ -16,11 +16,10 @@ import trio
 
 from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.layout import on_disk
-from edgek.storage.worker import host, wire
-from edgek.storage.worker.folders import differences, in_place, rewind
-from edgek.storage.worker.main import QUERIES
+from edgek.storage.worker import host, jobs, wire
+from edgek.storage.worker.folders import differences, rewind
 from edgek.storage.worker.transfer import damage, receiver, stored
-from edgek.storage.worker.transfer.build import REFETCH
+from edgek.storage.worker.transfer.generation import REFETCH, complete
 from edgek.storage.worker.wire import Failed
 from tests.simulation.storage.drive import CONTENT, WRITE_BYTES, Drive, fill, modified_at, read
 
@@ -103,11 +102,11 @@ def _damage(place: str, within: str = ".", mends: bool = False) -> damage.Answer
     """As `damage.compare`. The size in the copy's record stands for its listing."""
     if on_disk.read_copy(place) is None and f"/{on_disk.TRASH}/" in place:
         return damage.compare(place)
-    size = len(read(f"{damage.complete(place)}/data")) * WRITE_BYTES
+    size = len(read(f"{complete(place)}/data")) * WRITE_BYTES
     first = (
         [] if size == on_disk.read_copy(place)["size_bytes"] else [(CONTENT, "has another size")]
     )
-    if os.path.exists(f"{damage.complete(place)}/data/{STRAY}"):
+    if os.path.exists(f"{complete(place)}/data/{STRAY}"):
         first.append((STRAY, damage.UNLISTED))
     return damage.Answer(
         compared=1, count=len(first), first=first, topmost=[path for path, _ in first],
@@ -116,12 +115,12 @@ def _damage(place: str, within: str = ".", mends: bool = False) -> damage.Answer
 
 
 def _refetch(place: str, paths: list[str]) -> None:
-    Path(damage.complete(place), REFETCH).touch()
+    Path(complete(place), REFETCH).touch()
 
 
 def _digests(place: str, tenth: int | None, only: Any, after: Any) -> list[Any]:
     """As `contents.digests`. The one file is in the last tenth, and its time is its version."""
-    data = f"{damage.complete(place)}/data"
+    data = f"{complete(place)}/data"
     if after or tenth not in (None, 9) or not read(data) or _damage(place)["count"]:
         return []
     return [(CONTENT, 0, WRITE_BYTES, Path(data, CONTENT).read_text(), modified_at(data))]
@@ -196,11 +195,11 @@ class _Worker:
                 _refetch(**job)
             elif do == "unportable":  # The real one mounts file systems.
                 self._stdout.send_nowait(json.dumps(SKIPPED).encode())
-            elif do in QUERIES:
-                answer = _compare(**job) if do == "compare" else QUERIES[do](**job)
+            elif jobs.named(do).kind is jobs.Kind.QUERY:
+                answer = _compare(**job) if do == "compare" else jobs.named(do).function(**job)
                 self._stdout.send_nowait(json.dumps(answer).encode())
             else:
-                getattr(in_place if do == "check" else stored, do)(**job)
+                jobs.named(do).function(**job)
         except (Failed, OSError) as error:
             message, hint = error.args if isinstance(error, Failed) else (error.strerror, "")
             if do == "receive":

@@ -6,7 +6,7 @@ import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import wire
 

@@ -4,7 +4,7 @@ import pytest
 
 from edgek.storage.worker import listing
 from edgek.storage.worker.folders.rewind_plan import Generation
-from edgek.storage.worker.transfer.build import LISTING, UNSURE
+from edgek.storage.worker.transfer.generation import LISTING, UNSURE
 from edgek.storage.worker.transfer.skipped import SKIPPED
 from edgek.storage.worker.wire import Failed
 

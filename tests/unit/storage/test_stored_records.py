@@ -11,9 +11,8 @@ import pytest
 from edgek.storage.layout import on_disk
 from edgek.storage.offsite import layout, remarks, saved_attributes
 from edgek.storage.offsite.restic import Failure
-from edgek.storage.worker.transfer import damage
-from edgek.storage.worker.transfer.skipped import read_skipped
-from edgek.storage.worker.wire import Failed
+from edgek.storage.worker.transfer import damage, repairs
+from edgek.storage.worker.transfer.generation import Records, Unreadable
 from tests.support import release
 from tests.support.paths import FIXTURES
 
@@ -58,28 +57,28 @@ def test_a_listing_goes_into_the_trash_as_it_was_stored(tmp_path):
 
 
 def test_a_request_for_repairs_is_written_and_read_as_it_was(kept):
-    damage.refetch(str(kept), [os.fsdecode(ODD[5:]), "null"])
+    repairs.refetch(str(kept), [os.fsdecode(ODD[5:]), "null"])
     assert (kept / "refetch").read_bytes() == (FIXTURES / "copies/refetch").read_bytes()
-    assert damage.to_refetch(str(kept)) == {b"data", b"data/a", ODD, b"data/null"}
+    assert repairs.to_refetch(str(kept)) == {b"data", b"data/a", ODD, b"data/null"}
 
 
 def test_a_garbled_request_still_repairs_the_damage_and_names_only_listed_files(kept):
     for content in (*garbled((FIXTURES / "copies/refetch").read_bytes()), b"x" * 5000):
         (kept / "refetch").write_bytes(content)
         assert (
-            {b"data/a"} <= damage.to_refetch(str(kept)) <= {b"data", b"data/a", ODD, b"data/null"}
+            {b"data/a"} <= repairs.to_refetch(str(kept)) <= {b"data", b"data/a", ODD, b"data/null"}
         )
 
 
 def test_a_garbled_record_of_skipped_metadata_counts_as_damage(kept):
-    whole = read_skipped(kept)
+    whole = Records(kept).skipped()
     for content in garbled((KEPT / "skipped").read_bytes()):
         (kept / "skipped").write_bytes(content)
         if damage.Damage(str(kept)).lacks_listing:
-            with pytest.raises(Failed, match="record of skipped metadata is damaged"):
-                read_skipped(kept)
+            with pytest.raises(Unreadable, match="record of skipped metadata is damaged"):
+                Records(kept).skipped()
         else:  # Some bytes of gzip's header have no meaning.
-            assert read_skipped(kept) == whole
+            assert Records(kept).skipped() == whole
 
 
 def write_records(kept, folder):

@@ -21,8 +21,7 @@ from typing import Any
 from edgek.storage.worker import attributes, blocks, host, listing, wire
 from edgek.storage.worker.folders.open_files import has_writer
 from edgek.storage.worker.listing import ROOT, Entry
-from edgek.storage.worker.transfer import damage
-from edgek.storage.worker.transfer.build import LISTING, read_unsure
+from edgek.storage.worker.transfer.generation import Records, complete, locked
 
 PIECE_BYTES = 8 << 20
 STEP_S = 5.0  # A pass and a promotion wait for this long at most.
@@ -39,7 +38,7 @@ def digests(
     start = (listing.path_key(listing.path_of(after[0])), after[1]) if after else (b"", 0)
     pieces = list[Piece]()
     room = wire.FRAME_BYTES_MAX // 2
-    with damage.locked(place), chdir(damage.complete(place)):
+    with locked(place), chdir(complete(place)):
         deadline = time.monotonic() + STEP_S
         for entry, offset in _stable_pieces():
             is_in_tenth = tenth in (None, (zlib.crc32(entry.path) + offset // PIECE_BYTES) % 10)
@@ -67,8 +66,9 @@ def _is_as_listed(entry: Entry) -> bool:
 
 def _stable_pieces() -> Iterator[tuple[Entry, int]]:
     """Yield the entry and offset of each piece that the next pass would not read anyway."""
-    unsure = read_unsure(".")
-    for entry in listing.read(LISTING):
+    records = Records(".")
+    unsure = records.unsure()
+    for entry in records.entries():
         if stat.S_ISREG(entry.mode) and not entry.unstable and entry.path not in unsure:
             yield from ((entry, offset) for offset in range(0, entry.size, PIECE_BYTES))
 

@@ -19,14 +19,10 @@ from itertools import chain, islice
 from edgek.storage.worker import attributes, cp, host, listing
 from edgek.storage.worker.folders.late_edits import DRAFT, Guard, is_partial_copy
 from edgek.storage.worker.listing import SNAPSHOTS, lstat, tree
-from edgek.storage.worker.wire import Failed
+from edgek.storage.worker.wire import Denied, Failed
 
 _LOST = "lost+found"  # At the top of a part, it may belong to the file system.
 _NAMES_MAX = 2000  # in one command
-
-
-class Denied(Failed):
-    """A failure that a grant of the folder would fix."""
 
 
 def check(

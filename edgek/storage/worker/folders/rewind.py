@@ -12,7 +12,6 @@ import os
 import signal
 import stat
 import time
-import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import TypedDict
@@ -36,8 +35,8 @@ from edgek.storage.worker.folders.rewind_plan import (
     rows,
 )
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
-from edgek.storage.worker.transfer.skipped import read_skipped
-from edgek.storage.worker.wire import Failed, Wire
+from edgek.storage.worker.transfer.generation import Records, Unreadable
+from edgek.storage.worker.wire import Denied, Failed, Wire
 from edgek.util.safe_text import shown
 
 BATCH_BYTES = 256 << 20  # are synced and renamed together, so that a power cut loses little work
@@ -59,9 +58,9 @@ def snapshot_cost(folder: str, only: str, basis: str, left_out: Sequence[str]) -
     """Estimate a new snapshot that shares files with the snapshot at `basis`, which may be ""."""
 
     def before() -> Iterator[Entry]:
-        with suppress(OSError, Failed, zlib.error):  # A damaged basis must block no new snapshot.
+        with suppress(OSError, Unreadable):  # A damaged basis must block no new snapshot.
             if basis:
-                read_skipped(f"{host.SCRATCH}/basis")  # Without that record, no file is shared.
+                Records("basis").skipped()  # Without that record, no file is shared.
                 yield from Generation("basis").entries()
 
     _enter(folder, basis=basis)
@@ -360,7 +359,7 @@ def _check_replaceable(row: Row, scope: Scope) -> None:
         parent and stat.S_ISDIR(parent.st_mode) and not os.access(parent_of(row.path), os.W_OK)
     )
     if is_closed or (status and not in_place.may_replace(os.fsdecode(row.path), status)):
-        raise in_place.Denied(f"edgek may not replace {name!r}", "")
+        raise Denied(f"edgek may not replace {name!r}", "")
 
 
 def _check_disk_was_there(row: Row, target: Generation) -> None:

@@ -17,9 +17,9 @@ from edgek.storage.worker import attributes, host, listing
 from edgek.storage.worker.attributes import ACL, DEVICE, Extended
 from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
-from edgek.storage.worker.transfer import listing_file, pages
-from edgek.storage.worker.transfer.build import LISTING, read_unsure
-from edgek.storage.worker.transfer.skipped import Skipped, read_skipped
+from edgek.storage.worker.transfer import pages
+from edgek.storage.worker.transfer.generation import Records
+from edgek.storage.worker.transfer.skipped import Skipped
 
 
 class Generation:
@@ -27,11 +27,12 @@ class Generation:
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
-        self._unsure = read_unsure(directory)
+        self._records = Records(directory)
+        self._unsure = self._records.unsure()
 
     def entries(self) -> Iterator[Entry]:
         """Yield the listing. A file that changed while it was copied is described as stored."""
-        for entry in listing.read(f"{self._directory}/{LISTING}"):
+        for entry in self._records.entries():
             if entry.path not in self._unsure:
                 yield entry
             elif status := lstat(self.file(entry.path)):
@@ -42,7 +43,7 @@ class Generation:
         files that are unstable or have several names."""
         if self._unsure or other._unsure:
             return self.entries(), other.entries()
-        ours, theirs = (listing_file.load(f"{it._directory}/{LISTING}") for it in (self, other))
+        ours, theirs = self._records.pages(), other._records.pages()
         doubtful = [page for page in ours if page.has_unstable or page.linked]
         return pages.differing(ours, theirs, [ours[0], *doubtful])
 
@@ -91,7 +92,7 @@ class Generation:
     @cached_property
     def _skipped(self) -> Skipped:
         """Only a restore needs this record, so a damaged one must not hinder a new snapshot."""
-        return read_skipped(self._directory)
+        return self._records.skipped()
 
     @cached_property
     def _listed_modes(self) -> dict[bytes, int]:

@@ -28,7 +28,8 @@ from edgek.storage.worker.transfer import (
     spare_note,
     stored,
 )
-from edgek.storage.worker.transfer.skipped import Skipped, read_skipped, write_skipped
+from edgek.storage.worker.transfer.generation import LISTING, REFETCH, UNSURE, Records
+from edgek.storage.worker.transfer.skipped import Skipped, write_skipped
 from edgek.storage.worker.wire import Failed, Wire
 from edgek.util.humanize import binary_size
 
@@ -36,9 +37,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
 PROGRESS_S = 0.25
-# In a generation: its listing, and the paths that may not match that.
-LISTING, UNSURE = spare.LISTING, "unsure"
-REFETCH = "refetch"  # It asks the next pass for repairs: see `damage.py`.
+_HERE = Records(".")
 
 
 class Entries:
@@ -86,14 +85,14 @@ class Build:
         stored.keep_only(PLACE, previous + 1, *kept)
         if previous:
             os.chdir(f"{PLACE}/{previous}")
-            self.unsure = read_unsure(".")
-            self.skipped = read_skipped(".")
+            self.unsure = _HERE.unsure()
+            self.skipped = _HERE.skipped()
         if is_seeded:
             self.generation += 1
             os.chdir(f"{PLACE}/{self.generation}")
-            self.unsure = read_unsure(".")
-            self.skipped = read_skipped(".")
-            self._listing = listing_file.load(LISTING)
+            self.unsure = _HERE.unsure()
+            self.skipped = _HERE.skipped()
+            self._listing = _HERE.pages()
             self.changed = spare_note.read(PLACE, self.generation)
         elif os.path.isdir(f"{PLACE}/{previous + 1}") or not previous:
             self.generation += 1
@@ -102,7 +101,7 @@ class Build:
             self._listing = pages.of(self._unfinished())
             self.changed = None
         else:
-            self._listing = listing_file.load(LISTING)
+            self._listing = _HERE.pages()
         self._previous_listing = None if self.is_new else self._listing
         if self.is_new:
             spare_note.remove(PLACE)
@@ -129,7 +128,7 @@ class Build:
         """List the files that an interrupted transfer has left. A power cut may have left any
         content in a file, so only those shared with the last complete version are trusted."""
         old = f"{PLACE}/{self._previous}/"
-        before = listing.read(old + LISTING) if self._previous else iter(())
+        before = Records(old).entries() if self._previous else iter(())
         after = listing.walk() if os.path.lexists(ROOT) else iter(())
         skipped, self.skipped = self.skipped, {}
         for known, entry in listing.pairs(before, after):
@@ -270,7 +269,7 @@ class Build:
         host.remove(f"{old}/{TO_TRASH}")  # A crash may have come before the commit.
         if not self.is_new:
             return
-        before = self._previous_listing or listing_file.load(f"{old}/{LISTING}")
+        before = self._previous_listing or Records(old).pages()
         counts = () if is_inbox else emptying.deciding_counts(before, self._listing)
         kept = stored.record_if_kept(previous, record, moved, counts)
         if kept is None:
@@ -305,12 +304,6 @@ class Build:
         name = on_disk.STAGED_RECORD if "point" in record else on_disk.COPY_RECORD
         on_disk.write(f"{PLACE}/{name}", record)
         return record
-
-
-def read_unsure(generation: str) -> set[bytes]:
-    """Return the paths in one version of a replica or snapshot that may not match its listing."""
-    with open(f"{generation}/{UNSURE}", "rb") as file:
-        return set(file.read().split(b"\0")[:-1])
 
 
 def _spooled() -> IO[bytes]:

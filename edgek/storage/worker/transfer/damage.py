@@ -6,22 +6,19 @@ may differ in any way, and one with skipped metadata may have another owner and 
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import os
 import stat
-import zlib
-from collections.abc import Iterator, Sequence
-from contextlib import chdir, contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import chdir, suppress
 from typing import TypedDict
 
 from edgek.storage.layout import on_disk
-from edgek.storage.worker import host, listing
+from edgek.storage.worker import listing
 from edgek.storage.worker.listing import ROOT, Entry
 from edgek.storage.worker.transfer import spare_note
-from edgek.storage.worker.transfer.build import LISTING, REFETCH, UNSURE, read_unsure
-from edgek.storage.worker.transfer.skipped import DEVICE, read_skipped, write_skipped
-from edgek.storage.worker.wire import Failed
+from edgek.storage.worker.transfer.generation import Records, Unreadable, complete, locked
+from edgek.storage.worker.transfer.skipped import DEVICE
 
 SHOWN_MAX = 10
 TOPMOST_BYTES_MAX = 8000  # They go into an annotation and a command line.
@@ -50,15 +47,16 @@ class Damage:
         try:
             with chdir(generation):  # A path may be too long to have a prefix.
                 self._compare()
-        except (OSError, Failed, zlib.error):
+        except (OSError, Unreadable):
             self.lacks_listing = True
             self.problems = {ROOT: NO_LISTING}
 
     def _compare(self) -> None:
-        unsure = read_unsure(".")
-        skipped = read_skipped(".")
+        records = Records(".")
+        unsure = records.unsure()
+        skipped = records.skipped()
         unseen = {ROOT}  # the names in the directories that were read, until the listing has them
-        for entry in listing.read(LISTING):
+        for entry in records.entries():
             path = entry.path
             self.compared += 1
             try:  # The root of a trash entry's listing is a link.
@@ -148,64 +146,3 @@ def compare(place: str, within: str = ".", mends: bool = False) -> Answer:
 def present(folder: str, paths: Sequence[str]) -> list[str]:
     """Return those of the paths at which a folder has a file."""
     return [path for path in paths if listing.lstat(f"{folder}/{path}")]
-
-
-def complete(place: str) -> str:
-    """Return the directory of a copy's complete generation."""
-    record = on_disk.read_copy(place)
-    if record is None:
-        raise Failed("the copy is incomplete", "make it again")
-    return f"{place}/{record['generation']}"
-
-
-def refetch(place: str, paths: Sequence[str]) -> None:
-    """Have a replica's next pass take these paths, and all that are damaged, from the source.
-
-    They do not become unsure, because they must count as damaged until that pass is complete."""
-    with locked(place):
-        records = (on_disk.read_copy(place), on_disk.read_copy(place, on_disk.STAGED_RECORD))
-        for generation in {f"{place}/{record['generation']}" for record in records if record}:
-            mend_listing(generation)
-            with open(f"{generation}/{REFETCH}", "ab") as file:
-                file.writelines(b"\0" + os.fsencode(path) for path in paths)
-                file.flush()
-                os.fsync(file.fileno())
-            on_disk.sync(generation)
-
-
-def mend_listing(generation: str) -> None:
-    """Replace an unreadable listing with one that has a pass compare all contents. It names a file
-    that does not exist, so that the generation still counts as damaged."""
-    if not Damage(generation).lacks_listing:
-        return
-    with chdir(generation):
-        entries = (entry._replace(inode=0, unstable=True) for entry in listing.walk())
-        lost = Entry(
-            ROOT + b"/(the original listing)", stat.S_IFREG, 0, 0, 0, 0, 0, 0, False, True, 0
-        )
-        listing.write(listing.updated(entries, {lost.path: lost}), f"{LISTING}.new")
-        on_disk.create_host_path(f"./{UNSURE}", file=True)
-        write_skipped(".", {})
-        host.sync_file_system(".")
-        os.rename(f"{LISTING}.new", LISTING)
-
-
-def to_refetch(generation: str) -> set[bytes]:
-    """Return the paths that the next pass must fetch anew, if `refetch` has asked for any.
-    A name that the listing lacks comes from a damaged request, and is ignored."""
-    with suppress(FileNotFoundError), open(f"{generation}/{REFETCH}", "rb") as file:
-        named = {listing.path_of(os.fsdecode(path)) for path in file.read().split(b"\0")}
-        listed = (entry.path for entry in listing.read(f"{generation}/{LISTING}"))
-        return named.intersection(listed) | Damage(generation).problems.keys()
-    return set()
-
-
-@contextmanager
-def locked(place: str) -> Iterator[None]:
-    """Keep other workers from renewing or removing the copy at `place` during the block."""
-    fd = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        fcntl.flock(fd, fcntl.LOCK_SH)
-        yield
-    finally:
-        os.close(fd)

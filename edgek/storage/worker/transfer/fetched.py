@@ -9,7 +9,7 @@ from typing import Any
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import host, listing
 from edgek.storage.worker.transfer import stored
-from edgek.storage.worker.transfer.build import LISTING, UNSURE
+from edgek.storage.worker.transfer.generation import LISTING, UNSURE, Records
 
 GENERATION = 1
 
@@ -26,7 +26,7 @@ def keep(directory: str, name: str, source: str, only: str, record: Mapping[str,
     os.chdir(os.path.dirname(source))
     listing.write(listing.walk(only=os.fsencode(only)), f"{generation}/{LISTING}")
     on_disk.create_host_path(f"{generation}/{UNSURE}", file=True)
-    entries = listing.read(f"{generation}/{LISTING}")
+    entries = Records(generation).entries()
     size = sum({entry.inode: entry.used for entry in entries}.values())
     host.sync_file_system(place)
     on_disk.move(source, f"{generation}/{listing.ROOT.decode()}")

@@ -11,10 +11,9 @@ import fcntl
 import os
 import shlex
 import time
-import zlib
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NotRequired, TypedDict, Unpack
 
 from edgek.storage.layout import on_disk
 from edgek.storage.layout.on_disk import FREE_SPACE
@@ -23,8 +22,8 @@ from edgek.storage.worker.blocks import PAGE
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT
 from edgek.storage.worker.transfer import (
-    damage,
     first_copy,
+    repairs,
     sharing,
     skipped,
     spare,
@@ -32,6 +31,7 @@ from edgek.storage.worker.transfer import (
     stored,
 )
 from edgek.storage.worker.transfer.build import Build
+from edgek.storage.worker.transfer.generation import Unreadable
 from edgek.storage.worker.transfer.patcher import Patcher
 from edgek.storage.worker.wire import Failed, Message, Wire
 
@@ -45,7 +45,7 @@ LOCAL_SHARE = 0.25
 _RSYNC_BASIS = "basis"
 
 
-class Job(NamedTuple):
+class Job(TypedDict):
     """The copy to make, as the agent describes it."""
 
     directory: str  # a class directory
@@ -57,51 +57,53 @@ class Job(NamedTuple):
     # A replica keeps a spare, and trashes a previous generation that may be better than the new.
     guarded: bool
     moved: str  # the volume's annotation MOVED
-    basis: str = ""  # the copy in the same directory with which a new one shares unchanged files
-    is_inbox: bool = False
-    skips_unchanged: bool = False  # A pass that finds no change does not even write its record.
-    confirmed: Mapping[str, float] = {}  # the time of the last such pass, by the copy's point
+    # The copy in the same directory with which a new one shares unchanged files.
+    basis: NotRequired[str]
+    is_inbox: NotRequired[bool]
+    # A pass that finds no change does not even write its record.
+    skips_unchanged: NotRequired[bool]
+    confirmed: NotRequired[Mapping[str, float]]  # the time of the last such pass, by its point
 
 
-def receive(wire: Wire, job: Job) -> None:
+def receive(wire: Wire, **job: Unpack[Job]) -> None:
     """Create or update a replica or snapshot on this disk from the sender's volume.
 
     If the record names a point, the first message has that point's spec, and the copy is only
     staged. The generation that it replaces is then cleared away by the next pass.
     """
-    is_staged = "point" in job.record
+    is_staged = "point" in job["record"]
     spec = {"spec": wire.receive()["spec"]} if is_staged else {}
-    place, lock = stored.lock_with_descriptor(job.directory, job.name)
+    place, lock = stored.lock_with_descriptor(job["directory"], job["name"])
     damaged = _seed(job, place)
     is_seeded = damaged is not None
     unconfined = _confine(job, place)
-    previous = _previous(place, job.record)
+    previous = _previous(place, job["record"])
     if previous:
-        previous = on_disk.as_confirmed(previous, job.confirmed)
+        previous = on_disk.as_confirmed(previous, job.get("confirmed", {}))
     replaced = previous["generation"] if previous else 0
     is_resumed = stored.unstage(PLACE) == replaced + 1
-    if replaced and (job.guarded or job.pauses):
+    if replaced and (job["guarded"] or job["pauses"]):
         spare.renew_if_due(replaced)
-    begin = partial(Build, wire, replaced, job.verify, is_seeded or is_resumed)
+    begin = partial(Build, wire, replaced, job["verify"], is_seeded or is_resumed)
     try:
         build = begin()
-    except (FileNotFoundError, Failed, zlib.error):
+    except Unreadable:
         if not replaced:
             raise
-        damage.mend_listing(f"{PLACE}/{replaced}")
+        repairs.mend_listing(f"{PLACE}/{replaced}")
         build = begin()
-    build.refetch(damaged or damage.to_refetch(f"{PLACE}/{replaced}"))
-    if job.guarded and not replaced:
-        build.resume = partial(first_copy.resume, unconfined, job.record)
-    patcher = Patcher(wire, build, local=bool(job.source))
+    build.refetch(damaged or repairs.to_refetch(f"{PLACE}/{replaced}"))
+    if job["guarded"] and not replaced:
+        build.resume = partial(first_copy.resume, unconfined, job["record"])
+    patcher = Patcher(wire, build, local=bool(job["source"]))
     try:
         answer = _copy(wire, build, patcher, job)
         record = _commit(job, build, previous, float(answer["taken_at"]), spec)
         if not is_staged:
-            on_disk.trash_replaced(unconfined, job.name)
-            if job.guarded and build.is_new:
+            on_disk.trash_replaced(unconfined, job["name"])
+            if job["guarded"] and build.is_new:
                 spare.renew(replaced, build.generation)
-            stored.keep_only(PLACE, build.generation, *(spare.NAMES if job.guarded else ()))
+            stored.keep_only(PLACE, build.generation, *(spare.NAMES if job["guarded"] else ()))
         spare.prune(build.large())
     except PermissionError as error:
         file = os.fsdecode(error.filename or "").removeprefix(f"{PLACE}/")
@@ -114,7 +116,7 @@ def receive(wire: Wire, job: Job) -> None:
         patcher.abandon()
         kept = on_disk.read_copy(PLACE)
         stored.keep_only(PLACE, kept["generation"] if kept else 0)
-        raise Failed(f"the disk of {job.directory} is full", FREE_SPACE) from None
+        raise Failed(f"the disk of {job['directory']} is full", FREE_SPACE) from None
     # The switch may come before this process has ended, and needs the lock to fill the trash.
     fcntl.flock(lock, fcntl.LOCK_UN)
     wire.send("done", copy=record | {"unwatched": answer.get("unwatched", "")})
@@ -123,21 +125,22 @@ def receive(wire: Wire, job: Job) -> None:
 def _seed(job: Job, place: str) -> set[bytes] | None:
     """Fill a new snapshot with hard links to the job's basis. Return its damaged paths, or None if
     that was not done. A snapshot that is its own basis becomes unfinished, and keeps its files."""
-    if job.basis == job.name:
+    basis = job.get("basis", "")
+    if basis == job["name"]:
         return set() if stored.reopen(place) else None
-    if not job.basis or on_disk.read_copy(place) is not None:
+    if not basis or on_disk.read_copy(place) is not None:
         return None
     host.remove(f"{place}/{on_disk.COPY_RECORD}")  # It must not vouch for the seeded files.
-    return sharing.seed(place, f"{job.directory}/{on_disk.COPIES}/{job.basis}")
+    return sharing.seed(place, f"{job['directory']}/{on_disk.COPIES}/{basis}")
 
 
 def _confine(job: Job, place: str) -> str:
     """Mount the copy and a local volume, and return a path to the unconfined class directory."""
     # A rename cannot leave the mount that `confine` makes, which may also hide the directory.
-    unconfined = f"/proc/self/fd/{os.open(job.directory, os.O_PATH | os.O_DIRECTORY)}"
+    unconfined = f"/proc/self/fd/{os.open(job['directory'], os.O_PATH | os.O_DIRECTORY)}"
     trees = {"copy": place}
-    if job.source:
-        trees["data"] = job.source
+    if job["source"]:
+        trees["data"] = job["source"]
     host.confine(**trees)
     return unconfined
 
@@ -146,22 +149,23 @@ def _commit(
     job: Job, build: Build, previous: dict[str, Any] | None, taken_at: float, spec: dict[str, Any]
 ) -> dict[str, Any]:
     """Check the received files and commit them. Return their metadata without the point's spec."""
-    if job.verify and build.unsure:
+    if job["verify"] and build.unsure:
         path = os.fsdecode(min(build.unsure).removeprefix(ROOT)) or "/"
         hint = "stop whatever writes to the volume outside of its pods, and try again"
         raise Failed(f"the copy of {path} differs from the volume", hint)
-    record = {**job.record, "taken_at": taken_at, "atomic": job.pauses and not build.unsure}
+    record = {**job["record"], "taken_at": taken_at, "atomic": job["pauses"] and not build.unsure}
     if build.skipped:
         record["skipped"] = skipped.summary(build.skipped)
-    if job.guarded and previous is not None:
-        build.guard(previous, record, job.moved, job.is_inbox)
+    if job["guarded"] and previous is not None:
+        build.guard(previous, record, job["moved"], job.get("is_inbox", False))
     host.remove(_RSYNC_BASIS)
     record |= spec
-    if job.skips_unchanged and previous and not build.is_new and _repeats(previous, record):
+    may_skip = job.get("skips_unchanged") and not build.is_new
+    if may_skip and previous and _repeats(previous, record):
         record = {**previous, **record, "written_bytes": 0, "same_as": previous.get("point", "")}
     else:
         record = build.commit(record)
-    if job.guarded and build.is_new and build.changed is not None:
+    if job["guarded"] and build.is_new and build.changed is not None:
         spare_note.write(PLACE, build.generation, build.changed)
     record.pop("spec", None)
     return record
@@ -200,12 +204,12 @@ def _copy(wire: Wire, build: Build, patcher: Patcher, job: Job) -> Message:
         began = time.monotonic()
         before = build.received
         with gone.file, wanted.file:
-            patcher.fetch(gone, wanted, paused=last and job.pauses)
+            patcher.fetch(gone, wanted, paused=last and job["pauses"])
         found = build.received - before + (gone.count + wanted.count) * PAGE
-        little = LOCAL_SHARE * sum(build.changing.values()) if job.source else 0
+        little = LOCAL_SHARE * sum(build.changing.values()) if job["source"] else 0
         return found > max(LITTLE_BYTES, little) and time.monotonic() - began > SHORT_PASS_S
 
-    for _ in range(PASSES_AHEAD_MAX if job.pauses else 0):
+    for _ in range(PASSES_AHEAD_MAX if job["pauses"] else 0):
         found_much = run_pass(last=False)
         patcher.finish(last=False)
         build.advance()

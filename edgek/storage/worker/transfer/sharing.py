@@ -13,8 +13,8 @@ from contextlib import suppress
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import host
 from edgek.storage.worker.transfer import damage, spare
-from edgek.storage.worker.transfer.build import LISTING, UNSURE
-from edgek.storage.worker.transfer.skipped import read_skipped, write_skipped
+from edgek.storage.worker.transfer.generation import LISTING, UNSURE, Records, locked
+from edgek.storage.worker.transfer.skipped import write_skipped
 
 _NO_LINK = (errno.EMLINK, errno.EPERM, errno.EOPNOTSUPP, errno.EXDEV, errno.ENAMETOOLONG)
 
@@ -26,7 +26,7 @@ def seed(place: str, basis: str) -> set[bytes] | None:
     read, or the file system refuses the links.
     """
     first = f"{place}/1"
-    with suppress(FileNotFoundError), damage.locked(basis):
+    with suppress(FileNotFoundError), locked(basis):
         record = on_disk.read_copy(basis)
         if record is None:
             return None
@@ -38,7 +38,7 @@ def seed(place: str, basis: str) -> set[bytes] | None:
             spare.link_tree(model, first)
             for name in (LISTING, UNSURE):
                 shutil.copyfile(f"{model}/{name}", f"{first}/{name}")
-            write_skipped(first, read_skipped(model))
+            write_skipped(first, Records(model).skipped())
         except OSError as error:
             host.remove(first)
             if error.errno in _NO_LINK:

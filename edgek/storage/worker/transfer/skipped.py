@@ -16,7 +16,6 @@ from contextlib import suppress
 from edgek.storage.worker import attributes, host, listing
 from edgek.storage.worker.attributes import DEVICE as DEVICE
 from edgek.storage.worker.listing import ROOT
-from edgek.storage.worker.wire import Failed
 
 SKIPPED = "skipped"  # in a generation
 SHOWN_MAX = 3
@@ -26,15 +25,10 @@ Skipped = dict[bytes, set[bytes]]
 
 
 def read_skipped(generation: str) -> Skipped:
-    """Return the names of what one version of a replica or snapshot lacks, by path. Raises Failed
-    if the record is damaged."""
+    """Return the names of what one version of a replica or snapshot lacks, by path."""
     skipped: Skipped = {}
     with suppress(FileNotFoundError), open(f"{generation}/{SKIPPED}", "rb") as file:
-        try:
-            fields = zlib.decompress(file.read(), 16 + zlib.MAX_WBITS).split(b"\0")[:-1]
-        except zlib.error:
-            hint = "`edgek protect --check` says what to do about the copy"
-            raise Failed("a copy's record of skipped metadata is damaged", hint) from None
+        fields = zlib.decompress(file.read(), 16 + zlib.MAX_WBITS).split(b"\0")[:-1]
         for path, name in zip(fields[::2], fields[1::2], strict=False):
             skipped.setdefault(path, set()).add(name)
     return skipped

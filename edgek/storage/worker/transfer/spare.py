@@ -22,10 +22,10 @@ from edgek.storage.worker import attributes, host, listing
 from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.transfer import spare_note
+from edgek.storage.worker.transfer.generation import LISTING
 
 NAMES = ("spare", "versions", spare_note.NAME)
 TREE, VERSIONS = f"{PLACE}/spare", f"{PLACE}/versions"
-LISTING = "listing"  # in a generation
 NOTED_MAX = 100  # A longer note is emptied once it is done, so that no pause goes through it again.
 UNUSED_S = 7 * 24 * 3600.0  # after which a version is removed
 FREE_SHARE, FREE_BYTES = 0.2, 2 << 30  # With less than both free, no versions are kept.

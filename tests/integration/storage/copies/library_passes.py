@@ -3,7 +3,7 @@
 import os
 from functools import partial
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from tests.integration.storage.copies.copying import put, tree
 
 

@@ -8,11 +8,11 @@ import time
 
 import pytest
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from edgek.storage.worker import wire
 from edgek.storage.worker.folders import contents
 from edgek.storage.worker.folders.contents import PIECE_BYTES
-from edgek.storage.worker.transfer import damage
+from edgek.storage.worker.transfer import repairs
 from tests.support import privileges
 from tests.support.storage.copy_workers import Replica
 
@@ -76,12 +76,12 @@ def test_rot_in_a_replica_outlasts_passes_until_the_file_is_fetched_anew(replica
     assert not_same(replica) == {ODD: "differs"}
 
     (replica.source / "new").write_text("It makes a new generation.")
-    damage.refetch(str(replica.place), [])  # as for other files that differ from the listing
+    repairs.refetch(str(replica.place), [])  # as for other files that differ from the listing
     renew(replica)
     assert (replica.data() / ODD).read_text().startswith("rot")
     assert [piece[0] for piece in digests(replica, only=[(ODD, 0)])] == [ODD]
 
-    damage.refetch(str(replica.place), [ODD])
+    repairs.refetch(str(replica.place), [ODD])
     renew(replica)
     assert not_same(replica) == {}
 

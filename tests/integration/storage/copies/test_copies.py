@@ -132,10 +132,10 @@ async def test_a_directory_that_becomes_a_symlink_brings_in_no_host_file(pair, t
     top, host = pair.source, Path("/etc")
     (top / "dir").mkdir()
     (top / "dir/passwd").write_text("mine")
-    send, swapped = pair.near.copies._start, []
+    send, swapped = pair.near.copies.workers.start, []
 
-    async def start(do, **job):
-        session = await send(do, **job)
+    async def start(job):
+        session = await send(job)
         pass_on = session.send_stdin
 
         async def swap_before_reading(data):
@@ -151,7 +151,7 @@ async def test_a_directory_that_becomes_a_symlink_brings_in_no_host_file(pair, t
         files = [p for p in pair.far.rig.directory.rglob("passwd") if not p.parent.is_symlink()]
         assert [p for p in files if p.read_text() != "mine"] == []
 
-    pair.near.copies._start = start
+    pair.near.copies.workers.start = start
     await pair.send(check, verify=True)
     assert swapped
     await pair.assert_equal()

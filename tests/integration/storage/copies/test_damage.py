@@ -9,8 +9,9 @@ from contextlib import chdir
 
 import pytest
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from edgek.storage.worker.transfer import damage as comparison
+from edgek.storage.worker.transfer import repairs
 from edgek.storage.worker.transfer.skipped import write_skipped
 from tests.integration.storage.copies.copying import MIB, tree
 from tests.support import privileges, release
@@ -98,12 +99,12 @@ def test_a_replica_is_repaired_on_request_and_counts_as_damaged_until_then(sourc
     os.utime(rotten, ns=(status.st_atime_ns, status.st_mtime_ns))
     (witness := tmp_path / "witness").hardlink_to(rotten)
 
-    comparison.refetch(str(replica.place), ["large"])
+    repairs.refetch(str(replica.place), ["large"])
     assert damaged <= found(replica)
     for number in range(3):  # The later passes start from the spare.
         replica.renew()
         assert tree(replica.data()) == tree(source)
-        assert not comparison.to_refetch(str(replica.data().parent))
+        assert not repairs.to_refetch(str(replica.data().parent))
         (source / f"new-{number}").touch()
     assert witness.read_bytes().startswith(b"rot")
 
@@ -149,7 +150,7 @@ def test_a_pass_renews_a_replica_whose_listing_cannot_be_read(source, tmp_path, 
     assert comparison.compare(str(replica.place))["first"] == [(".", comparison.NO_LISTING)]
 
     if is_checked:
-        comparison.refetch(str(replica.place), [])
+        repairs.refetch(str(replica.place), [])
     replica.renew()
     assert tree(replica.data()) == tree(source)
     assert not found(replica)

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from tests.integration.storage.copies.folder_trees import files, tree
 from tests.support import privileges
 from tests.support.storage.copy_workers import mounted

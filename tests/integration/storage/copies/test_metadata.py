@@ -16,7 +16,7 @@ from edgek.controllers.storage import switch
 from edgek.errors import Unavailable
 from edgek.storage import archive
 from edgek.storage.copies.snapshots import copy_name
-from edgek.storage.worker import attributes, listing
+from edgek.storage.worker import attributes, jobs, listing
 from edgek.storage.worker.attributes import ACL, DEVICE, OWNER
 from edgek.storage.worker.transfer.damage import Damage
 from edgek.storage.worker.transfer.skipped import read_skipped
@@ -158,7 +158,9 @@ async def test_a_restore_leaves_what_its_point_has_skipped(pair):  # noqa: F811
 async def test_a_duplicate_of_live_files_skips_the_same(pair, tmp_path):  # noqa: F811
     mark(pair.source)
     draft = tmp_path / "draft"
-    await pair.near.copies.run("copy", "duplicate", source=str(pair.source), draft=str(draft))
+    await pair.near.copies.workers.run(
+        "copy", jobs.DUPLICATE(source=str(pair.source), draft=str(draft))
+    )
     assert (draft / "share/private").read_text() == "one"
     assert mode(draft / "share/private") == 0o600
     assert os.listxattr(draft / "share/letter") == ["user.colour"]
@@ -168,13 +170,15 @@ async def test_a_duplicate_of_live_files_skips_the_same(pair, tmp_path):  # noqa
 async def test_data_that_is_put_into_a_folder_leaves_its_metadata(pair, tmp_path):  # noqa: F811
     top, source = pair.source, tmp_path / "source"
     mark(top)
-    await pair.near.copies.run("copy", "duplicate", source=str(top), draft=str(source))
+    await pair.near.copies.workers.run("copy", jobs.DUPLICATE(source=str(top), draft=str(source)))
     (source / "dev").rmdir()
     before = pair.near.tree(top)
     (top / "plain").write_text("two")
     (top / "share/new").touch()
     os.setxattr(top / "share/letter", "user.colour", b"red")
-    await pair.near.copies.run("put", "put", folder=str(top), source=str(source), parts=[""])
+    await pair.near.copies.workers.run(
+        "put", jobs.PUT(folder=str(top), source=str(source), parts=[""])
+    )
     assert pair.near.tree(top) | {".": before["."]} == before
 
 
@@ -183,16 +187,18 @@ async def test_a_file_that_is_put_over_an_acl_gains_no_right(pair, tmp_path, own
     top, source = pair.source, tmp_path / "source"
     mark(top)
     (top / "plain").chmod(0o664)
-    await pair.near.copies.run("copy", "duplicate", source=str(top), draft=str(source))
+    await pair.near.copies.workers.run("copy", jobs.DUPLICATE(source=str(top), draft=str(source)))
     (top / "plain").write_text("two")
     os.setxattr(top / "plain", ACL, acl(group=4, mask=6, others=0, users={LOGIN: 6}))
     job = {"folder": str(top), "source": str(source), "parts": [""], "spared": []}
-    losing = partial(pair.near.copies.query, "compare", "losing_metadata", **job, left_out=None)
+    losing = partial(
+        pair.near.copies.workers.query, "compare", jobs.LOSING_METADATA(**job, left_out=None)
+    )
     assert (await losing())["first"] == ["plain"]
     os.link(source / "share/letter", source / "share/twin")
     (source / "share/private").chmod(0o666)
     assert (await losing())["first"] == ["plain", "share/letter", "share/private"]
-    await pair.near.copies.run("put", "put", **job, own=own)
+    await pair.near.copies.workers.run("put", jobs.PUT(**job, own=own))
     assert ((top / "plain").read_text(), mode(top / "plain")) == ("one", 0o640)
     assert mode(top / "share/private") == 0o600
 

@@ -18,7 +18,7 @@ from random import Random
 import lmdb
 import pytest
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from edgek.storage.worker import listing, writers
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
 from tests.support import privileges

@@ -13,7 +13,7 @@ from random import Random
 
 import pytest
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from edgek.storage.worker import listing, wire
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
 from tests.support import privileges

@@ -7,7 +7,7 @@ import pytest
 
 from edgek.controllers.storage import move
 from edgek.errors import Conflict, Unavailable
-from edgek.storage.copies import node, point_snapshots
+from edgek.storage.copies import point_snapshots, workers
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.volumes import mover
 from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
@@ -146,7 +146,7 @@ async def test_only_a_late_rewind_walks(project, monkeypatch, fresh_s, walks):
     await project.take("one")
     await project.take("present", precedes_rewind=True)
     no_walk = "; from edgek.storage.worker import listing; del listing.walk; main()"
-    monkeypatch.setattr(node, "_START", node._START.replace("; main()", no_walk))
+    monkeypatch.setattr(workers, "_START", workers._START.replace("; main()", no_walk))
     await project.begin_restore("one", "present")
     if walks:
         await project.until(lambda volume: "'walk'" in (volume.status.message or ""))

@@ -213,16 +213,16 @@ async def test_a_resumed_restore_replaces_no_file_that_the_trash_lacks(site):
 async def test_an_interrupted_move_is_completed_and_still_names_the_files(site, monkeypatch):
     await site.create(".", WRITTEN)
     await site.switch(moved=True)
-    run = site.volumes.copies.run
+    run = site.volumes.copies.workers.run
 
-    async def interrupted(what, do, **job):
-        if do == "put":
+    async def interrupted(what, call):
+        if call.name == "put":
             shutil.rmtree(site.folder / ".git")
             raise Unavailable("interrupted")
-        await run(what, do, **job)
+        await run(what, call)
 
     with monkeypatch.context() as patch:
-        patch.setattr(site.volumes.copies, "run", interrupted)
+        patch.setattr(site.volumes.copies.workers, "run", interrupted)
         with pytest.raises(Unavailable, match="interrupted"):
             await site.place()
     assert await site.place() == ALL
@@ -232,14 +232,14 @@ async def test_an_interrupted_move_is_completed_and_still_names_the_files(site, 
 
 def edit_before(job, site, monkeypatch, edits):
     """Write files into the folder once, just before a worker does the job."""
-    run, waiting = site.volumes.copies.run, [edits]
+    run, waiting = site.volumes.copies.workers.run, [edits]
 
-    async def edited(what, do, **arguments):
-        if do == job and waiting:
+    async def edited(what, call):
+        if call.name == job and waiting:
             tree(site.folder, waiting.pop())
-        await run(what, do, **arguments)
+        await run(what, call)
 
-    monkeypatch.setattr(site.volumes.copies, "run", edited)
+    monkeypatch.setattr(site.volumes.copies.workers, "run", edited)
 
 
 @pytest.mark.parametrize("name", ["compose.yaml", "data/new"])

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from edgek.storage.copies.node import worker_command
+from edgek.storage.copies.workers import worker_command
 from edgek.storage.worker.transfer import damage
 from tests.integration.storage.copies.copying import MIB, put, tree
 from tests.support import privileges, release

@@ -12,7 +12,7 @@ from attrs import evolve
 from edgek.api.kinds.persistentvolumeclaim import INBOX
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict, Unavailable
-from edgek.storage.copies import node as node_module
+from edgek.storage.copies import workers
 from edgek.storage.copies.interface import Stage
 from edgek.storage.copies.staged import StagedCopies
 from edgek.storage.layout import on_disk
@@ -221,7 +221,7 @@ async def test_an_emptied_claim_keeps_its_copy_unless_it_is_an_inbox(
     await project.renew("one", NAMES[:1])
     for scan in scans:
         scan.unlink()
-    monkeypatch.setattr(node_module, "_START", SLOW_EXIT + node_module._START)
+    monkeypatch.setattr(workers, "_START", SLOW_EXIT + workers._START)
     await project.renew("two", NAMES[:1])
     assert await project.held() == ["two"]
     kept = list((project.pair.far.rig.directory / on_disk.TRASH).glob("*/scan*"))

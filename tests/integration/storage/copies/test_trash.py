@@ -19,7 +19,7 @@ from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import losses
 from edgek.errors import NotFound, Unavailable
 from edgek.storage import archive
-from edgek.storage.copies import node as node_module
+from edgek.storage.copies import workers
 from edgek.storage.layout import on_disk
 from tests.integration.storage.copies.copying import disks, fill, pair, pytestmark, successor  # noqa: F401
 from tests.support.paths import FIXTURES
@@ -225,7 +225,7 @@ async def test_a_crash_around_the_commit_loses_no_generation(pair, monkeypatch, 
         f"from edgek.storage.layout import on_disk; {step} = lambda *_: os._exit(9); main()"
     )
     with monkeypatch.context() as patch:
-        patch.setattr(node_module, "_START", node_module._START.replace("main()", crash))
+        patch.setattr(workers, "_START", workers._START.replace("main()", crash))
         with pytest.raises(Unavailable, match="code 9"):
             await pair.send()
     copied = await pair.copied()

@@ -24,8 +24,8 @@ from edgek.errors import NoRoom
 from edgek.host.mounts.folders import Folders
 from edgek.projects.updates.history import with_undone
 from edgek.projects.updates.points import point_requests, retention
-from edgek.storage.copies.node import NodeCopies
 from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.workers import Workers
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.local import room
 from edgek.storage.local.disks import Disks
@@ -117,15 +117,15 @@ async def site(node, tmp_path, monkeypatch, autojump_clock):
         sizes = {file.stat().st_ino: file.stat().st_size for file in tmp_path.rglob("*.bin")}
         return evolve(inspection, size=100 * UNIT, free=100 * UNIT - sum(sizes.values()))
 
-    async def remove(_copies, _what, do, directory, name):
-        assert do == "remove"
-        shutil.rmtree(Path(directory, COPIES, name))
+    async def remove(_workers, _what, call):
+        assert call.name == "remove"
+        shutil.rmtree(Path(call.arguments["directory"], COPIES, call.arguments["name"]))
 
     async def never(*_):
         return False
 
     monkeypatch.setattr(Disks, "inspect", inspect)
-    monkeypatch.setattr(NodeCopies, "run", remove)
+    monkeypatch.setattr(Workers, "run", remove)
     monkeypatch.setattr(room, "_can_reflink", never)
     monkeypatch.setattr(room, "SPARE_BYTES", UNIT)
     async with node() as rig:

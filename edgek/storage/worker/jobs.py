@@ -1,0 +1,158 @@
+"""The table of the worker's jobs. The agent describes a job by calling its entry, so that mypy
+checks the arguments and the answer against the function that the worker will run.
+
+Arguments and answers travel as JSON. A job's module is imported only when the job runs, which keeps
+this code out of the agent's memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar
+
+from edgek.storage.worker.wire import Failed, Wire
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+class _Unloaded:
+    """A module of the worker that is imported when one of its functions is called."""
+
+    def __init__(self, name: str) -> None:
+        self._name = f"edgek.storage.worker.{name}"
+
+    def __getattr__(self, function: str) -> Callable[..., Any]:
+        def call(*positional: Any, **named: Any) -> Any:
+            return getattr(import_module(self._name), function)(*positional, **named)
+
+        return call
+
+
+if TYPE_CHECKING:
+    from edgek.storage.worker.folders import (
+        contents,
+        differences,
+        draft,
+        in_place,
+        open_files,
+        rewind,
+        sub_folders,
+    )
+    from edgek.storage.worker.transfer import (
+        damage,
+        fetched,
+        receiver,
+        repairs,
+        sender,
+        skipped,
+        stored,
+    )
+else:
+    contents = _Unloaded("folders.contents")
+    differences = _Unloaded("folders.differences")
+    draft = _Unloaded("folders.draft")
+    in_place = _Unloaded("folders.in_place")
+    open_files = _Unloaded("folders.open_files")
+    rewind = _Unloaded("folders.rewind")
+    sub_folders = _Unloaded("folders.sub_folders")
+    damage = _Unloaded("transfer.damage")
+    fetched = _Unloaded("transfer.fetched")
+    receiver = _Unloaded("transfer.receiver")
+    repairs = _Unloaded("transfer.repairs")
+    sender = _Unloaded("transfer.sender")
+    skipped = _Unloaded("transfer.skipped")
+    stored = _Unloaded("transfer.stored")
+
+
+class Kind(Enum):
+    QUERY = auto()  # It answers in JSON on stdout.
+    CHANGE = auto()  # It answers only with its exit code.
+    STREAM = auto()  # Its function gets the `Wire` as its first argument.
+
+
+class Call(NamedTuple, Generic[R]):
+    """A job with its arguments. R is the type of its answer."""
+
+    name: str
+    arguments: dict[str, Any]
+
+
+class Job(Generic[P, R]):
+    """An entry of the table. A job that `confines` calls `host.confine`, and so needs a mount
+    namespace of its own."""
+
+    def __init__(self, name: str, kind: Kind, function: Callable[..., R], confines: bool) -> None:
+        self.name = name
+        self.kind = kind
+        self.function = function
+        self.confines = confines
+        _BY_NAME[name] = self
+
+    def __call__(self, *positional: P.args, **arguments: P.kwargs) -> Call[R]:
+        assert not positional, "a job's arguments are passed by name"
+        return Call(self.name, arguments)
+
+
+_BY_NAME: dict[str, Job[..., Any]] = {}
+
+
+def named(name: str) -> Job[..., Any]:
+    """Return the table's entry. Raises Failed if it has none."""
+    if name not in _BY_NAME:
+        hint = "if edgek was just upgraded, restart its agent"
+        raise Failed(f"the worker has no job {name!r}", hint)
+    return _BY_NAME[name]
+
+
+def _query(name: str, function: Callable[P, R], *, confines: bool = False) -> Job[P, R]:
+    return Job(name, Kind.QUERY, function, confines)
+
+
+def _change(name: str, function: Callable[P, None], *, confines: bool = False) -> Job[P, None]:
+    return Job(name, Kind.CHANGE, function, confines)
+
+
+def _stream(name: str, function: Callable[Concatenate[Wire, P], None]) -> Job[P, None]:
+    return Job(name, Kind.STREAM, function, confines=True)
+
+
+# Transfers
+SEND = _stream("send", sender.send)
+RECEIVE = _stream("receive", receiver.receive)
+
+# Stored copies
+ACTIVATE = _change("activate", stored.activate)
+DUPLICATE = _change("duplicate", stored.duplicate)
+DISCARD = _change("discard", stored.discard)
+REMOVE = _change("remove", stored.remove)
+KEEP = _change("keep", fetched.keep)
+
+# Checks and repairs
+DAMAGE = _query("damage", damage.compare)
+PRESENT = _query("present", damage.present)
+REFETCH = _change("refetch", repairs.refetch)
+DIGESTS = _query("digests", contents.digests)
+COMPARE_DIGESTS = _query("compare_digests", contents.compare, confines=True)
+
+# Restore points
+SNAPSHOT_COST = _query("snapshot_cost", rewind.snapshot_cost, confines=True)
+REWIND_COST = _query("rewind_cost", rewind.rewind_cost, confines=True)
+REWIND_CHANGES = _query("rewind_changes", rewind.rewind_changes, confines=True)
+REWIND = _stream("rewind", rewind.rewind)
+SUB_FOLDERS = _query("sub_folders", sub_folders.measure)
+UNPORTABLE = _query("unportable", skipped.unportable, confines=True)
+
+# Host folders
+FIND = _query("find", differences.find)
+UNTOUCHED = _query("untouched", differences.untouched)
+DIFFERING = _query("differing", differences.differing)
+LOSING_METADATA = _query("losing_metadata", differences.losing_metadata)
+COMPARE = _query("compare", differences.compare)
+OPEN_FILES = _query("open_files", open_files.find)
+CHECK = _change("check", in_place.check)
+PUT = _change("put", in_place.put, confines=True)
+MAKE_DRAFT = _change("make_draft", draft.make, confines=True)
+PUT_DRAFT = _change("put_draft", draft.put, confines=True)
