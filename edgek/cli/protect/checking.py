@@ -49,6 +49,8 @@ def _cell(items: Sequence[Doc]) -> str:
         return counted(count, "finding")
     if not items or any(item["notChecked"] for item in items):
         return "not checked" if items else "none"
+    if any(map(_lacks_digests, items)):
+        return "contents not compared"
     files = sum(item["files"] for item in items)
     total = sum(item.get("totalFiles", 0) for item in items)
     amount = f"{files:,} of {total:,}" if files < total else f"{files:,}"
@@ -57,12 +59,19 @@ def _cell(items: Sequence[Doc]) -> str:
     return words.get(items[0]["kind"], "whole")
 
 
+def _lacks_digests(item: Doc) -> bool:
+    return item["kind"] == "points" and not item.get("contentsCompared")
+
+
 def _remarks(item: Doc) -> Iterator[str]:
     """Yield what is no finding, but limits the result."""
     project, kind = item["project"], item["kind"]
     title = "its restore points were" if kind == "points" else f"the {kind} {item['name']} was"
     if item["notChecked"]:
         yield f"{project}: {title} not checked: {item['notChecked']}"
+    elif _lacks_digests(item) and not item["findings"]:
+        name = item["name"]
+        yield f"{project}: the point {name} lacks digests, so its contents were not compared"
     elif item["files"] < item.get("totalFiles", 0) and not item["findings"]:
         yield f"{project}: {title} checked in part, because there is no room for all its files"
     if item.get("skipped"):

@@ -114,7 +114,8 @@ async def damaged_paths(
         with suppress(NotFound):  # The restore itself explains that.
             uid = lookup.claim(context.cache.snapshot, key).metadata.uid or ""
             data = await local.copies.path(copy_name(uid, point))
-            return await local.damage.check(data, f"the point {point}", replaces=True)
+            live = await local.points.live_folder(uid)
+            return await local.damage.check(data, f"the point {point}", replaces=True, live=live)
         return []
     async with other_points.replica_files(context, project, claim, time) as data:
         return await local.damage.check(data, f"the replica of {claim}", replaces=True)

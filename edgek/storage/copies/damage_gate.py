@@ -16,6 +16,7 @@ import trio
 
 from edgek.api.meta import ObjectKey
 from edgek.api.remedies import advice
+from edgek.controllers.claims import replicas
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict
 from edgek.storage.context import Context
@@ -63,11 +64,15 @@ class DamageGate:
         within: str = ".",
         command: str = "",
         is_later_step: bool = False,
+        live: str = "",
+        reads_contents: bool = True,
     ) -> list[str]:
         """Compare the files at or below `within` of a copy or a trash entry with their listing.
         Raises Damaged unless they are whole, or a person has agreed, as `command` asks them to.
 
-        A caller that `replaces` live files must leave those at the returned paths as they are."""
+        A snapshot's contents are compared with its digests too, except those of the files that look
+        the same in the volume at `live`. A caller that `replaces` live files must leave those at
+        the returned paths as they are."""
         now = trio.current_time()
         self._whole_until = {path: at for path, at in self._whole_until.items() if at > now}
         if is_later_step and data in self._whole_until:
@@ -85,6 +90,10 @@ class DamageGate:
                 raise Damaged(where, found, "it is too damaged to replace live files; use another")
             return found
 
+        if reads_contents and not Path(place).name.startswith(replicas.PREFIX):
+            with progress.step("Checking the copy"):
+                contents = jobs.CHECK_TO_RESTORE(place=place, within=within, live=live)
+                await self._copies.workers.query(f"check {what}", contents)
         found = await compare(mends=False)
         if not found["count"]:
             if within == ".":

@@ -14,6 +14,7 @@ from typing import Any
 from edgek.util.classes import frozen
 
 SNAPSHOT_PREFIX = "snapshot-"  # of a copy's name
+TEMPORARY = "tmp."  # starts the name of the snapshot behind an export or a clone
 
 # Keeps the volume from changing during the last pass, by freezing or stopping its containers.
 Pause = Callable[[], AbstractAsyncContextManager[object]]
@@ -33,6 +34,7 @@ class Copy:
     written_bytes: int | None = None  # by its latest renewal; 2026.12.1 does not count them
     left_out: tuple[str, ...] = ()  # the volume's sub-folders that it lacks
     skipped: str = ""  # for people: the metadata that it lacks, as in "metadata of './a' (owner)"
+    has_digests: bool = False  # of its files; only snapshots since 2027.1.0 have them
     point: str = ""  # the id of the pass that made it together with its project's other replicas
     same_as: str = ""  # If a transfer found no change and staged nothing: the stored copy's point.
     unwatched: str = ""  # Why its transfer could not watch the files. It is not stored.

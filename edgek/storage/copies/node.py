@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import trio
 from attrs import evolve, fields_dict
@@ -23,7 +23,15 @@ from edgek.network import pacing
 from edgek.projects.wording import claim_title, is_of_compose
 from edgek.storage.context import DIRECTORY, Context
 from edgek.storage.copies import relay
-from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Located, Pause, Progress, Stage
+from edgek.storage.copies.interface import (
+    SNAPSHOT_PREFIX,
+    TEMPORARY,
+    Copy,
+    Located,
+    Pause,
+    Progress,
+    Stage,
+)
 from edgek.storage.copies.staged import StagedCopies, Unchanged
 from edgek.storage.copies.workers import Workers
 from edgek.storage.layout import checks, on_disk, records
@@ -31,6 +39,9 @@ from edgek.storage.local import room
 from edgek.storage.local.directories import Directories, directory_of
 from edgek.storage.worker import jobs, wire
 from edgek.util.humanize import first_few
+
+if TYPE_CHECKING:
+    from edgek.storage.worker.transfer import content_check
 
 OFFER_TIMEOUT_S = 30.0
 STARTING_S = 30.0  # for which an offer waits for a host that has just booted
@@ -245,6 +256,18 @@ class NodeCopies:
         the `damage_summary`. This reads no content and writes nothing. Raises NotFound."""
         job = jobs.DAMAGE(place=await self._place(name))
         return damage_summary(await self.workers.query(f"check the copy {name}", job), shown)
+
+    async def complete_digests(self, name: str) -> None:
+        """Hash the files of a new snapshot that its transfer has not hashed. Raises NotFound."""
+        job = jobs.COMPLETE_DIGESTS(place=await self._place(name))
+        await self.workers.query(f"record the digests of {name}", job)
+
+    async def check_contents(self, name: str, live: str, checked: str) -> content_check.Answer:
+        """Compare all files of a snapshot with their digests: see `content_check.check_all`."""
+        with suppress(Unavailable):  # A full or damaged disk must not hinder the check.
+            await self.complete_digests(name)
+        job = jobs.CHECK_CONTENTS(place=await self._place(name), live=live, checked=checked)
+        return await self.workers.query(f"check the copy {name}", job)
 
     async def _place(self, name: str) -> str:
         """Return the directory that has a copy's record and generations. Raises NotFound."""
@@ -481,6 +504,7 @@ class NodeCopies:
             moved=offer["moved"],
             guarded=is_replica,
             basis=basis,
+            records_digests=_is_lasting_snapshot(name, offer["claim_uid"]),
             is_inbox=emptied.is_inbox(claim),
             skips_unchanged=offer.get("skips_unchanged", False),
             confirmed=self._confirmed(name),
@@ -563,6 +587,11 @@ def damage_summary(found: Mapping[str, Any], shown: int = 10) -> str:
     """Return the first files of a `damage.Answer` as printable text, or "" if it has none."""
     first = [f"{path[-200:]!r} {problem}" for path, problem in found["first"][:shown]]
     return first_few(first, found["count"])
+
+
+def _is_lasting_snapshot(name: str, claim_uid: str) -> bool:
+    prefix = f"{SNAPSHOT_PREFIX}{claim_uid}-"
+    return name.startswith(prefix) and not name.startswith(prefix + TEMPORARY)
 
 
 def _has_same_claim(volume: PersistentVolume, copy: Mapping[str, Any]) -> bool:

@@ -366,7 +366,13 @@ class Points:
         source = f"{stored[name].generation}/data"
         command = f"edgek project restore {_namespace([volume])} {name}"
         damaged = await self._snapshots.damage.check(
-            Path(source), f"the point {name}", replaces=True, command=command, is_later_step=True
+            Path(source),
+            f"the point {name}",
+            replaces=True,
+            command=command,
+            is_later_step=True,
+            live=await self.live_folder(volume.claim_uid()),
+            reads_contents=not saved,  # By then, the pods have stopped.
         )
         lacking.update(damaged)
         directory = await self._directory(volume)
@@ -376,6 +382,8 @@ class Points:
         note = await self._folders.spared_note(volume.path(), directory, source, scope)
         if skipped := stored[name].copy.skipped:
             note += f" The point lacks {skipped}."
+        if stored[name].copy.epoch and not stored[name].copy.has_digests:
+            note += " The point has no digests, so its contents were not compared."
         if not saved or any(located.copy.skipped for located in stored.values()):
             place = volume.path(), directory, source
             note += f" {await self._folders.metadata_note(*place, scope, sorted(lacking))}".rstrip()
@@ -406,6 +414,13 @@ class Points:
             "spared": plan.spared,
             "left_out": plan.left_out,
         }
+
+    async def live_folder(self, claim_uid: str) -> str:
+        """Return where a worker finds the claim's files, or "" if they are not available here."""
+        volumes = [volume for volume in self._volumes.here() if volume.claim_uid() == claim_uid]
+        with suppress(EdgekError):
+            return await self._directory(volumes[0]) if len(volumes) == 1 else ""
+        return ""
 
     async def _directory(self, volume: PersistentVolume) -> str:
         """Return where the volume's files have the owners that its pods see."""

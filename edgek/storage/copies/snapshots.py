@@ -30,7 +30,7 @@ from edgek.controllers.storage import move, rewinds, switch
 from edgek.errors import BadRequest, Conflict, EdgekError, NotFound, Unavailable
 from edgek.storage.context import Context
 from edgek.storage.copies.damage_gate import DamageGate
-from edgek.storage.copies.interface import SNAPSHOT_PREFIX, Copy, Progress
+from edgek.storage.copies.interface import SNAPSHOT_PREFIX, TEMPORARY, Copy, Progress
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import checks, records
 from edgek.storage.layout.on_disk import MARKER
@@ -39,7 +39,6 @@ from edgek.storage.worker import jobs
 
 log = logging.getLogger(__name__)
 
-TEMPORARY = "tmp."  # starts the name of the snapshot behind an export or a clone
 LINGER_S = 600.0  # for which an interrupted export or snapshot can be resumed
 UNCLAIMED_S = 24 * 3600.0  # of uptime, for a move or a claim that is absent without a tombstone
 RESTORE = "restore"  # is noted like the uid of an absent claim, for a folder of `restoring`
@@ -528,6 +527,8 @@ class Snapshots:
     async def note(self, key: str, uid: str) -> None:
         """Record a copy or a path, so that `sweep` removes it once its owner `uid` is gone."""
         self._noted[key] = uid
+        if uid and key.startswith(SNAPSHOT_PREFIX):
+            self._volumes.lacking_digests.add(key)
         await self._volumes.state.save()
         self._volumes.recheck()
 

@@ -28,7 +28,8 @@ FREE_SPACE = (
     "free some space there: `edgek volume purge ENTRY` removes an entry that `edgek volume trash` "
     "lists, `edgek volume delete-snapshot` a snapshot, and `edgek project delete-point` a point"
 )
-_LISTS = ("listing", "unsure", "skipped")  # in a generation; the last may be absent
+# The records in a generation: see `generation.py`. All but the first two may be absent.
+_LISTS = ("listing", "unsure", "skipped", "digests", "digests.log", "digests.inherited", "rotten")
 VOLUME_MODE = 0o777  # any user of a container may write
 FICLONE = 0x40049409  # ioctl_ficlone(2)
 _UNSUPPORTED = ("EINVAL", "ENOLCK", "ENOSYS", "ENOTSUP", "ENOTTY", "EOPNOTSUPP", "EPERM", "EXDEV")
@@ -197,7 +198,7 @@ def _keep_listing(generation: str, trash: str, entry: str, copy: Mapping[str, An
     os.mkdir(place, 0o700)
     os.symlink(f"../{entry}", f"{place}/data")
     for name in _LISTS:
-        if name != "skipped" or os.path.exists(f"{generation}/{name}"):
+        if name in _LISTS[:2] or os.path.exists(f"{generation}/{name}"):
             os.rename(f"{generation}/{name}", f"{place}/{name}")
     sync(place)
     write(f"{place}/{COPY_RECORD}", {"generation": ".", "claim_uid": copy.get("claim_uid")})

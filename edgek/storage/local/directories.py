@@ -58,6 +58,7 @@ class Directories:
         self.shrunk: set[str] = set()  # volumes that are measured at the next check
         self.used_late: dict[str, bool] = {}  # whether pods ran on it when word of a switch came
         self.stopped_untold: set[str] = set()  # Their pods were stopped, and no record says so yet.
+        self.lacking_digests = set[str]()  # the new snapshots, by the names of their copies
         self.stopped_for_point: dict[str, Callable[[Pod], bool]] = {}  # selects pods, by project
         self.recheck: Callable[[], None] = lambda: None  # wakes the monitor
         # Tries a fresh pass of a project's replicas. It is set once there are any.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from typing import NamedTuple
 
 from edgek.api.answers.checks import checked
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
@@ -19,6 +20,7 @@ from edgek.status.explain.volumes.replica_checks import findings
 from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.operations.context import Context, Items, Others, gather
 from edgek.storage.volumes.volumes import NodeVolumes
+from edgek.storage.worker.folders.differences import listed
 from edgek.util import progress
 
 
@@ -50,10 +52,14 @@ async def of_node(context: Context) -> Items:
     items = Items()
     with progress.step("Checking the copies"):
         volumes = await context.volumes()
-        kept = {(copy.claim_uid, name) for name, copy in await volumes.snapshots.kept()}
+        kept = await volumes.snapshots.kept()
+        taken_at = {(copy.claim_uid, name): copy.taken_at for name, copy in kept}
         expected = {(uid, name) for node, uid, name in _parts_of_points(snapshot) if node == me}
-        for uid, name in sorted(kept | expected):
-            if item := await _check_snapshot(context, volumes, uid, name):
+        newest_first = sorted({*taken_at, *expected}, key=lambda it: (-taken_at.get(it, 0), it))
+        checks = dict[str, _SnapshotChecks]()
+        for uid, name in newest_first:
+            of_claim = checks.setdefault(uid, _SnapshotChecks(context, volumes, uid))
+            if item := await of_claim.check(name):
                 items.append(item)
         task = context.replicas()
         for replica in task.checker.own() if task else ():
@@ -68,37 +74,93 @@ async def of_node(context: Context) -> Items:
     return items
 
 
-async def _check_snapshot(
-    context: Context, volumes: NodeVolumes, uid: str, name: str
-) -> Document | None:
-    """Compare a snapshot with its listing. Return None if it has been deleted."""
-    snapshot, me = context.cache.snapshot, context.config.node_name
-    if (claim := _claims(snapshot).get(uid)) is None:
+class _SnapshotChecks:
+    """Checks the snapshots of one claim, the newest first. A file that they share is read once."""
+
+    def __init__(self, context: Context, volumes: NodeVolumes, uid: str) -> None:
+        self._context = context
+        self._volumes = volumes
+        self._uid = uid
+        self._checked = ""  # the last copy whose files all had digests
+        self._has_named_live_files = False
+
+    async def check(self, name: str) -> Document | None:
+        """Compare a snapshot with its listing and digests. Return None if it has been deleted."""
+        snapshot = self._context.cache.snapshot
+        if (claim := _claims(snapshot).get(self._uid)) is None:
+            return None
+        project = claim.namespace
+        copies = self._volumes.copies
+        key = copy_name(self._uid, name)
+        contents = None
+        try:
+            with progress.step(f"Checking {name} of {project}"):
+                live = await self._volumes.points.live_folder(self._uid)
+                contents = await copies.check_contents(key, live, self._checked)
+                damage = await copies.damage(key)
+        except EdgekError as error:
+            if not isinstance(error, NotFound):
+                return checked(project, "points", name, why=error.message)
+            damage = "it is missing, or its disk is"
+        if snapshot.is_deleted(ObjectKey(RestorePoint.KIND, project, name)):
+            return None  # Its files are about to be removed.
+        is_compared = contents is not None and not contents["without_digest"]
+        if is_compared and not damage:
+            self._checked = key
+        problems = list[tuple[str, list[str]]]()
+        differing = listed(contents["differing"]) if contents else ""
+        if damage or differing:
+            steps = self._steps(claim, name)
+            if steps is None:
+                return None
+            problems += self._findings(claim, name, steps, damage, differing)
+        files = contents["compared"] if contents else 0
+        item = checked(project, "points", name, problems, files=files)
+        return item | {"contentsCompared": is_compared}
+
+    def _steps(self, claim: ObjectKey, name: str) -> _Steps | None:
+        """Return the commands for a snapshot, or None if it has been deleted."""
+        project = claim.namespace
+        part = (self._context.config.node_name, self._uid, name)
+        if part in _parts_of_points(self._context.cache.snapshot):
+            return _Steps(
+                what="restore point",
+                anew=f"edgek project snapshot {project}",
+                remove=f"edgek project delete-point {project} {name}",
+                restore=f"edgek project restore {project} {name}",
+            )
+        if name in self._volumes.snapshots.names(self._uid):
+            return _Steps(
+                what="snapshot",
+                anew=f"edgek volume snapshot {project}/{claim.name} NAME",
+                remove=f"edgek volume delete-snapshot {project}/{claim.name} {name}",
+                restore=f"edgek volume recover {project}/{claim.name} --from {name}",
+            )
         return None
-    project = claim.namespace
-    try:
-        with progress.step(f"Checking {name} of {project}"):
-            damage = await volumes.copies.damage(copy_name(uid, name))
-    except EdgekError as error:
-        if not isinstance(error, NotFound):
-            return checked(project, "points", name, why=error.message)
-        damage = "it is missing, or its disk is"
-    if snapshot.is_deleted(ObjectKey(RestorePoint.KIND, project, name)):
-        return None  # Its files are about to be removed.
-    if not damage:
-        return checked(project, "points", name)
-    if (me, uid, name) in _parts_of_points(snapshot):
-        what, anew = "restore point", f"edgek project snapshot {project}"
-        remove = f"edgek project delete-point {project} {name}"
-    elif name in volumes.snapshots.names(uid):
-        what, anew = "snapshot", f"edgek volume snapshot {project}/{claim.name} NAME"
-        remove = f"edgek volume delete-snapshot {project}/{claim.name} {name}"
-    else:
-        return None
-    title = wording.claim_title(project, claim.name, snapshot)
-    text = f"{title} is damaged in the {what} {name} on node {me}: {damage}"
-    steps = [f"to take a whole one, run `{anew}`", f"to give up the damaged one, run `{remove}`"]
-    return checked(project, "points", name, [(text, steps)])
+
+    def _findings(
+        self, claim: ObjectKey, name: str, steps: _Steps, damage: str, differing: str
+    ) -> Iterator[tuple[str, list[str]]]:
+        title = wording.claim_title(claim.namespace, claim.name, self._context.cache.snapshot)
+        where = f"the {steps.what} {name} on node {self._context.config.node_name}"
+        if damage:
+            anew = f"to take a whole one, run `{steps.anew}`"
+            remove = f"to give up the damaged one, run `{steps.remove}`"
+            yield f"{title} is damaged in {where}: {damage}", [anew, remove]
+        if differing and not self._has_named_live_files:
+            self._has_named_live_files = True
+            text = f"{title} has files that were not written, but differ from {where}: {differing}"
+            restore = f"to go back to that time, also with these files, run `{steps.restore}`"
+            if steps.what == "restore point":
+                restore += "; add `--file PATH` for one file alone"
+            yield text, [restore, "check this host's disk, which may be failing"]
+
+
+class _Steps(NamedTuple):
+    what: str
+    anew: str
+    remove: str
+    restore: str
 
 
 def _of_replica(replica: VolumeReplica, snapshot: Snapshot, why: str) -> Document:

@@ -21,8 +21,7 @@ from edgek.controllers.storage.recovery import short_name
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.projects.updates.points import point_requests
 from edgek.storage import archive, programs
-from edgek.storage.copies.interface import Copy, Progress
-from edgek.storage.copies.snapshots import TEMPORARY
+from edgek.storage.copies.interface import TEMPORARY, Copy, Progress
 from edgek.storage.operations import new_claims, trash
 from edgek.storage.operations.context import Context, Items, Others, gather
 from edgek.storage.programs import Send

@@ -42,7 +42,7 @@ from edgek.api.pod import Pod
 from edgek.cluster.cache import claims
 from edgek.controllers.runtime.writes import edit, with_finalizer
 from edgek.controllers.storage import superseded
-from edgek.errors import EdgekError, FolderMissing, PathDenied, Unavailable
+from edgek.errors import EdgekError, FolderMissing, NotFound, PathDenied, Unavailable
 from edgek.host.facts.disk import Room, short_of
 from edgek.host.mounts.usage import DiskScan, is_due
 from edgek.storage.context import KINDS, Context
@@ -184,6 +184,8 @@ class Monitor:
         self._context.pods.check_folders()
         if volumes.state.snapshots or any(HOLD in v.metadata.annotations for v in volumes.here()):
             self._start(self._sweep_snapshots, "snapshots")
+        if volumes.lacking_digests:
+            self._start(self._complete_digests, "digests")
         for path in volumes.directories():
             self._start(self._check_directory, path)
         for volume in volumes.here():
@@ -210,6 +212,12 @@ class Monitor:
         await self._volumes.snapshots.sweep()
         if self._context.snapshot.has(ProjectHistory):
             await self._volumes.room.leftovers.sweep()
+
+    async def _complete_digests(self, _: str) -> None:
+        """Complete the digests of the new snapshots. A check completes those that this has not."""
+        while self._volumes.lacking_digests:
+            with suppress(NotFound):
+                await self._volumes.copies.complete_digests(self._volumes.lacking_digests.pop())
 
     def _start(self, check: Callable[[str], Awaitable[None]], subject: str) -> None:
         """Run `check` in the background, or once more if it is running."""

@@ -42,7 +42,9 @@ if TYPE_CHECKING:
         sub_folders,
     )
     from edgek.storage.worker.transfer import (
+        content_check,
         damage,
+        digests,
         fetched,
         receiver,
         repairs,
@@ -58,6 +60,8 @@ else:
     open_files = _Unloaded("folders.open_files")
     rewind = _Unloaded("folders.rewind")
     sub_folders = _Unloaded("folders.sub_folders")
+    content_check = _Unloaded("transfer.content_check")
+    digests = _Unloaded("transfer.digests")
     damage = _Unloaded("transfer.damage")
     fetched = _Unloaded("transfer.fetched")
     receiver = _Unloaded("transfer.receiver")
@@ -132,6 +136,9 @@ KEEP = _change("keep", fetched.keep)
 
 # Checks and repairs
 DAMAGE = _query("damage", damage.compare)
+CHECK_TO_RESTORE = _query("check_to_restore", content_check.before_restore, confines=True)
+CHECK_CONTENTS = _query("check_contents", content_check.check_all, confines=True)
+COMPLETE_DIGESTS = _query("complete_digests", digests.complete_log)
 PRESENT = _query("present", damage.present)
 REFETCH = _change("refetch", repairs.refetch)
 DIGESTS = _query("digests", contents.digests)

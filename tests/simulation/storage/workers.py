@@ -136,7 +136,17 @@ def _compare_digests(source: str, pieces: list[Any]) -> list[str]:
     ]
 
 
-_CHECKS = {"damage": _damage, "digests": _digests, "compare_digests": _compare_digests}
+def _contents(**_: Any) -> dict[str, Any]:
+    """As `content_check.check_all`. No bit of a simulated snapshot flips."""
+    return {"compared": 1, "without_digest": 0, "differing": differences.shortened([])}
+
+
+_CHECKS = {
+    "damage": _damage,
+    "digests": _digests,
+    "compare_digests": _compare_digests,
+    "check_contents": _contents,
+}
 
 
 class _Worker:
@@ -191,6 +201,8 @@ class _Worker:
             elif do in _CHECKS:
                 await self._drive.work()
                 self._stdout.send_nowait(json.dumps(_CHECKS[do](**job)).encode())
+            elif do in ("check_to_restore", "complete_digests"):
+                self._stdout.send_nowait(b"null")
             elif do == "refetch":
                 _refetch(**job)
             elif do == "unportable":  # The real one mounts file systems.
@@ -257,12 +269,14 @@ class _Worker:
         is_inbox: bool,
         skips_unchanged: bool,
         confirmed: dict[str, float],
+        records_digests: bool,
         **_: Any,
     ) -> None:
         """As `receiver.receive`."""
         drive, rng = self._drive, self._drive.world.rng
         spec = {"spec": (await self._hear())["spec"]} if "point" in record else {}
         record = {**record, "skipped": SKIPPED} if SKIPPED else record
+        record = {**record, "has_digests": True} if records_digests else record
         place = stored.lock(directory, name)
         previous = on_disk.read_copy(place)
         if previous is not None and previous["claim_uid"] != record["claim_uid"]:

@@ -90,12 +90,15 @@ class Point(Replica):
         super().__init__(source, directory)
         self.name = name
         self.basis = basis
+        self.records_digests = False  # A release's worker does not know the argument.
         self.place = directory / on_disk.COPIES / name
 
     def receiver(self, pauses=True):
         job = json.loads(super().receiver(pauses)[-1])
         job["record"]["name"] = self.name
         job.update(name=self.name, basis=self.basis, source=str(self.source), guarded=False)
+        if self.records_digests:
+            job["records_digests"] = True
         return self.command(**job)
 
     def rewind(self, saved, first="pass", **scope):
@@ -112,6 +115,10 @@ class Point(Replica):
             **whole | scope,
         )
 
+    def ask(self, do, **job):
+        """Return the answer of a query about this snapshot."""
+        return json.loads(_run("pass", do, place=str(self.place), **job))
+
     def remove(self, first="pass"):
         _run(first, "remove", directory=str(self.directory), name=self.name)
 
@@ -122,6 +129,7 @@ def _run(first, do, **job):
     done = subprocess.run(argv, capture_output=True, check=False)
     if done.returncode:
         raise Broken(done.stderr.decode() or f"code {done.returncode}")
+    return done.stdout
 
 
 def read_bytes(pid="self"):

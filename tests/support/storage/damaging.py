@@ -28,3 +28,11 @@ def damage(path, kind):
             path.mkdir()
             (path / "inner").touch()
     return path
+
+
+def flip(path, offset):
+    """Change one bit of a file but not its size or time, as a failing card does."""
+    status = path.stat()
+    with path.open("r+b") as file:
+        os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, offset)[0] ^ 8]), offset)
+    os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))

@@ -11,7 +11,7 @@ import pytest
 from edgek.storage.layout import on_disk
 from edgek.storage.offsite import layout, remarks, saved_attributes
 from edgek.storage.offsite.restic import Failure
-from edgek.storage.worker.transfer import damage, repairs
+from edgek.storage.worker.transfer import damage, digest_file, repairs
 from edgek.storage.worker.transfer.generation import Records, Unreadable
 from tests.support import release
 from tests.support.paths import FIXTURES
@@ -133,3 +133,18 @@ def test_the_tags_about_a_freeze_are_written_and_read_as_they_were():
     assert remarks.changing_note(part).endswith(r"saved as read: ./in, \xff")
     assert "took 4.20 s" in remarks.unwatched_note(part)
     assert remarks.unwatched_note(part).endswith(f"because {reason}")
+
+
+def test_the_digests_are_read_and_computed_as_they_were_stored(tmp_path):
+    shutil.copy(FIXTURES / "copies/digests", tmp_path)
+    (tmp_path / "a").write_bytes(b"one" + bytes(1 << 20) + b"two\0")
+    with (tmp_path / "a").open("rb") as file:
+        computed = digest_file.digest_of(file.fileno())
+    assert dict(Records(str(tmp_path)).digests()) == {b"data/a": computed, ODD: b"\1" * 16}
+
+
+def test_garbled_digests_count_as_none(tmp_path):
+    whole = list(Records(str(FIXTURES / "copies")).digests())
+    for content in garbled((FIXTURES / "copies/digests").read_bytes()):
+        (tmp_path / "digests").write_bytes(content)
+        assert list(Records(str(tmp_path)).digests()) in (whole, [])

@@ -35,6 +35,7 @@ from edgek.storage.worker.folders.rewind_plan import (
     rows,
 )
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
+from edgek.storage.worker.transfer.digest_file import Hasher, digest_of
 from edgek.storage.worker.transfer.generation import Records, Unreadable
 from edgek.storage.worker.wire import Denied, Failed, Wire
 from edgek.util.safe_text import shown
@@ -198,6 +199,8 @@ class _Writer:
         self._copies = copies
         self._drafted = list[bytes]()  # the paths whose drafts have yet to be renamed
         self._total = _Total(plan.to_create).bytes
+        files = {entry.path for entry in plan.to_create if stat.S_ISREG(entry.mode)}
+        self._digests = target.digests_of(files) if files else {}
         self._done = 0
         self._synced = 0
         self._shown_at = time.monotonic()
@@ -269,7 +272,14 @@ class _Writer:
         draft = _new_draft(entry.path)
         if stat.S_ISREG(entry.mode):
             with open(stored, "rb") as source, open(draft, "xb") as copy:
-                self._copy_content(entry, source.fileno(), copy.fileno())
+                digest = self._copy_content(entry, source.fileno(), copy.fileno())
+            if self._digests.get(entry.path, digest) != digest:
+                os.unlink(draft)
+                self._target.mark_rotten(entry.path)
+                raise Failed(
+                    f"{_name(entry.path)!r} has other contents in the point than were copied",
+                    "restore another point, or this one again to leave that file out",
+                )
         elif stat.S_ISLNK(entry.mode):
             os.symlink(os.readlink(stored), draft)
         else:
@@ -279,18 +289,23 @@ class _Writer:
         if self._done - self._synced >= BATCH_BYTES:
             self._rename_drafts()
 
-    def _copy_content(self, entry: Entry, source: int, copy: int) -> None:
-        """Fill an empty file. A snapshot stores all zeros as holes, so a file that had no holes
-        gets its space reserved again."""
+    def _copy_content(self, entry: Entry, source: int, copy: int) -> bytes:
+        """Fill an empty file, and return its digest if the snapshot has one to compare. A snapshot
+        stores all zeros as holes, so a file that had no holes gets its space reserved again."""
+        is_checked = entry.path in self._digests
         if blocks.clone(source, copy):
             self._advance(entry.used)
-            return
+            return digest_of(source) if is_checked else b""
         status = os.fstat(source)
         if status.st_blocks * 512 < entry.used == status.st_size:
             os.posix_fallocate(copy, 0, status.st_size)
         os.ftruncate(copy, status.st_size)
+        hasher = Hasher()
         for piece in blocks.differences(source, status, {}):
             self._advance(blocks.write(copy, piece))
+            if is_checked:
+                hasher.add(piece)
+        return hasher.digest(status.st_size) if is_checked else b""
 
     def _rename_drafts(self) -> None:
         """Sync the temporary files, and rename them into place."""

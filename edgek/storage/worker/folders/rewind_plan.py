@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from itertools import zip_longest
@@ -18,7 +18,7 @@ from edgek.storage.worker.attributes import ACL, DEVICE, Extended
 from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
 from edgek.storage.worker.transfer import pages
-from edgek.storage.worker.transfer.generation import Records
+from edgek.storage.worker.transfer.generation import DIFFERING, ROTTEN, Records
 from edgek.storage.worker.transfer.skipped import Skipped
 
 
@@ -29,19 +29,32 @@ class Generation:
         self._directory = directory
         self._records = Records(directory)
         self._unsure = self._records.unsure()
+        # A check has found other contents in these live files, although they look unchanged.
+        self.differing = self._records.marked(DIFFERING)
 
     def entries(self) -> Iterator[Entry]:
         """Yield the listing. A file that changed while it was copied is described as stored."""
         for entry in self._records.entries():
-            if entry.path not in self._unsure:
+            if entry.path in self._unsure:
+                if status := lstat(self.file(entry.path)):
+                    yield listing.entry(entry.path, status, unstable=True)
+            elif entry.path in self.differing:
+                yield entry._replace(unstable=True)
+            else:
                 yield entry
-            elif status := lstat(self.file(entry.path)):
-                yield listing.entry(entry.path, status, unstable=True)
+
+    def digests_of(self, paths: Collection[bytes]) -> dict[bytes, bytes]:
+        """Return the digests of those of the files that have one."""
+        return {path: digest for path, digest in self._records.digests() if path in paths}
+
+    def mark_rotten(self, path: bytes) -> None:
+        with suppress(OSError):  # The check before the next restore finds the file again.
+            self._records.mark(ROTTEN, {path, *self._records.marked(ROTTEN)})
 
     def beside(self, other: Generation) -> tuple[Iterator[Entry], Iterator[Entry]]:
         """Return both listings without most of their common entries. The root stays, and so do the
         files that are unstable or have several names."""
-        if self._unsure or other._unsure:
+        if self._unsure or other._unsure or self.differing or other.differing:
             return self.entries(), other.entries()
         ours, theirs = self._records.pages(), other._records.pages()
         doubtful = [page for page in ours if page.has_unstable or page.linked]
@@ -253,6 +266,8 @@ class Plan:
         """Return whether the file is as it was saved, and both snapshots share that version."""
         if self._saved is None or not is_unchanged(live, row.saved):
             return False
+        if row.path in self._target.differing:
+            return False
         saved = os.lstat(self._saved.file(row.path))
         return os.path.samestat(saved, os.lstat(self._target.file(row.path)))
 
@@ -284,7 +299,8 @@ def change_of(row: Row, target: Generation) -> str:
     A directory is no file, and a new time alone is no change."""
     entries = row.live, row.wanted
     live, wanted = (it if it and not stat.S_ISDIR(it.mode) else None for it in entries)
-    if looks_unchanged(live, wanted) or target.has_skipped(row.path):
+    is_same = looks_unchanged(live, wanted) and row.path not in target.differing
+    if is_same or target.has_skipped(row.path):
         return ""
     if not (live and wanted):
         return "back" if wanted else "gone" if live else ""

@@ -28,6 +28,7 @@ from edgek.storage.worker.transfer import (
     spare_note,
     stored,
 )
+from edgek.storage.worker.transfer.digests import Log
 from edgek.storage.worker.transfer.generation import LISTING, REFETCH, UNSURE, Records
 from edgek.storage.worker.transfer.skipped import Skipped, write_skipped
 from edgek.storage.worker.wire import Failed, Wire
@@ -74,6 +75,7 @@ class Build:
         self._syncing: Future[None] | None = None
         self.unsure = set[bytes]()
         self.skipped: Skipped = {}
+        self.digests: Log | None = None  # Only a snapshot has them.
         self._damaged = set[bytes]()
         self.parted = set[bytes]()  # names whose file may have other names than at the source
         self.changing = dict[bytes, int]()  # the large files that are unstable, and their sizes
@@ -297,6 +299,8 @@ class Build:
             with open(UNSURE, "wb") as file:
                 file.writelines(path + b"\0" for path in self.unsure)
             write_skipped(".", self.skipped)
+            if self.digests:
+                self.digests.close()
             self.sync()
         size = pages.size(self._listing)
         record = {**record, "size_bytes": size, "generation": self.generation}

@@ -1,7 +1,8 @@
 """Compares a stored generation with its listing: each file's presence, type, size, owner and mode.
 
 No content is read, but a regular file's time shows a later write. A path that is listed as unsure
-may differ in any way, and one with skipped metadata may have another owner and fewer rights.
+may differ in any way, and one with skipped metadata may have another owner and fewer rights. The
+files that `content_check.py` has marked are damaged too.
 """
 
 from __future__ import annotations
@@ -17,13 +18,14 @@ from edgek.storage.layout import on_disk
 from edgek.storage.worker import listing
 from edgek.storage.worker.listing import ROOT, Entry
 from edgek.storage.worker.transfer import spare_note
-from edgek.storage.worker.transfer.generation import Records, Unreadable, complete, locked
+from edgek.storage.worker.transfer.generation import ROTTEN, Records, Unreadable, complete, locked
 from edgek.storage.worker.transfer.skipped import DEVICE
 
 SHOWN_MAX = 10
 TOPMOST_BYTES_MAX = 8000  # They go into an annotation and a command line.
 MISSING, UNLISTED, UNREADABLE = "is missing", "is not in the listing", "cannot be read"
 OTHER_ACCESS = "has another owner or mode"
+OTHER_CONTENTS = "has other contents than were copied"
 NO_LISTING = "has a listing that cannot be read"  # It is said of the root.
 
 
@@ -55,6 +57,7 @@ class Damage:
         records = Records(".")
         unsure = records.unsure()
         skipped = records.skipped()
+        rotten = records.marked(ROTTEN)
         unseen = {ROOT}  # the names in the directories that were read, until the listing has them
         for entry in records.entries():
             path = entry.path
@@ -69,6 +72,8 @@ class Damage:
                 unseen.discard(path)
                 self.problems[path] = UNREADABLE
                 continue
+            if path in rotten and status and stat.S_ISREG(status.st_mode):
+                self.problems[path] = OTHER_CONTENTS
             if (status and entry.describes(status)) or path in unsure:
                 continue
             if problem := _problem(entry, status, skipped.get(path, set())):
@@ -82,7 +87,7 @@ class Damage:
         problems = {
             path: problem
             for path, problem in self.problems.items()
-            if self.lacks_listing or (path + b"/").startswith(top + b"/")
+            if self.lacks_listing or is_within(path, top)
         }
         files = problems.keys() - self.directories.keys()
         topmost = sorted(path for path in files if os.path.dirname(path) not in files)
@@ -134,13 +139,21 @@ def compare(place: str, within: str = ".", mends: bool = False) -> Answer:
             with chdir(generation), suppress(PermissionError):  # It may be a host user's now.
                 os.chown(path, entry.uid, entry.gid)
                 os.chmod(path, stat.S_IMODE(entry.mode))
-        data = os.path.realpath(f"{generation}/{ROOT.decode()}")
-        real = os.path.relpath(os.path.realpath(f"{data}/{within}"), data)
-        top = listing.path_of(within if real.split("/")[0] == ".." else real)
         found = Damage(generation)
         if mends:
             found.directories.clear()  # Those that are left keep their files back.
-        return found.answer(top, record.get("claim_uid", ""))
+        return found.answer(top_of(generation, within), record.get("claim_uid", ""))
+
+
+def top_of(generation: str, within: str) -> bytes:
+    """Return the listing's path of `within`, after following the links that stay in the copy."""
+    data = os.path.realpath(f"{generation}/{ROOT.decode()}")
+    real = os.path.relpath(os.path.realpath(f"{data}/{within}"), data)
+    return listing.path_of(within if real.split("/")[0] == ".." else real)
+
+
+def is_within(path: bytes, top: bytes) -> bool:
+    return (path + b"/").startswith(top + b"/")
 
 
 def present(folder: str, paths: Sequence[str]) -> list[str]:

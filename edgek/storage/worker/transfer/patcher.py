@@ -27,6 +27,7 @@ from edgek.storage.worker.blocks import LARGE, SEGMENT, Piece, Sums
 from edgek.storage.worker.listing import Entry
 from edgek.storage.worker.transfer import spare
 from edgek.storage.worker.transfer.build import Build, Entries
+from edgek.storage.worker.transfer.digest_file import UNKNOWN, Hasher
 from edgek.storage.worker.wire import Wire
 
 BATCH = 4096  # files in one request
@@ -61,6 +62,8 @@ class Patcher:
     def abandon(self) -> None:
         """Close all files, because one that is open keeps its space when it is removed."""
         self._close(*self._fds)
+        if self._build.digests:
+            self._build.digests.abandon()
 
     def fetch(self, gone: Entries, wanted: Entries, *, paused: bool) -> None:
         """Remove the files that are gone and fetch those that are wanted. During a pause, work that
@@ -138,6 +141,7 @@ class Patcher:
             return False
         self._touch(path)
         os.rename(_DRAFT, path)
+        self._note_contents(path)
         return True
 
     def _fetch(self, entries: Iterator[Entry]) -> None:
@@ -213,6 +217,7 @@ class Patcher:
             elif not (status and os.path.samestat(status, os.lstat(target))):
                 self._remove(path)
                 os.link(target, path, follow_symlinks=False)
+                self._note_contents(path)
         elif stat.S_ISREG(entry.mode) and path not in self._cloned:
             if status:
                 self._patch(entry, extended, status, self._pieces(path, reply))
@@ -256,9 +261,16 @@ class Patcher:
         fd = _create(entry.path)
         self._fds.add(fd)
         end = 0
+        hasher = Hasher() if self._build.digests and not self._paused else None
         for piece in new:
             self._build.written += blocks.write(fd, piece)
             end = piece.offset + piece.length
+            if hasher:
+                hasher.add(piece)
+        if hasher and entry.path not in self._build.unsure:  # Else its size may be wrong.
+            self._note_contents(entry.path, hasher.digest(entry.size))
+        else:
+            self._note_contents(entry.path)
         if end != entry.size:
             os.ftruncate(fd, entry.size)
         self._set_attributes(fd, entry, extended)
@@ -278,6 +290,7 @@ class Patcher:
             return
         sums = self._sums.get(path)
         self._touch(path)
+        self._note_contents(path)
         fd, basis = self._open(path)
         self._fds.update((fd,) if basis is None else (fd, basis))
         os.ftruncate(fd, entry.size)
@@ -340,6 +353,11 @@ class Patcher:
         status = os.stat(file, follow_symlinks=isinstance(file, int))
         if not (attributes.with_access_of(status, entry) if skipped else entry).describes(status):
             self._build.unsure.add(entry.path)
+
+    def _note_contents(self, path: bytes, digest: bytes = UNKNOWN) -> None:
+        """Log new contents at a path, which would otherwise keep the digest of the old ones."""
+        if self._build.digests:
+            self._build.digests.note(path, digest)
 
     def _note_skipped(self, path: bytes, names: set[bytes]) -> None:
         if names:

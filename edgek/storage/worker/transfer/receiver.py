@@ -22,6 +22,7 @@ from edgek.storage.worker.blocks import PAGE
 from edgek.storage.worker.host import PLACE
 from edgek.storage.worker.listing import ROOT
 from edgek.storage.worker.transfer import (
+    digests,
     first_copy,
     repairs,
     sharing,
@@ -60,6 +61,7 @@ class Job(TypedDict):
     # The copy in the same directory with which a new one shares unchanged files.
     basis: NotRequired[str]
     is_inbox: NotRequired[bool]
+    records_digests: NotRequired[bool]
     # A pass that finds no change does not even write its record.
     skips_unchanged: NotRequired[bool]
     confirmed: NotRequired[Mapping[str, float]]  # the time of the last such pass, by its point
@@ -95,6 +97,8 @@ def receive(wire: Wire, **job: Unpack[Job]) -> None:
     build.refetch(damaged or repairs.to_refetch(f"{PLACE}/{replaced}"))
     if job["guarded"] and not replaced:
         build.resume = partial(first_copy.resume, unconfined, job["record"])
+    if job.get("records_digests"):
+        build.digests = digests.Log(continues=is_seeded)
     patcher = Patcher(wire, build, local=bool(job["source"]))
     try:
         answer = _copy(wire, build, patcher, job)
@@ -154,6 +158,9 @@ def _commit(
         hint = "stop whatever writes to the volume outside of its pods, and try again"
         raise Failed(f"the copy of {path} differs from the volume", hint)
     record = {**job["record"], "taken_at": taken_at, "atomic": job["pauses"] and not build.unsure}
+    had_digests = previous is not None and previous.get("has_digests")
+    if build.digests and (build.is_new or had_digests):
+        record["has_digests"] = True
     if build.skipped:
         record["skipped"] = skipped.summary(build.skipped)
     if job["guarded"] and previous is not None:

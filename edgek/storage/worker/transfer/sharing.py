@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import host
-from edgek.storage.worker.transfer import damage, spare
+from edgek.storage.worker.transfer import damage, digests, spare
 from edgek.storage.worker.transfer.generation import LISTING, UNSURE, Records, locked
 from edgek.storage.worker.transfer.skipped import write_skipped
 
@@ -39,6 +39,7 @@ def seed(place: str, basis: str) -> set[bytes] | None:
             for name in (LISTING, UNSURE):
                 shutil.copyfile(f"{model}/{name}", f"{first}/{name}")
             write_skipped(first, Records(model).skipped())
+            digests.begin(first, model)
         except OSError as error:
             host.remove(first)
             if error.errno in _NO_LINK:

@@ -13,13 +13,14 @@ from edgek.api.meta import ObjectKey
 from edgek.controllers.storage import switch
 from edgek.errors import Conflict
 from edgek.storage.copies.damage_gate import Damaged, DamageGate
+from edgek.storage.copies.snapshots import copy_name
 from edgek.storage.layout import on_disk
 from edgek.storage.worker.attributes import ACL
 from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
 from tests.integration.storage.copies.point_project import Project
 from tests.simulation.seeds import seeds
 from tests.support.storage.acls import acl
-from tests.support.storage.damaging import KINDS, damage
+from tests.support.storage.damaging import KINDS, damage, flip
 
 SKIPPED = ("device", "samba", "foreign-acl")  # No copy can have all of their metadata.
 LINKED = {"dir/file", "link"}  # They are one file.
@@ -119,6 +120,39 @@ async def test_a_point_gives_the_right_bytes_or_leaves_the_named_file(project, w
         if restored.get(name) != wanted.get(name):
             assert is_named(name, error, damaged)
             assert name not in present or restored.get(name) == present[name]
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+@pytest.mark.parametrize("way", ["rewind", "new volume"])
+async def test_a_flipped_bit_is_named_and_never_restored(project, way, seed):
+    rng, live, volumes = Random(f"flip {way} {seed}"), project.live, project.volumes
+    await project.take("one")
+    await volumes.copies.complete_digests(copy_name(project.uid, "one"))
+    wanted = files(project.tree, live)
+    data = await project.path("one")
+    flipped = {f"dir/{number}" for number in rng.sample(range(4), 2)}
+    for name in flipped:
+        flip(data / name, rng.randrange(len(name)))
+    edit(live, rng)
+    await project.take("present")
+    present = files(project.tree, live)
+
+    async def restore():
+        volume = project.rig.volume()
+        if way == "rewind":
+            await volumes.points.bytes_to_restore(volume, "one")
+            await project.begin_restore("one", "present")
+        else:
+            finish = partial(switch.switch, snapshot=project.snapshot, keep=False)
+            await volumes.snapshots.restore_all([volume], {project.uid: "one"}, finish)
+
+    error = await refused_and_agreed(volumes.damage, restore)
+    if way == "rewind":
+        await project.restored()
+    else:
+        live = max(project.rig.directory.glob("pvc-*"), key=lambda path: len(path.name))
+    assert all(repr(name) in error.message for name in flipped)
+    assert files(project.tree, live) == wanted | {name: present[name] for name in flipped}
 
 
 @pytest.mark.parametrize("seed", seeds(2))
