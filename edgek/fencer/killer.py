@@ -23,6 +23,8 @@ import itertools
 import os
 import signal
 
+from edgek.util import syscalls
+
 CGROUP_ROOTS = ("/sys/fs/cgroup", "/sys/fs/cgroup/unified")
 READ_BYTES_MAX = 16 * 1024  # of /proc/PID/cgroup (13 lines with version 1), or a command line
 PODMAN = "libpod-"
@@ -129,13 +131,13 @@ def _kill_cgroup(group: str) -> bool:
 def _signal(pid: int, number: int, *, groups: tuple[str, ...] = (), born: int = 0) -> bool:
     """Signals the process if it is still the intended one, and returns whether it was."""
     try:
-        fd = os.pidfd_open(pid)
+        fd = syscalls.pidfd_open(pid)
     except OSError:
         return False
     try:
         if born_at(pid) != born if born else _match(pid, groups) is None:
             return False
-        signal.pidfd_send_signal(fd, number)
+        syscalls.pidfd_send_signal(fd, number)
     except ProcessLookupError:
         return False
     except PermissionError:

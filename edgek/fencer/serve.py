@@ -32,8 +32,6 @@ CLIENTS_MAX = 8  # the agent, its successor and debugging tools
 BACKLOG = 8
 EXIT_TAKEN = 75  # EX_TEMPFAIL: another fencer has the directory
 CLOCK_BOOTTIME = 7
-_TFD_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
-_TFD_TIMER_ABSTIME = 1
 _MCL_CURRENT, _MCL_FUTURE = 1, 2
 _CREDENTIALS = struct.Struct("iII")  # pid, uid, gid
 
@@ -211,13 +209,10 @@ class Fencer:
 
 
 class Timer:
-    """A timerfd on CLOCK_BOOTTIME (the os module has none before Python 3.13)."""
+    """A timerfd on CLOCK_BOOTTIME."""
 
     def __init__(self) -> None:
-        self._libc = ctypes.CDLL(None, use_errno=True)
-        self.fd = self._libc.timerfd_create(CLOCK_BOOTTIME, _TFD_FLAGS)
-        if self.fd < 0:
-            raise OSError(ctypes.get_errno(), "timerfd_create on CLOCK_BOOTTIME")
+        self.fd = os.timerfd_create(CLOCK_BOOTTIME, flags=os.TFD_NONBLOCK | os.TFD_CLOEXEC)
         self._at: float | None = None
 
     def set(self, at: float | None) -> None:
@@ -226,9 +221,7 @@ class Timer:
             return
         self._at = at
         nanoseconds = 0 if at is None else max(1, int(at * 1e9))
-        spec = (ctypes.c_long * 4)(0, 0, *divmod(nanoseconds, 1_000_000_000))
-        if self._libc.timerfd_settime(self.fd, _TFD_TIMER_ABSTIME, spec, None) != 0:
-            raise OSError(ctypes.get_errno(), "timerfd_settime")
+        os.timerfd_settime_ns(self.fd, flags=os.TFD_TIMER_ABSTIME, initial=nanoseconds)
 
     def clear(self) -> None:
         self._at = None

@@ -29,6 +29,7 @@ from pathlib import PurePosixPath
 
 from edgek.storage import file_access, written_files
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
+from edgek.util import syscalls
 
 Verb = Callable[[Records, Record, Record], None]
 
@@ -56,7 +57,7 @@ def _enter(job: Record) -> bool:
     if not job["pid"]:
         return False
     try:
-        job["pidfd"] = os.pidfd_open(job["pid"])
+        job["pidfd"] = syscalls.pidfd_open(job["pid"])
         namespace = os.open(f"/proc/{job['pid']}/ns/mnt", os.O_RDONLY)
     except (ProcessLookupError, FileNotFoundError):
         return False

@@ -1,6 +1,6 @@
 """Finds the test files that are nearest to a change.
 
-Usage: python3 -m scripts.lib.changed FOLDER…      for example: unit shell simulation
+Usage: python -m scripts.lib.changed FOLDER…      for example: unit shell simulation
 
 It prints those below the given folders of tests/, a path on each line. The change is every file
 that is new, or differs from the commit at which this branch left `main`.

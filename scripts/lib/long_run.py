@@ -1,6 +1,6 @@
 """Runs the long tier's files, the most urgent first, for as long as it may.
 
-Usage: python3 -m scripts.lib.long_run FOLDER [--minutes N] [--workers N] [FILE OR FOLDER…]
+Usage: python -m scripts.lib.long_run FOLDER [--minutes N] [--workers N] [FILE OR FOLDER…]
 
 Each file runs whole, in a pytest of its own, whose log and results go to FOLDER. The record is
 written after each file, so an interrupted run loses only those that were under way.

@@ -93,7 +93,8 @@ def main():
                 (dist / "edgek").unlink(missing_ok=True)
                 os.link(file, dist / "edgek")
             for part in (part for part in parts if os.access(part, os.X_OK)):
-                if subprocess.run([part, file], cwd=ROOT).returncode:
+                python = [sys.executable, "-P"] if part.suffix == ".py" else []
+                if subprocess.run([*python, part, file], cwd=ROOT).returncode:
                     sys.exit(f"scripts/build: {part.name} failed for {arch}.")
     made = sorted(path.name for path in dist.glob(f"edgek*{__version__}[-_.]*") if path.is_file())
     write(dist / "SHA256SUMS", subprocess.check_output(["sha256sum", *made], cwd=dist))

@@ -9,12 +9,12 @@ _uid=$(id -u)
 
 fail() { printf 'edgek: %s Nothing was changed.\n' "$1" >&2; exit 1; }
 
-# Where Debian or Ubuntu has an older glibc, its Python and its Podman are too old as well.
+# Where Debian or Ubuntu has an older glibc, its Podman is too old as well.
 remedy() {
   if command -v apt-get >/dev/null; then
-    echo "Its Python and Podman are too old for edgek's wheel too, so upgrade to Debian 12 or Ubuntu 24.04."
+    echo "Its Podman is too old for edgek's wheel too, so upgrade to Debian 12 or Ubuntu 24.04."
   else
-    echo "Upgrade the system, or install edgek's wheel, which needs Python 3.11 and Podman 4.3."
+    echo "Upgrade the system, or install edgek's wheel, which needs Python 3.14 and Podman 4.3."
   fi
 }
 

@@ -1,7 +1,7 @@
 # Sourced: Debian packages, installed only when missing.
 
-PACKAGES_RUN="python3-venv podman catatonit crun uidmap fuse-overlayfs golang-github-containers-common busybox-static iproute2 util-linux procps rsync age"
-PACKAGES_TEST="nftables iptables conntrack curl dnsutils git debootstrap skopeo xfsprogs openssl patchelf runc pebble gpg gpg-agent dnsmasq-base restic sqlite3 wireguard-go wireguard-tools openvpn tinyproxy-bin"
+PACKAGES_RUN="podman catatonit crun uidmap fuse-overlayfs golang-github-containers-common busybox-static iproute2 util-linux procps rsync age"
+PACKAGES_TEST="python3 nftables iptables conntrack curl dnsutils git debootstrap skopeo xfsprogs openssl patchelf runc pebble gpg gpg-agent dnsmasq-base restic sqlite3 wireguard-go wireguard-tools openvpn tinyproxy-bin"
 PACKAGES_BROWSER="chromium"
 PACKAGES_ARM64="qemu-system-arm qemu-utils e2fsprogs openssh-client kmod"
 PACKAGES_MACHINE="qemu-system-x86 qemu-utils e2fsprogs openssh-client"

@@ -1,7 +1,8 @@
-"""Debian 12's CPython and edgek's dependencies, as a folder that runs wherever it lies."""
+"""conda-forge's CPython and edgek's dependencies, as a folder that runs wherever it lies."""
 
 import fcntl
 import hashlib
+import json
 import os
 import re
 import shutil
@@ -18,24 +19,26 @@ CACHE = Path(os.environ.get("EDGEK_BUILD_CACHE") or Path.home() / ".cache/edgek-
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}
 NATIVE = {machine: arch for arch, machine in MACHINES.items()}.get(os.uname().machine)
 SUITE, GLIBC_MINOR = "bookworm", 36
-LIB = Path("lib/python3.11")
+PYTHON = (ROOT / ".python-version").read_text().strip()
+LIB = Path(f"lib/python{PYTHON}")
 SITE = LIB / "site-packages"
-# The licences are the main ones. Each package's copyright file has them all.
-PACKAGES = {
-    "python3.11-minimal": "PSF-2.0", "libpython3.11-minimal": "PSF-2.0",
-    "libpython3.11-stdlib": "PSF-2.0", "libssl3": "Apache-2.0", "libexpat1": "MIT",
-    "zlib1g": "Zlib", "libbz2-1.0": "bzip2-1.0.6", "liblzma5": "public domain", "libffi8": "MIT",
-    "libsqlite3-0": "public domain", "libuuid1": "BSD-3-Clause", "libcrypt1": "LGPL-2.1-or-later",
-}  # fmt: skip
+PLATFORMS = {"amd64": "linux-64", "arm64": "linux-aarch64"}
+# What is compiled into Python and OpenSSL as their place. The host's openssl.cnf is written for
+# another version, and may load that version's modules, so OpenSSL must find none.
+NOWHERE = "/nonexistent"
+TIME_ZONES = "/usr/share/zoneinfo"
+# conda-forge's libcrypt has another name than the one that edgek loads on every other Python.
+LIBCRYPT, LIBCRYPT_LICENCE = "libcrypt1", "LGPL-2.1-or-later"
 LEFT_OUT = shutil.ignore_patterns(
-    "test", "_test*", "_ctypes_test*", "xx*", "_xx*", "nis.*", "_dbm.*", "readline.*", "_curses*",
-    "curses", "ossaudiodev.*", "sitecustomize.py", "EXTERNALLY-MANAGED",
+    "test", "_test*", "_ctypes_test*", "xx*", "_xx*", "_dbm.*", "readline.*", "_curses*", "curses",
+    "_tkinter.*", "tkinter", "turtle*", "idlelib", "_sqlite3.*", "sqlite3", "ensurepip", "config-*",
+    "site-packages", "__pycache__", "*.orig",
 )  # fmt: skip
 # glibc, and libgcc_s, which glibc itself needs.
 OF_THE_HOST = re.compile(r"(lib(c|m|dl|rt|util|pthread|gcc_s)|ld-linux-[\w-]+)\.so\.\d")
 HOSTS_CERTIFICATES = """
 
-# Added by edgek's build: only Debian's family keeps its CA certificates where this OpenSSL looks.
+# Added by edgek's build: this OpenSSL does not know where the host keeps its CA certificates.
 def get_default_verify_paths(_built_in=get_default_verify_paths):
     paths = _built_in()
     if not (paths.cafile or paths.capath or paths.openssl_cafile_env in os.environ):
@@ -106,7 +109,8 @@ def download(arch, packages, into):
 def runtime(arch, cached=False):
     """Return the folder. It is made again after a day, so that it has the security updates."""
     needs = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    key = hashlib.sha256(Path(__file__).read_bytes() + repr(needs).encode()).hexdigest()[:12]
+    recipe = Path(__file__).read_bytes() + repr((PYTHON, needs)).encode()
+    key = hashlib.sha256(recipe).hexdigest()[:12]
     native = None if arch == NATIVE else runtime(NATIVE, cached)
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / f"{arch}.lock").open("w") as lock:
@@ -116,34 +120,79 @@ def runtime(arch, cached=False):
             print(f"downloading Python and the dependencies for {arch}", file=sys.stderr)
             with tempfile.TemporaryDirectory(dir=CACHE) as work:
                 tree = Path(work, "tree")
-                _make(arch, needs, Path(work, "debian"), tree, (native or tree) / "bin/python")
+                _make(arch, needs, Path(work), tree, (native or tree) / "bin/python")
                 if folder.exists():
                     folder.rename(Path(work, "old"))
                 tree.rename(folder)
     return folder
 
 
-def _make(arch, needs, debian, tree, python):
-    versions = download(arch, [*PACKAGES, "python3-pip-whl", "base-files"], debian)
-    shutil.copytree(debian / "usr" / LIB, tree / LIB, ignore=LEFT_OUT)
+def install_python(arch, prefix, place):
+    """Unpack Python into `prefix`, made to run at `place`. micromamba verifies the checksums."""
+    if not shutil.which("micromamba"):
+        sys.exit("scripts/build: it needs micromamba, to fetch Python from conda-forge.")
+    source = ["--channel=conda-forge", "--override-channels", f"--platform={PLATFORMS[arch]}"]
+    target = ["--root-prefix", CACHE / f"conda-{arch}", "--prefix", prefix, "--always-copy"]
+    options = ["--quiet", "--yes", "--no-pyc", f"--relocate-prefix={place}"]
+    sh("micromamba", "create", *options, *source, *target, f"python={PYTHON}")
+
+
+def _needed(binary):
+    names = sh("patchelf", "--print-needed", binary).split()
+    return [name for name in names if not OF_THE_HOST.fullmatch(name)]
+
+
+def _copy_python(conda, tree):
+    """Copy the interpreter, its library and the shared libraries that those need. Return the paths
+    that were taken, relative to `conda`."""
+    shutil.copytree(conda / LIB, tree / LIB, ignore=LEFT_OUT)
     (tree / "bin").mkdir()
-    shutil.copy(debian / "usr/bin/python3.11", tree / "bin/python")
-    # Unlike a RUNPATH, an RPATH also holds for the modules that the program loads.
-    sh("patchelf", "--force-rpath", "--set-rpath", "$ORIGIN/../lib", tree / "bin/python")
-    for library in debian.glob("**/lib/*-linux-gnu/lib*.so.*"):
-        if not library.is_symlink():
-            shutil.copy(library, tree / "lib" / sh("patchelf", "--print-soname", library).strip())
-    # The host's openssl.cnf is written for another version, and may load that version's modules.
-    crypto = tree / "lib/libcrypto.so.3"
-    before, after = crypto.read_bytes().split(b"\0/usr/lib/ssl\0")
-    crypto.write_bytes(before + b"\0/nonexistent\0" + after)
+    shutil.copy(conda / f"bin/python{PYTHON}", tree / "bin/python")
+    taken = {f"bin/python{PYTHON}"}
+    waiting = [tree / "bin/python", *(tree / LIB).rglob("*.so")]
+    while waiting:
+        for name in _needed(waiting.pop()):
+            if f"lib/{name}" not in taken:
+                taken.add(f"lib/{name}")
+                waiting.append(shutil.copy(conda / "lib" / name, tree / "lib" / name))
     with (tree / LIB / "ssl.py").open("a") as ssl:
         ssl.write(HOSTS_CERTIFICATES)
+    for settings in (tree / LIB).glob("_sysconfigdata_*.py"):
+        with settings.open("a") as file:
+            file.write(f"\nbuild_time_vars['TZPATH'] = {TIME_ZONES!r}  # Added by edgek's build.\n")
     (tree / "pyvenv.cfg").write_text("include-system-site-packages = false\n")  # nor the user's
-    (tree / LIB / "dist-packages").symlink_to(SITE.name)  # Debian's name for it
+    return taken
+
+
+def _copy_licences(conda, taken, tree):
+    """Copy the licences of the packages that have one of the files, and yield a row for each."""
+    for file in sorted(conda.glob("conda-meta/*.json")):
+        package = json.loads(file.read_text())
+        if not taken.isdisjoint(package["files"]):
+            texts = f"share/licences/{package['name']}"
+            shutil.copytree(Path(package["extracted_package_dir"], "info/licenses"), tree / texts)
+            yield package["name"], package["version"], "conda-forge", package["license"], texts
+
+
+def _copy_libcrypt(arch, debian, tree):
+    """Add Debian's libcrypt, and return its row."""
+    versions = download(arch, [LIBCRYPT, "base-files"], debian)
+    (library,) = debian.glob("**/libcrypt.so.1")
+    shutil.copy(library, tree / "lib")
+    licences = tree / "share/licences"
+    shutil.copytree(debian / "usr/share/common-licenses", licences / "common-licenses")
+    shutil.copy(debian / "usr/share/doc" / LIBCRYPT / "copyright", licences / LIBCRYPT)
+    return LIBCRYPT, versions[LIBCRYPT], "Debian", LIBCRYPT_LICENCE, f"share/licences/{LIBCRYPT}"
+
+
+def _make(arch, needs, work, tree, python):
+    conda = work / "conda"
+    install_python(arch, conda, NOWHERE)
+    taken = _copy_python(conda, tree)
+    rows = [*_copy_licences(conda, taken, tree), _copy_libcrypt(arch, work / "debian", tree)]
 
     # pip reads the markers of requirements for the Python that runs it.
-    (pip,) = debian.glob("usr/share/python-wheels/pip-*.whl")
+    (pip,) = (conda / LIB).glob("ensurepip/_bundled/pip-*.whl")
     tags = ["2014", *(f"_2_{minor}" for minor in range(17, GLIBC_MINOR + 1))]
     platforms = [f"--platform=manylinux{tag}_{MACHINES[arch]}" for tag in reversed(tags)]
     options = ["--only-binary=:all:", "--no-compile", "--target", tree / SITE, *platforms]
@@ -153,17 +202,10 @@ def _make(arch, needs, debian, tree, python):
 
     binaries = [tree / "bin/python", *tree.rglob("*.so"), *tree.rglob("*.so.*")]
     for binary in binaries:
-        for name in sh("patchelf", "--print-needed", binary).split():
-            if name not in (b.name for b in binaries) and not OF_THE_HOST.fullmatch(name):
-                sys.exit(f"scripts/build: {binary.name} needs {name}. Add its package to PACKAGES.")
+        for name in _needed(binary):
+            if name not in (b.name for b in binaries):
+                sys.exit(f"scripts/build: {binary.name} needs {name}, which the file lacks.")
 
-    licences = tree / "share/licences"
-    shutil.copytree(debian / "usr/share/common-licenses", licences / "common-licenses")
-    rows = []
-    for name, licence in PACKAGES.items():
-        text = debian / "usr/share/doc" / name.replace("-stdlib", "-minimal") / "copyright"
-        shutil.copy(text, licences / name)
-        rows.append((name, versions[name], "Debian", licence, f"share/licences/{name}"))
     for info in sorted((tree / SITE).glob("*.dist-info")):
         about = metadata.PathDistribution(info).metadata
         named = [c.split(" :: ")[-1] for c in about.get_all("Classifier", ()) if "License ::" in c]

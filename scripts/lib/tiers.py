@@ -1,8 +1,8 @@
 """Divides the test files among the tiers, by the durations in tests/durations.tsv.
 
-Usage: python3 -m scripts.lib.tiers first|stories cores|hosts   prints a stage's files
-       python3 -m scripts.lib.tiers quick                       prints those of the quick run
-       python3 -m scripts.lib.tiers record FOLDER…              rewrites the durations from runs
+Usage: python -m scripts.lib.tiers first|stories cores|hosts   prints a stage's files
+       python -m scripts.lib.tiers quick                       prints those of the quick run
+       python -m scripts.lib.tiers record FOLDER…              rewrites the durations from runs
 
 The first tier has the cheapest files of each stage, and the second has all others. A duration
 therefore never takes a test out of CI: only the mark `long` does. The limits are shares of the

@@ -9,11 +9,12 @@ venv_ensure() {
   [ ! -e .venv/.edgek-unfinished ] || rm -rf .venv
   # After an upgrade of Python the environment's packages are no longer found.
   [ ! -e .venv/bin/edgek ] || .venv/bin/edgek --version >/dev/null 2>&1 || rm -rf .venv
+  [ ! -e .python-version ] || [ -d ".venv/lib/python$(cat .python-version)" ] || rm -rf .venv
   if [ -x .venv/bin/edgek ] && [ -f ".venv/.edgek-stamp${want:+-$want}" ] &&
      [ "$(cat ".venv/.edgek-stamp${want:+-$want}")" = "$stamp" ]; then
     return 0
   fi
-  python="$(venv_python)"
+  python="$(venv_python)" || return
   mkdir -p .venv
   touch .venv/.edgek-unfinished
   [ -x .venv/bin/python ] || "$python" -m venv .venv
@@ -37,14 +38,29 @@ PY
   rm .venv/.edgek-unfinished
 }
 
-# The interpreter every user of this machine can execute (the agent does not run as root).
+# venv_python: the Python of .python-version. One that every user can execute comes first, because
+# the agent does not run as root.
 venv_python() {
-  local candidate
-  for candidate in /usr/bin/python3 /usr/local/bin/python3 "$(command -v python3)"; do
-    if [ -x "$candidate" ] && "$candidate" -c 'import sys, venv, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
+  local name candidate
+  name="python$(cat "$(dirname "${BASH_SOURCE[0]}")/../../.python-version")"
+  for candidate in "/usr/bin/$name" "/usr/local/bin/$name" "$(command -v "$name")"; do
+    if [ -x "$candidate" ] && "$candidate" -c 'import venv, ensurepip' 2>/dev/null; then
       echo "$candidate"; return 0
     fi
   done
-  echo "no Python >= 3.11 with venv found: apt-get install python3-venv" >&2
+  echo "edgek needs $name with venv: see \"Python\" in edgek/docs/install.md" >&2
   return 1
+}
+
+# released_ensure: .venv/released, in which the tests run earlier releases. As on their users' hosts,
+# that is the system's Python with the last release's libraries.
+released_ensure() {
+  local wanted
+  wanted="$(.venv/bin/python -m tests.support.release --requirements)" || return 0  # no git history
+  [ "$(cat .venv/released/wanted 2>/dev/null)" != "$wanted" ] || return 0
+  echo "installing the last release's libraries into .venv/released" >&2
+  /usr/bin/python3 -m venv --clear --without-pip .venv/released
+  .venv/bin/python -m pip --python .venv/released/bin/python install -q --disable-pip-version-check \
+    $wanted 2> >(grep -v '^WARNING: Location' >&2)
+  echo "$wanted" > .venv/released/wanted
 }

@@ -1,4 +1,4 @@
-#!/usr/bin/python3 -P
+#!/usr/bin/env python3.14
 """Makes the witness image from the one file, in the format of `docker save`.
 
 Usage, by scripts/build: witness.py FILE

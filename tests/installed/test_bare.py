@@ -18,7 +18,7 @@ import pytest
 from scripts.lib import runtime
 from tests.installed.harness import bare, cache
 from tests.installed.harness.cache import sh
-from tests.installed.harness.first_install import APT, PYTHONS, assert_serves
+from tests.installed.harness.first_install import APT, assert_serves
 from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host
 from tests.installed.harness.tours import INSTALL, QUICKSTART, SECOND_HOST, tours
 from tests.support.paths import ROOT
@@ -59,10 +59,8 @@ def assert_services_are_off(host: Host) -> None:
     assert host.run(r"find /etc/systemd -type l | grep -E 'haproxy|podman|netavark' || :") == ""
 
 
-def provide_downloads(host: Host, debian: int) -> None:
-    """Give a rig, which reaches no mirror, what pip and scripts/build would download."""
-    wheels = cache.dependencies(PYTHONS[debian])
-    sh("cp", "-rT", "--remove-destination", wheels, host.path("/opt/wheels"))
+def provide_downloads(host: Host) -> None:
+    """Give a rig, which reaches no mirror, what scripts/build would download."""
     downloads = "/home/pi/.cache/edgek-build"
     host.run(f"mkdir -p {downloads}")
     for arch in runtime.MACHINES:
@@ -86,10 +84,11 @@ def debian(request) -> int:
 
 @pytest.fixture(scope="module")
 def quickstart(boot, debian) -> Iterator[tuple[Host, str]]:
-    """A bare host on which pi has run the README's quickstart in a clone, and what that printed."""
+    """A host with only Python on which pi has run the README's quickstart, and what it printed."""
     first = boot(f"clone{debian}", debian=debian)
     first.copy_working_tree(CLONE)
-    provide_downloads(first, debian)
+    first.add_python()
+    provide_downloads(first)
     first.run("chown -R pi: /home/pi; ! which python3 && ! which podman")
     (step,) = tours()[QUICKSTART]
     yield first, on_a_terminal(first, f"cd {CLONE}; {step.command}")

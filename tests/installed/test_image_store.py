@@ -66,8 +66,7 @@ def test_debian_12_gets_overlay_by_a_conversion_or_a_new_installation(boot, tmp_
     assert driver(host) == "vfs"
     before, workloads = images(host), host.workloads()
 
-    host.add_wheel()
-    host.run("v/bin/pip install --no-compile --no-deps --force /opt/wheels/edgek-*.whl")
+    host.fetch_wheel()
     assert "sudo edgek image convert" in host.run("v/bin/edgek install")
     assert host.workloads() == workloads
 

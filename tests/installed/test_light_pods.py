@@ -14,7 +14,7 @@ import pytest
 from edgek.host.install import sample
 from edgek.host.install.system import VENV
 from tests.installed.harness import cache, environments, pod_remains, releases
-from tests.installed.harness.first_install import APT, PYTHONS
+from tests.installed.harness.first_install import APT
 from tests.installed.harness.host import AS_EDGEK, PATIENCE_S, Host, stalled_agent
 from tests.installed.harness.pod_remains import light_pods, lines
 from tests.support import release
@@ -58,9 +58,7 @@ def host(request, boot) -> Iterator[Host]:
         environments.install(host, "--sample")
     else:
         host = boot("light12", debian=12)
-        wheels = cache.dependencies(PYTHONS[12])
-        cache.sh("cp", "-rT", "--remove-destination", wheels, host.path("/opt/wheels"))
-        host.run(f"{APT} update; {APT} install --no-install-recommends python3-venv procps curl")
+        host.run(f"{APT} update; {APT} install --no-install-recommends python3 procps curl")
         host.fetch_wheel()
         host.run("v/bin/edgek install --sample --packages", timeout_s=900)
     host.run("edgek delete deployment,service hello")

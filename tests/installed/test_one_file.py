@@ -6,6 +6,7 @@ import shutil
 
 import pytest
 
+from tests.installed.harness import cache
 from tests.installed.harness.cache import one_file
 from tests.installed.harness.host import PATIENCE_S, Host
 from tests.support.polling import until
@@ -32,7 +33,7 @@ def manifests(params):
 """
 EVERY_MODULE = """
 import pathlib, sys, zoneinfo
-for file in pathlib.Path(sys.prefix, "lib/python3.11/lib-dynload").iterdir():
+for file in pathlib.Path(sys.prefix).glob("lib/python*/lib-dynload/*"):
     __import__(file.name.split(".")[0])
 import edgek.agent.daemon, edgek.controllers.certificates.acme.child
 import hiredis, lmdb, yaml.cyaml, _cffi_backend
@@ -82,7 +83,7 @@ def test_it_replaces_the_wheel_in_place_from_a_noexec_tmp(host):
     host.settle()
     assert host.workloads() == workloads
     assert host.run("readlink /proc/$(systemctl show -P MainPID edgek)/exe").strip() == PYTHON
-    assert "(Python 3.11.2-6+deb12u" in host.run("edgek version")
+    assert f"(Python {cache.PYTHON}." in host.run("edgek version")
     host.run("cmp edgek /opt/edgek/share/edgek-*")
 
     before = host.run(f"{STATE}; touch mark"), host.invocations()
@@ -112,7 +113,7 @@ def test_the_helpers_work(host):
 
 
 def test_of_the_hosts_libraries_it_loads_only_glibc(host):
-    zones = "/opt/edgek/venv/lib/python3.11/site-packages/tzdata/zoneinfo"
+    zones = f"/opt/edgek/venv/lib/python{cache.PYTHON}/site-packages/tzdata/zoneinfo"
     host.run(f"install -D {zones}/UTC /usr/share/zoneinfo/Only/Here")
     loaded = host.run(f"{PYTHON} -I -", EVERY_MODULE).split()
     names = {path.split("/")[-1].split(".")[0] for path in loaded if path.startswith("/usr")}
@@ -147,4 +148,4 @@ def test_the_agent_runs_from_the_file_and_the_wheel_comes_back(host):
     host.run("v/bin/edgek install")
     host.settle()
     assert host.workloads() == workloads
-    assert "(Python 3.13" in host.run("edgek version")
+    assert host.run(f"readlink -f {PYTHON}").startswith(cache.PYTHON_PLACE)

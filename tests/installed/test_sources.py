@@ -7,6 +7,7 @@ import shutil
 
 import pytest
 
+from tests.installed.harness import cache
 from tests.installed.harness.cache import one_file
 from tests.installed.harness.host import Host
 from tests.support.paths import ROOT
@@ -54,7 +55,8 @@ def assert_carried(host: Host, root: str) -> None:
 
 
 def test_a_git_url_carries_everything_and_root_only_writes_files(host):
-    host.run(f"python3 -m venv v && v/bin/pip install --no-compile git+file://{CHECKOUT}")
+    host.run(f"python{cache.PYTHON} -m venv v")
+    host.run(f"v/bin/pip install --no-compile git+file://{CHECKOUT}")
     host.run("v/bin/edgek install --root /root/image")
     assert_carried(host, "/root/image")
     assert host.attempt("id edgek").returncode != 0

@@ -11,9 +11,11 @@ import hashlib
 import os
 import shutil
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
+from tests.installed.harness.cache import add_python
 from tests.support import isolation
 from tests.support.paths import ROOT
 
@@ -55,6 +57,7 @@ def build() -> tuple[Path, Path, Path, Path]:
     if not disk.exists():
         rootfs = CACHE / "rootfs"
         _debian(rootfs)
+        add_python(rootfs)
         _wheels(rootfs / "opt" / "wheels")
         _configure(rootfs, key)
         for old in CACHE.glob("*.img"):
@@ -95,10 +98,10 @@ def _debian(rootfs: Path) -> None:
 
 
 def _wheels(into: Path) -> None:
-    """What `pip install edgek` needs, for the guest's own Python."""
+    """What `pip install edgek` needs, for the guest's Python, which has this one's version."""
     shutil.rmtree(into, ignore_errors=True)
     into.mkdir(parents=True)
-    sh("/usr/bin/python3", "-m", "venv", CACHE / "pip")
+    sh(sys.executable, "-m", "venv", "--clear", CACHE / "pip")
     sh(
         CACHE / "pip" / "bin" / "pip", "wheel", "-q", "--disable-pip-version-check",
         "-w", into, str(ROOT), "setuptools>=65", "wheel", "pip",

@@ -17,11 +17,11 @@ from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.machine, pytest.mark.timeout(2400)]
 TOOLS = ("qemu-system-x86_64", "qemu-img", "debootstrap", "ssh", "mkfs.ext4")
-TREE = ("edgek", "tests", "scripts", "fixtures", "pyproject.toml")
+TREE = ("edgek", "tests", "scripts", "fixtures", "pyproject.toml", ".python-version")
 CHECKOUT, LIBRARIES = "/srv/edgek", "/opt/site"
 SCENARIO_TIMEOUT_S = 1500  # the longest took two minutes on two cores
 # What scripts/cluster starts agents with: the same libraries, and the program.
-MAKE_VENV = rf"""python3 -m venv --without-pip .venv
+MAKE_VENV = rf"""python3.14 -m venv --without-pip .venv
 printf '%s\n' {CHECKOUT} {LIBRARIES} > $(echo .venv/lib/python3*/site-packages)/edgek.pth
 printf '#!%s\n%s\n' {CHECKOUT}/.venv/bin/python 'from edgek.cli.main import main; main()' \
   > .venv/bin/edgek
@@ -54,7 +54,7 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
 def test_wireguard(machine: Machine, scenario: str) -> None:
     words = machine.out(
         f"cd {CHECKOUT} && PYTHONPATH={CHECKOUT}:{LIBRARIES} PYTHONDONTWRITEBYTECODE=1 "
-        f"timeout {SCENARIO_TIMEOUT_S} python3 -m tests.machine.wireguard_guest {scenario}",
+        f"timeout {SCENARIO_TIMEOUT_S} python3.14 -m tests.machine.wireguard_guest {scenario}",
         timeout_s=SCENARIO_TIMEOUT_S + 60,
     )
     print(f"\n[machine] {words.strip()}", flush=True)

@@ -15,44 +15,44 @@ LASTS_S = 5.0
 CABLE_S = 12.0  # long enough for the hosts to give each other up
 
 
-def kill_agent(owner: "Owner", node: str) -> None:
+def kill_agent(owner: Owner, node: str) -> None:
     owner.hosts.kill_agent(node)
 
 
-def reboot(owner: "Owner", node: str) -> None:
+def reboot(owner: Owner, node: str) -> None:
     owner.hosts.reboot(node)
 
 
-def cut_power(owner: "Owner", node: str) -> None:
+def cut_power(owner: Owner, node: str) -> None:
     owner.hosts.cut_power(node)
     owner.hosts.boot(node)
 
 
-def cut_cable(owner: "Owner", _: str) -> None:
+def cut_cable(owner: Owner, _: str) -> None:
     owner.hosts.cut_cable()
     time.sleep(CABLE_S)
     owner.hosts.mend_cable()
 
 
-def fill_disk(owner: "Owner", _: str) -> None:
+def fill_disk(owner: Owner, _: str) -> None:
     home = owner.home  # A move may change it meanwhile.
     owner.hosts.fill_disk(home)
     time.sleep(LASTS_S)
     owner.hosts.free_disk(home)
 
 
-def unmount_disk(owner: "Owner", _: str) -> None:
+def unmount_disk(owner: Owner, _: str) -> None:
     home = owner.home
     owner.hosts.unmount_disk(home)
     time.sleep(LASTS_S)
     owner.hosts.mount_disk(home)
 
 
-def ctrl_c(owner: "Owner", _: str) -> None:
+def ctrl_c(owner: Owner, _: str) -> None:
     owner.terminal.press_ctrl_c()
 
 
-def upgrade(owner: "Owner", _: str) -> None:
+def upgrade(owner: Owner, _: str) -> None:
     if owner.may_upgrade():
         for node in NODES:
             owner.hosts.upgrade(node)

@@ -28,7 +28,7 @@ class Client:
         self._done = threading.Event()
         self._thread = threading.Thread(target=self._keep_writing, daemon=True)
 
-    def __enter__(self) -> "Client":
+    def __enter__(self) -> Client:
         self._thread.start()
         return self
 

@@ -25,7 +25,7 @@ class Replay:
 @dataclass(frozen=True)
 class KnownFault:
     kinds: list[str]  # of the violations that it causes
-    matches: Callable[[Violation, "Owner"], bool]
+    matches: Callable[[Violation, Owner], bool]
     replay: Replay
 
 
@@ -54,7 +54,7 @@ def replays() -> dict[str, Replay]:
     return MENDED | {name: fault.replay for name, fault in KNOWN.items()}
 
 
-def name_of(violation: Violation, owner: "Owner") -> str:
+def name_of(violation: Violation, owner: Owner) -> str:
     """Return the name of the known fault that explains the violation, or ""."""
     for name, fault in KNOWN.items():
         if violation.kind in fault.kinds and fault.matches(violation, owner):

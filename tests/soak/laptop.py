@@ -43,7 +43,7 @@ class Laptop(socketserver.ThreadingTCPServer):
         self.migrates = True  # Otherwise a version exits on another's data, as PostgreSQL does.
         self.log = log
 
-    def __enter__(self) -> "Laptop":
+    def __enter__(self) -> Laptop:
         threading.Thread(target=self.serve_forever, daemon=True).start()
         return self
 

@@ -21,6 +21,7 @@ from contextlib import suppress
 from functools import cache
 from typing import IO, NoReturn
 
+from edgek.util import syscalls
 from tests.support import isolation
 from tests.support.paths import ROOT
 
@@ -77,7 +78,7 @@ def run(
 
 
 def memory_file() -> IO[str]:
-    return open(os.memfd_create("output"))
+    return open(syscalls.memfd_create("output"))
 
 
 @cache

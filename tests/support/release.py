@@ -1,18 +1,17 @@
 """A released edgek as a checkout that can be run: `python -m tests.support.release COMMIT FOLDER`.
 
-Its code comes from git. Its `.venv` borrows the libraries of the running environment.
+Its code comes from git. Its `.venv` borrows the Python and the libraries of `.venv/released`, which
+scripts/test installs from the list that `--requirements` prints.
 """
 
 from __future__ import annotations
 
-import compileall
 import inspect
 import json
 import shutil
 import subprocess
 import sys
-import sysconfig
-import venv
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -24,6 +23,7 @@ LAST = COMMITS[-1]  # A test names a level only if it is about what that release
 LIVE = LAST  # The only release that runs beside this edgek, or whose command asks it.
 STORED_ONLY = COMMITS[:-1]  # What these have stored still opens, but they are kept out as members.
 ROOT = Path(__file__).parents[2]
+ENVIRONMENT = ROOT / ".venv/released"
 
 
 def level_of(commit: str) -> int:
@@ -71,10 +71,13 @@ print(json.dumps({function.__name__}(*json.load(sys.stdin))))"""
 def check_out(commit: str, folder: Path) -> Path:
     """Fill an existing folder, and return the path of the released `edgek` command."""
     export(commit, folder)
-    compileall.compile_dir(folder / "edgek", quiet=1)
-    venv.create(folder / ".venv", symlinks=True)
+    assert ENVIRONMENT.exists(), "run scripts/test --packages first"
+    python = (ENVIRONMENT / "bin/python").resolve()
+    subprocess.run([python, "-m", "compileall", "-q", folder / "edgek"], check=True)
+    subprocess.run([python, "-m", "venv", "--without-pip", folder / ".venv"], check=True)
+    (libraries,) = ENVIRONMENT.glob("lib/python*/site-packages")
     (packages,) = folder.glob(".venv/lib/python*/site-packages")
-    (packages / "edgek.pth").write_text(f"{folder}\n{sysconfig.get_path('purelib')}\n")
+    (packages / "edgek.pth").write_text(f"{folder}\n{libraries}\n")
     command = folder / ".venv" / "bin" / "edgek"
     command.write_text(
         f"#!{command.with_name('python')}\nfrom edgek.cli.main import main\n"
@@ -85,6 +88,20 @@ def check_out(commit: str, folder: Path) -> Path:
     return command
 
 
+def requirements(commit: str = LAST) -> list[str]:
+    text = subprocess.check_output(["git", "-C", ROOT, "show", f"{commit}:pyproject.toml"])
+    return tomllib.loads(text.decode())["project"]["dependencies"]
+
+
+def main() -> None:
+    if sys.argv[1] != "--requirements":
+        Path(sys.argv[2]).mkdir(parents=True)
+        print(check_out(sys.argv[1], Path(sys.argv[2]).resolve()))
+    elif is_available():
+        print(*requirements())
+    else:
+        sys.exit(1)
+
+
 if __name__ == "__main__":
-    Path(sys.argv[2]).mkdir(parents=True)
-    print(check_out(sys.argv[1], Path(sys.argv[2]).resolve()))
+    main()

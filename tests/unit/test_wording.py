@@ -44,7 +44,7 @@ FOREIGN = {
     "host.runtime.exec.oci": 2,
     "host.runtime.podman.client": 1,
     "host.runtime.podman.pullstream": 2,
-    "host.runtime.podman.responses": 2,
+    "host.runtime.podman.responses": 3,
     "server.rest.read": 1,
     "storage.archive": 1,
     "storage.worker.transfer.receiver": 1,

@@ -1,4 +1,4 @@
-"""What the agent needs in order to start: a complete Python, its capability, its directories."""
+"""What the agent needs in order to start: its capability and its directories."""
 
 from __future__ import annotations
 
@@ -6,15 +6,12 @@ import errno
 import os
 import pwd
 import shlex
-import signal
-from collections.abc import Sequence
 from pathlib import Path
 
 from edgek.config import Config
 from edgek.errors import EdgekError
 from edgek.host.facts.findings import ERROR, Finding
 
-PYTHON_FUNCTIONS = ("os.pidfd_open", "os.memfd_create", "os.eventfd", "signal.pidfd_send_signal")
 NET_ADMIN = 1 << 12
 # The errors that a host's setup causes, rather than a bug.
 _REFUSALS = frozenset(
@@ -31,28 +28,6 @@ _REFUSALS = frozenset(
         errno.EMFILE,
     }
 )
-
-
-def missing_functions() -> list[str]:
-    """Return the needed functions that this Python lacks, as some conda builds do."""
-    modules = {"os": os, "signal": signal}
-    parts = (name.partition(".") for name in PYTHON_FUNCTIONS)
-    return [f"{module}.{name}" for module, _, name in parts if not hasattr(modules[module], name)]
-
-
-def check_python(executable: str, missing: Sequence[str]) -> list[Finding]:
-    if not missing:
-        return []
-    message = (
-        f"The Python at {executable} was built without {', '.join(missing)}, which edgek needs. "
-        "Install edgek with your distribution's Python (WHEEL is edgek's wheel or git URL)."
-    )
-    fix = (
-        "/usr/bin/python3 -m venv ~/edgek-venv",
-        "~/edgek-venv/bin/pip install WHEEL",
-        "sudo ~/edgek-venv/bin/edgek install",
-    )
-    return [Finding("python", ERROR, message, fix)]
 
 
 def has_net_admin(process: str = "self", which: str = "CapEff") -> bool | None:

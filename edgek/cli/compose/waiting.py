@@ -45,7 +45,7 @@ def current(context: ComposeContext) -> list[StartReport]:
         return next(stream)
 
 
-def _watch(context: ComposeContext) -> Generator[list[StartReport], None, None]:
+def _watch(context: ComposeContext) -> Generator[list[StartReport]]:
     """Yield the agent's reports after each change, and about twice a second without one."""
     path = f"/apis/edgek.dev/v1/projects/{context.namespace}/starts"
     with closing(Client()) as client:

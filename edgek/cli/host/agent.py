@@ -90,10 +90,6 @@ def agent(file: Path | None, log_level: str, **flags: Any) -> None:
         for error in invalid.errors:
             click.echo(f"edgek agent: {error}", err=True)
         sys.exit(EXIT_CONFIG)
-    if not config.witness:
-        for finding in start.check_python(sys.executable, start.missing_functions()):
-            click.echo(f"edgek agent: {finding}", err=True)
-            sys.exit(EXIT_CONFIG)
     early_start.request(config)
     from edgek.agent import daemon
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import re
 import sys
-from pathlib import Path
 
 import click
 
@@ -27,8 +25,6 @@ def version(client_only: bool) -> None:
     from edgek.client.http import Client
 
     python = sys.version.split()[0]
-    if (contents := Path(sys.prefix, "share/contents.txt")).is_file():  # The one file has this.
-        python = re.findall(r"\npython\S+\t(\S+)", contents.read_text())[0]  # with Debian's fixes
     openssl = " ".join(ssl.OPENSSL_VERSION.split()[:2])
     output.write(f"edgek {__version__} (Python {python}, {openssl})\n")
     if not client_only:

@@ -39,7 +39,7 @@ def records(method: str, path: str, show: Show) -> Iterator[Doc]:
 
 def exported(
     place: FilesAddress, query: dict[str, Any], about: Doc, show: Show
-) -> Generator[bytes, None, None]:
+) -> Generator[bytes]:
     """Yield a volume's archive, resuming it after a lost connection. `about` gets its snapshot."""
     offset, heard_at, is_temporary = 0, time.monotonic(), "snapshot" not in query
     try:

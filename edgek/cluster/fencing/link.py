@@ -25,6 +25,7 @@ import trio
 
 from edgek.fencer import killer, packets
 from edgek.fencer.deadlines import KILLED, TERMED, DeadlineRefused, DeadlineTable, Pod
+from edgek.util import syscalls
 from edgek.util.backoff import next_backoff_s
 
 log = logging.getLogger(__name__)
@@ -199,7 +200,7 @@ async def _send(sock: trio.socket.SocketType, packet: bytes, pids: Iterable[int]
     try:
         for pid in pids:
             try:
-                fds.append(os.pidfd_open(pid))
+                fds.append(syscalls.pidfd_open(pid))
             except OSError:  # it has ended meanwhile
                 continue
         rights = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []

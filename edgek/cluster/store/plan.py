@@ -476,7 +476,7 @@ def _same(a: Any, b: Any) -> bool:
     if type(a) is str or type(b) is str:  # nearly every leaf that differs
         return False
     if type(a) is type(b) is dict or (isinstance(a, Mapping) and isinstance(b, Mapping)):
-        return a.keys() == b.keys() and all(map(_same, a.values(), map(b.get, a)))
+        return a.keys() == b.keys() and all(map(_same, a.values(), map(b.get, a), strict=True))
     if isinstance(a, list | tuple) and isinstance(b, list | tuple):
-        return len(a) == len(b) and all(map(_same, a, b))
+        return len(a) == len(b) and all(map(_same, a, b, strict=True))
     return False

@@ -139,11 +139,12 @@ def forget_previous(record: InstallRecord) -> None:
 
 
 def _interpreter() -> tuple[Path, str]:
-    """Return a Python that the agent's user can run, and its version. The system's own is
-    preferred: the one that runs this command may lie in somebody's home directory."""
-    own = Path(sys.base_prefix) / "bin" / "python{}.{}".format(*sys.version_info)
-    ask = "import sys; assert sys.version_info >= (3, 11); print('%d.%d' % sys.version_info[:2])"
-    for python in (Path("/usr/bin/python3"), own):
+    """Return a Python like the running one that the agent's user can run, and its version. The
+    system's is preferred: the running one may lie in somebody's home directory."""
+    name = "python{}.{}".format(*sys.version_info)
+    folders = (Path("/usr/bin"), Path("/usr/local/bin"), Path(sys.base_prefix, "bin"))
+    ask = "import sys; print('%d.%d' % sys.version_info[:2])"
+    for python in (folder / name for folder in folders):
         try:
             answer = run(python, "-I", "-c", ask, check=False, user=65534, group=65534, cwd="/")
         except PermissionError:  # We are not root (--root), or others cannot run it.
@@ -155,8 +156,8 @@ def _interpreter() -> tuple[Path, str]:
         if answer.returncode == 0:
             return python, answer.stdout.strip()
     raise InstallError(
-        "There is no Python 3.11 or newer that every user can run. Install the system's python3 "
-        "package, or a Python outside the home directories, and run this command with it."
+        f"There is no {name} that every user can run. Install one outside the home directories, "
+        "or install edgek's single file, which brings its own."
     )
 
 

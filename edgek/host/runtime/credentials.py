@@ -70,7 +70,7 @@ def _matches(registry: str, host: str, path: str) -> bool:
     return (
         port == own_port
         and len(labels) == len(own_labels)
-        and all(map(fnmatchcase, own_labels, labels))
+        and all(map(fnmatchcase, own_labels, labels, strict=True))
         and path.startswith(prefix)
     )
 

@@ -29,7 +29,7 @@ import trio
 
 from edgek.errors import Unavailable
 from edgek.network.ingress.text import ADMIN, ENDPOINTS
-from edgek.util import atomic
+from edgek.util import atomic, syscalls
 from edgek.util.inotify import IN_CLOSE_WRITE, IN_MOVED_TO, Inotify
 
 if TYPE_CHECKING:
@@ -341,7 +341,7 @@ def _memory_bytes(pid: int) -> int:
 
 async def _wait_ended(pid: int) -> None:
     with contextlib.suppress(ProcessLookupError):
-        fd = os.pidfd_open(pid)
+        fd = syscalls.pidfd_open(pid)
         try:
             await trio.lowlevel.wait_readable(fd)
         finally:
@@ -350,7 +350,7 @@ async def _wait_ended(pid: int) -> None:
 
 def _has_ended(pid: int) -> bool:
     try:
-        fd = os.pidfd_open(pid)
+        fd = syscalls.pidfd_open(pid)
     except ProcessLookupError:
         return True
     try:

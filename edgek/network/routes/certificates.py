@@ -18,6 +18,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.remedies.steps import Command, Expanded, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.routes.model import HTTPS, Problem
+from edgek.util import syscalls
 from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
@@ -174,7 +175,7 @@ def _refused(pem: str, *, authority: bool = False) -> str:
 
     The library reads only files, so it gets an in-memory file.
     """
-    file = os.memfd_create("pem", os.MFD_CLOEXEC)
+    file = syscalls.memfd_create("pem")
     try:
         os.write(file, pem.encode("latin-1"))
         place = f"/proc/self/fd/{file}"

@@ -30,6 +30,7 @@ from edgek.pods.exec.dialing import dial
 from edgek.pods.logs import reader as log_files
 from edgek.pods.logs.reader import LogFile, LogOptions, log_path, read_log, since_time
 from edgek.pods.reporting.usage import Gauge
+from edgek.util import syscalls
 from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
@@ -101,7 +102,7 @@ class NodePodIO:
         tail: int | None = None,
         timestamps: bool = False,
         limit_bytes: int | None = None,
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """With `follow` it ends when the container has ended. `since_s` is the age of the oldest
         wanted line, and `tail` counts lines. Errors are raised from the first step of the
         iteration. A part of a line is passed on as it comes, so a chunk may end inside one."""
@@ -352,7 +353,7 @@ class _Monitored:
     def _open(self, pid: int) -> int | None:
         """Return a pidfd, or None if the process is gone."""
         try:
-            fd = os.pidfd_open(pid)
+            fd = syscalls.pidfd_open(pid)
         except ProcessLookupError:
             return None
         self._stack.callback(os.close, fd)

@@ -84,7 +84,7 @@ def log_with(path: Path) -> Path:
 
 async def read_log(
     path: Path, options: LogOptions, writer: Writer | None = None
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Yield the log in chunks.
 
     Without `writer`, stop at the current end. With it, yield an empty chunk there, then follow

@@ -76,7 +76,6 @@ class Facts:
     systemd: bool
     unit: Mapping[str, str]  # Properties of edgek.service; empty if it is not installed.
     python: str
-    python_lacks: tuple[str, ...]
     python_error: str  # Why the installed Python cannot import edgek.
     lingers: bool
     host_has_net_admin: bool
@@ -113,7 +112,6 @@ def findings(facts: Facts) -> list[Finding]:
     found = [
         *_settings(facts),
         *_installation(facts),
-        *start.check_python(facts.python, facts.python_lacks),
         *_directories(facts),
         *disks.check(facts.full_disks),
         *_ports(facts),

@@ -76,7 +76,7 @@ def gather(file: Path | None) -> Facts:
     builds = any(map(glob.glob, patterns))
     absent = packages.missing([packages.AGE, packages.KUSTOMIZE] if builds else [packages.AGE])
     others = tuple(p for p in absent if p.apt not in rootless.RUN_PODS)
-    python, lacks, broken = read_python()
+    python, broken = read_python()
     own = f"/sys/fs/cgroup/user.slice/user-{uid}.slice/user@{uid}.service/cgroup.controllers"
     delegated = text(Path(own))
     return Facts(
@@ -89,7 +89,6 @@ def gather(file: Path | None) -> Facts:
         unit=unit,
         fencer_state=fencer.read() if unit and not config.witness else None,
         python=python,
-        python_lacks=lacks,
         python_error=broken,
         lingers=os.path.exists(f"/var/lib/systemd/linger/{user}"),
         host_has_net_admin=start.has_net_admin("1", "CapBnd") is not False,

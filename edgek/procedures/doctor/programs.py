@@ -10,19 +10,10 @@ import subprocess
 import sys
 import tempfile
 
-from edgek.agent.host_checks import start
 from edgek.host.facts.findings import ERROR, Finding
 from edgek.host.install.system import VENV
 
 PROGRAM_TIMEOUT_S = 15.0
-# The installed edgek may be an older one, so this uses none of its functions.
-_PYTHON_PROBE = """
-import edgek, os, signal, sys
-for name in sys.argv[1:]:
-    module, _, function = name.partition(".")
-    if not hasattr(sys.modules[module], function):
-        print(name)
-"""
 
 
 def run(*argv: str, env: dict[str, str] | None = None) -> tuple[bool, str]:
@@ -60,13 +51,13 @@ def podman_version() -> tuple[bool, str]:
     return ok, output.rpartition(" ")[2] if ok else output
 
 
-def read_python() -> tuple[str, tuple[str, ...], str]:
-    """Return the agent's Python, the functions that it lacks, and why it cannot run edgek."""
+def read_python() -> tuple[str, str]:
+    """Return the agent's Python, and why it cannot run edgek."""
     if not os.path.isdir(VENV):
-        return sys.executable, tuple(start.missing_functions()), ""
+        return sys.executable, ""
     python = str(VENV / "bin/python")
-    ok, output = run(python, "-I", "-B", "-c", _PYTHON_PROBE, *start.PYTHON_FUNCTIONS)
-    return (python, tuple(output.split()), "") if ok else (python, (), output)
+    ok, output = run(python, "-I", "-B", "-c", "import edgek")
+    return python, "" if ok else output
 
 
 def broken_python(python: str, error: str) -> Finding:

@@ -109,7 +109,7 @@ def _ordered(new: Any, old: Any) -> Any:
     if isinstance(new, dict) and isinstance(old, dict):
         return {key: _ordered(new[key], old.get(key)) for key in old | new if key in new}
     if isinstance(new, list) and isinstance(old, list):
-        return [*map(_ordered, new, old), *new[len(old) :]]
+        return [*map(_ordered, new, old, strict=False), *new[len(old) :]]
     return new
 
 

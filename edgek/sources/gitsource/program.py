@@ -20,6 +20,7 @@ from edgek.errors import Unavailable
 from edgek.host.install import packages
 from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from edgek.sources.gitsource.failures import SMALLER, failure
+from edgek.util import syscalls
 from edgek.util.net import outbound
 
 BYTES_MAX = 100 << 20  # of the download, and of the files in it
@@ -67,7 +68,7 @@ def environment(url: str, secret: Mapping[str, bytes]) -> Iterator[dict[str, str
     with ExitStack() as stack:
 
         def file(data: bytes) -> str:
-            descriptor = os.memfd_create("git")
+            descriptor = syscalls.memfd_create("git")
             stack.callback(os.close, descriptor)
             os.fchmod(descriptor, 0o600)
             os.write(descriptor, data.replace(b"\r\n", b"\n") + b"\n")

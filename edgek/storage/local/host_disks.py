@@ -16,7 +16,6 @@ import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
-from itertools import starmap
 from pathlib import Path
 from shlex import quote
 
@@ -230,7 +229,7 @@ def _branches_in_fstab(
         for pattern in patterns
         if point != pool
         and len(point.parts) <= len(pattern)
-        and all(starmap(fnmatchcase, zip(point.parts, pattern, strict=False)))
+        and all(map(fnmatchcase, point.parts, pattern, strict=False))
     ]
 
 

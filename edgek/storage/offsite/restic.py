@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from edgek.host.install import packages
 from edgek.storage.offsite import stall
+from edgek.util import syscalls
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned
@@ -342,7 +343,7 @@ def opened(
 
         def file(name: str) -> str:
             """Put the Secret's value `name` into a file in memory, and return that file's path."""
-            descriptor = os.memfd_create(name)
+            descriptor = syscalls.memfd_create(name)
             stack.callback(os.close, descriptor)
             os.fchmod(descriptor, 0o600)
             os.write(descriptor, secret.get(name, "").replace("\r\n", "\n").encode() + b"\n")

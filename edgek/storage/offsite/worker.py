@@ -26,6 +26,7 @@ from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.offsite.unpacking import Unpacking
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import Failed
+from edgek.util import syscalls
 
 _COMMON_FIELDS = ("do", "access", "source", "aside", "only")  # of the jobs for a volume
 _MEMORY = "/dev/shm"  # gets a private tmpfs for a temporary cache
@@ -49,7 +50,7 @@ def main() -> None:
     try:
         Path("/proc/self/oom_score_adj").write_text("1000")  # The kernel is to end this, not a pod.
         if text := job.pop("text", ""):  # It is whole, whereas restic would save half a stream.
-            os.dup2(os.memfd_create("text"), 0)
+            os.dup2(syscalls.memfd_create("text"), 0)
             os.pwrite(0, text.encode(), 0)
         with _ending_if_stalled(place, access["stall_s"]):
             access["cache"] = _cache(place, access["cache"])

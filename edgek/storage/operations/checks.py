@@ -128,6 +128,7 @@ class _SnapshotChecks:
                 anew=f"edgek project snapshot {project}",
                 remove=f"edgek project delete-point {project} {name}",
                 restore=f"edgek project restore {project} {name}",
+                can_restore_one_file=True,
             )
         if name in self._volumes.snapshots.names(self._uid):
             return _Steps(
@@ -151,7 +152,7 @@ class _SnapshotChecks:
             self._has_named_live_files = True
             text = f"{title} has files that were not written, but differ from {where}: {differing}"
             restore = f"to go back to that time, also with these files, run `{steps.restore}`"
-            if steps.what == "restore point":
+            if steps.can_restore_one_file:
                 restore += "; add `--file PATH` for one file alone"
             yield text, [restore, "check this host's disk, which may be failing"]
 
@@ -161,6 +162,7 @@ class _Steps(NamedTuple):
     anew: str
     remove: str
     restore: str
+    can_restore_one_file: bool = False
 
 
 def _of_replica(replica: VolumeReplica, snapshot: Snapshot, why: str) -> Document:

@@ -173,7 +173,7 @@ def test_names_resolve_through_an_agent_restart(hello: Node, server: str) -> Non
     """Every query is answered, also those sent while no agent runs. The client kills the agent
     after an answer, because a query that the agent has already read would die with it."""
     pid_file = str(hello.socket.parent / "agent.pid")
-    assert hello.run("python3", "-c", ASK_AND_KILL, server, pid_file).stdout == "241\n"
+    assert hello.run("/usr/bin/python3", "-c", ASK_AND_KILL, server, pid_file).stdout == "241\n"
     hello.settled()
 
 

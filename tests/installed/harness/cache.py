@@ -22,13 +22,16 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+from scripts.lib.runtime import NATIVE, PYTHON, install_python
 from scripts.lib.runtime import runtime as build_runtime
 from tests.support import isolation, privileges, release
 from tests.support.paths import FIXTURES, ROOT
 
 CACHE = Path(os.environ.get("EDGEK_RIG_CACHE", "/var/cache/edgek-rig"))
 KEPT_S = 86400
-SUITE, PYTHON = "trixie", "3.13"
+SUITE = "trixie"
+SYSTEM_PYTHON = "3.13"  # The releases run on it. This tree needs PYTHON, which Debian lacks.
+PYTHON_PLACE = f"/usr/local/python{PYTHON}"
 SYSTEM = (
     "systemd systemd-sysv dbus dbus-user-session libpam-systemd podman crun conmon catatonit "
     "uidmap netavark passt fuse-overlayfs golang-github-containers-common nftables iproute2 "
@@ -212,9 +215,28 @@ def _debian(into: Path, packages: str, setup: str = "", base: Path | None = None
     sh("unshare", "--mount", "--pid", "--uts", "--fork", "chroot", into, "sh", "-ec", script)
 
 
+def add_python(root: Path) -> None:
+    """Install PYTHON below a root file system, as edgek/docs/install.md says."""
+
+    def build(into: Path) -> None:
+        with isolation.machine_network():
+            install_python(NATIVE, into, PYTHON_PLACE)
+        sh("ln", "-sf", "/etc/ssl/certs/ca-certificates.crt", into / "ssl/cert.pem")
+        sh(sys.executable, "-m", "compileall", "-qq", "-x", "/test/", into / f"lib/python{PYTHON}")
+
+    name = f"python{PYTHON}"
+    sh("cp", "-aT", _cached("python", PYTHON_PLACE, build), f"{root}{PYTHON_PLACE}")
+    sh("ln", "-sf", f"{PYTHON_PLACE}/bin/{name}", f"{root}/usr/local/bin/{name}")
+
+
 def system() -> Path:
-    """The root file system of a Debian 13 with systemd, Podman and the servers' clients."""
-    return _cached("system", (SUITE, SYSTEM), lambda into: _debian(into, SYSTEM))
+    """The root file system of a Debian 13 with systemd, Podman, PYTHON and the servers' clients."""
+
+    def build(into: Path) -> None:
+        _debian(into, SYSTEM)
+        add_python(into)
+
+    return _cached("system", (SUITE, SYSTEM, PYTHON), build)
 
 
 def system_with_docker() -> Path:
@@ -376,23 +398,23 @@ def _pip() -> Path:
     return venv / "bin" / "python"
 
 
-def dependencies(python: str = PYTHON) -> Path:
+def dependencies(system_python: str = SYSTEM_PYTHON) -> Path:
     """A folder with the wheels that building and installing this tree and the releases need."""
-    texts = [(ROOT / "pyproject.toml").read_text()]
-    if release.is_available():
-        texts += [sh("git", "-C", ROOT, "show", f"{c}:pyproject.toml") for c in release.COMMITS]
-    wanted = [
-        [*project["project"]["dependencies"], *project["build-system"]["requires"]]
-        for project in map(tomllib.loads, texts)
-    ]
-    wanted.append(["wheel"])  # Older versions of setuptools ask for it.
+    texts = {(ROOT / "pyproject.toml").read_text(): PYTHON}
+    for commit in release.COMMITS if release.is_available() else ():
+        texts[sh("git", "-C", ROOT, "show", f"{commit}:pyproject.toml")] = system_python
+    wanted = []
+    for text, python in texts.items():
+        project = tomllib.loads(text)
+        building = [*project["build-system"]["requires"], "wheel"]  # for an older setuptools
+        wanted.append((python, [*project["project"]["dependencies"], *building]))
 
     def build(into: Path) -> None:
-        download = ["download", "--only-binary=:all:", f"--python-version={python}", "-d", into]
-        for requirements in wanted:
-            sh(_pip(), "-m", "pip", *download, *requirements)
+        for python, requirements in wanted:
+            download = ["download", "--only-binary=:all:", f"--python-version={python}"]
+            sh(_pip(), "-m", "pip", *download, "-d", into, *requirements)
 
-    return _cached("dependencies", (python, wanted), build)
+    return _cached("dependencies", wanted, build)
 
 
 def _tree_files(*paths: str) -> list[str]:

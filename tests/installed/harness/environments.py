@@ -74,7 +74,7 @@ def released_environment(commit: str = release.LAST) -> Path:
     def build(into: Path) -> None:
         into.mkdir()
         cache.sh("git", "-C", ROOT, "archive", "-o", into / "source.tar", commit)
-        _build_environment("soak-build-released", into)
+        _build_environment("soak-build-released", into, "python3")
 
     return cache._cached("released", (commit, cache.system()), build) / VENV.name
 
@@ -100,7 +100,7 @@ def _environment_with_libraries() -> Path:
     def build(into: Path) -> None:
         into.mkdir()
         cache.pack_working_tree(into / "source.tar")
-        _build_environment("soak-build-libraries", into)
+        _build_environment("soak-build-libraries", into, f"python{cache.PYTHON}")
 
     return cache._cached("libraries", (cache.dependencies(), cache.system()), build) / VENV.name
 
@@ -110,19 +110,19 @@ def _renew_program(venv: Path) -> None:
     for old in (venv / "share", *(venv / SITE).glob("edgek*")):
         shutil.rmtree(old)
     environment.add_program(venv, SITE)
-    compile_all = f"python3 -IB -m compileall -q -s /mnt -p {VENV} /mnt/{SITE}/edgek"
+    compile_all = f"python{cache.PYTHON} -IB -m compileall -q -s /mnt -p {VENV} /mnt/{SITE}/edgek"
     script = f'mount --bind "$1" "$0/mnt" && chroot "$0" {compile_all}'
     cache.sh("unshare", "--mount", "sh", "-c", script, cache.system(), venv)
 
 
-def _build_environment(rig_name: str, folder: Path) -> None:
+def _build_environment(rig_name: str, folder: Path, python: str) -> None:
     """Replace the folder's source.tar by the environment that its installer builds in a rig."""
     rig = Host(rig_name)
     rig.down()  # A killed run may have left it.
     rig.up()
     try:
         rig.unpack(folder / "source.tar", "/root/source")
-        rig.run("python3 -m venv v && v/bin/pip install --no-compile ./source")
+        rig.run(f"{python} -m venv v && v/bin/pip install --no-compile ./source")
         rig.run("mkdir /srv/image && v/bin/edgek install --root /srv/image")
         cache.sh("cp", "-a", rig.path(f"/srv/image{VENV}"), folder)
     finally:

@@ -14,6 +14,7 @@ from edgek.client.failure import Failure
 from edgek.client.http import SOCKET_DEFAULT, Client
 from edgek.client.routes import cluster
 from edgek.client.settling import wait_settled
+from tests.installed.harness import cache
 from tests.installed.harness.cache import RigError
 from tests.installed.harness.rig import Rig
 from tests.support import agent_socket
@@ -55,7 +56,14 @@ class Host(Rig):
     def fetch_wheel(self) -> None:
         """Install the wheel into /root/v, which no other user can read."""
         self.add_wheel()
-        self.run("python3 -m venv v && v/bin/pip install --no-compile /opt/wheels/edgek-*.whl")
+        self.add_python()
+        self.run(f"python{cache.PYTHON} -m venv --clear v")
+        self.run("v/bin/pip install --no-compile /opt/wheels/edgek-*.whl")
+
+    def add_python(self) -> None:
+        """Give a bare Debian the Python that this tree needs. The other rigs have it."""
+        if not self.exists(cache.PYTHON_PLACE):
+            cache.add_python(self.path("/"))
 
     @property
     def socket(self) -> Path:

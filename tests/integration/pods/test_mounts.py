@@ -15,6 +15,7 @@ import trio
 
 from edgek.api.grant import HOST_MOUNTS, HOST_PID, Grant
 from edgek.host.facts import grant_file
+from edgek.util import syscalls
 from tests.support.pods.podman_agent import Agent, running_agent
 from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost, root_archive
 from tests.support.pods.podman_rig import pod_document
@@ -261,7 +262,7 @@ async def test_a_host_pid_pod_stays_in_its_mounts_and_leaves_no_process(host):
         await trio.run_process([*mount, f"{disk}/late"])
         await until(lambda: f" /host{disk}/late ro," in (root.parent / "mountinfo").read_text())
 
-        child = os.pidfd_open(int((root / "tmp/child").read_text()))
+        child = syscalls.pidfd_open(int((root / "tmp/child").read_text()))
         await agent.tell(do="delete", name="watch", grace=1)
         with trio.fail_after(60):
             await trio.lowlevel.wait_readable(child)

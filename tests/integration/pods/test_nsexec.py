@@ -17,6 +17,7 @@ import trio
 from edgek.errors import NotFound, Unavailable
 from edgek.host.runtime.exec import nsexec
 from edgek.host.runtime.exec.nsexec import open_zygote
+from edgek.util import syscalls
 from tests.support.paths import ROOT
 
 
@@ -144,7 +145,7 @@ async def test_a_program_dies_when_its_supervisor_is_killed(tmp_path):
         with pytest.raises(Unavailable, match="helper was killed"):
             await sh(z, pid, script)
         with suppress(ProcessLookupError):
-            await exited(os.pidfd_open(int((tmp_path / "pid").read_text())))
+            await exited(syscalls.pidfd_open(int((tmp_path / "pid").read_text())))
         assert await sh(z, pid, "echo back") == (0, "back\n")
 
 
@@ -166,7 +167,7 @@ trio.run(main)
         line = b""
         while not line.endswith(b"\n"):
             line += await anext(agent.stdout)
-    helper, program = (os.pidfd_open(int(pid)) for pid in line.split())
+    helper, program = (syscalls.pidfd_open(int(pid)) for pid in line.split())
     agent.kill()
     await agent.wait()
     await exited(helper)

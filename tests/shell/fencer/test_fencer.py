@@ -16,6 +16,7 @@ import pytest
 
 from edgek.fencer import deadlines, killer, packets
 from edgek.fencer.serve import CLIENTS_MAX, CLOCK_BOOTTIME, EXIT_TAKEN
+from edgek.util import syscalls
 from tests.support.paths import ROOT
 
 DEADLINE_S = 20.0  # for the machine to be slow in; nothing here waits that long when it works
@@ -96,7 +97,7 @@ def child() -> Iterator:
 
 def say(client: socket.socket, verb: str, *fields: str, pids: tuple[int, ...] = ()) -> str:
     """One request; its answer's verb, and its fields after a space."""
-    fds = [os.pidfd_open(pid) for pid in pids]
+    fds = [syscalls.pidfd_open(pid) for pid in pids]
     try:
         extra = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []
         client.sendmsg([packets.encode(verb, *fields)], extra)

@@ -61,7 +61,7 @@ class TagWatchers:
         keys = [
             ObjectKey(d["kind"], d["metadata"]["namespace"], d["metadata"]["name"]) for d in docs
         ]
-        await self.checker.commit(list(map(Create, keys, docs)))
+        await self.checker.commit(list(map(Create, keys, docs, strict=True)))
 
     async def run(self, name, repository, namespace="default", **pod):
         """Add a workload that has the present digest of its tag."""

@@ -300,7 +300,7 @@ async def test_conflicts_show_only_the_values_that_the_user_may_get():
         for store, value in ((it.world.store, "b25l"), (other, "dHdv")):
             secrets = [doc("Secret", "both", at, data={"k": value}) for at in ("shop", "bank")]
             keys = [ObjectKey("Secret", at, "both") for at in ("shop", "bank")]
-            await store.commit(list(map(Apply, keys, secrets)))
+            await store.commit(list(map(Apply, keys, secrets, strict=True)))
         rows = other.replica.entries(other.replica.origin, 0, count_max=9, bytes_max=1 << 20)
         await it.world.store.commit([Adopt(other.replica.origin, tuple(rows))])
         for user, seen in (("", {"shop", "bank"}), ("ed", {"shop"}), ("vera", set())):

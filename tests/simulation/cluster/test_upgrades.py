@@ -104,7 +104,7 @@ class Host:
         new = {**old, "metadata": {**meta, "labels": labels}}
         self.store.commit_now([Replace(key, new, base=old)])
 
-    def replicate_to(self, other: "Host") -> None:
+    def replicate_to(self, other: Host) -> None:
         replica = self.store.replica
         for origin in sorted(replica.positions().keys() - {other.store.replica.origin}):
             after = other.store.replica.position(origin).seq

@@ -102,7 +102,7 @@ async def cluster(**options):
             doc("Namespace", "bank"),
             doc("Secret", "key", stringData={"k": "hunter2"}),
             doc("Secret", "vault", "bank", stringData={"k": "hunter2"}),
-            *map(binding, ("vera", "ed", "ada"), ("view", "edit", "admin")),
+            *map(binding, ("vera", "ed", "ada"), ("view", "edit", "admin"), strict=True),
         )
         yield it
 

@@ -56,7 +56,7 @@ def _passwords(names: tuple[str, ...], piped: bool) -> list[str]:
 
 
 def _hashed(password: str) -> str:
-    """By crypt(3), which HAProxy checks it with. Python 3.13 has no module for it."""
+    """By crypt(3), which HAProxy checks it with. Python has no module for it."""
     try:
         library = ctypes.CDLL("libcrypt.so.1")
         library.crypt_gensalt.restype = library.crypt.restype = ctypes.c_char_p

@@ -23,6 +23,8 @@ import select
 import struct
 import sys
 
+from edgek.util import syscalls
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
@@ -96,7 +98,7 @@ def _supervise(reply: _socket.socket, request_fd: int, stdio: list[int]) -> None
         message = (error.strerror or "") + (f": {error.filename}" if error.filename else "")
         reply.send(REPLY.pack(FAILED, error.errno or EIO) + message.encode()[-MESSAGE_BYTES_MAX:])
         return
-    session, pidfd = posix.getsid(pid), posix.pidfd_open(pid)
+    session, pidfd = posix.getsid(pid), syscalls.pidfd_open(pid)
     rights = [(_socket.SOL_SOCKET, _socket.SCM_RIGHTS, struct.pack("i", fd)) for fd in terminal]
     try:
         reply.sendmsg([REPLY.pack(STARTED, pid)], rights)
@@ -181,7 +183,7 @@ def _spawn(request: dict[str, Any], fds: list[int]) -> int:
 
 def _spawn_detached(request: dict[str, Any], stdio: list[int]) -> tuple[int, list[int]]:
     """Run the OCI runtime. Return the pid of the process it started, and its terminal if any."""
-    process, log = posix.memfd_create("process"), posix.memfd_create("log")
+    process, log = syscalls.memfd_create("process"), syscalls.memfd_create("log")
     posix.write(process, request["process"])
     try:  # crun does not set this in an exec.
         with open("/proc/self/oom_score_adj", "wb", buffering=0) as file:
@@ -195,7 +197,7 @@ def _spawn_detached(request: dict[str, Any], stdio: list[int]) -> tuple[int, lis
             console.bind(console_socket)
             console.listen()
         runtime = _spawn(request, [*stdio, process, log])
-        if not select.select([posix.pidfd_open(runtime)], [], [], START_TIMEOUT_S)[0]:
+        if not select.select([syscalls.pidfd_open(runtime)], [], [], START_TIMEOUT_S)[0]:
             kill_sessions(runtime)
         if code := _wait(runtime):
             message = posix.pread(log, 1 << 16, 0).decode(errors="replace").strip()

@@ -24,6 +24,7 @@ import trio
 from edgek import LOCATION
 from edgek.errors import NotFound, RuntimeFailed, Unavailable
 from edgek.host.runtime.exec import zygote
+from edgek.util import syscalls
 
 _PROGRAM = (
     "import sys; sys.path.insert(0, sys.argv[2]); "
@@ -158,7 +159,7 @@ class Link:
 
 def in_memory(data: bytes) -> int:
     """Return the descriptor of a memfd that holds `data`, positioned at its start."""
-    with open(os.memfd_create("edgek"), "wb") as file:
+    with open(syscalls.memfd_create("edgek"), "wb") as file:
         file.write(data)
         file.seek(0)
         return os.dup(file.fileno())

@@ -21,6 +21,7 @@ from pathlib import Path
 import trio
 
 from edgek.host.runtime.interface import Exit
+from edgek.util import syscalls
 from edgek.util.inotify import IN_CLOSE_WRITE, IN_MOVED_TO, Inotify
 
 log = logging.getLogger(__name__)
@@ -139,7 +140,7 @@ class Exits:
 async def wait_process(pid: int) -> None:
     """Wait until a process has exited. It need not be a child of this one."""
     try:
-        fd = os.pidfd_open(pid) if pid > 0 else -1
+        fd = syscalls.pidfd_open(pid) if pid > 0 else -1
     except ProcessLookupError:
         fd = -1
     if fd < 0:

@@ -72,7 +72,7 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Answer:
         _item(context, place, taken, parts, is_known=is_read and not unread) for place in found
     ]
     head = _COMPOSE_HEAD if all(_is_of_compose(context, place) for place in found) else _HEAD
-    rows = [head, *map(partial(_row, context), found, items)] if items else []
+    rows = [head, *map(partial(_row, context), found, items, strict=True)] if items else []
     table = [row[bool(namespace) :] for row in rows]
     notes = [*silent, *unread, *_advice(items)]
     if any(_is_of_compose(context, place) for place in found):

@@ -19,6 +19,7 @@ from edgek.errors import Unavailable
 from edgek.network.ingress import proxy, task
 from edgek.network.ingress.default_certificate import COMMON_NAME
 from edgek.network.ingress.haproxy import Files
+from edgek.util import syscalls
 from tests.support.network.haproxy import (
     DEADLINE_S,
     GATEWAY,
@@ -166,7 +167,7 @@ async def test_secrets_are_private_and_go_with_the_last_ingress(world: ProxiedOb
                 assert COMMON_NAME.encode() in await certificate(world, "nobody.test")
 
                 world.delete(ingress(root="web"))
-                process = os.pidfd_open(pid)
+                process = syscalls.pidfd_open(pid)
                 await trio.lowlevel.wait_readable(process)
                 os.close(process)
                 await until_gone(folder)

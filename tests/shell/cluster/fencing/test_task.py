@@ -43,7 +43,7 @@ POD = "StatefulSet/default/db-0"
 
 
 class Node:
-    def __init__(self, net: "Net", name: str, path: Path) -> None:
+    def __init__(self, net: Net, name: str, path: Path) -> None:
         self.net, self.name, self.path = net, name, path
         path.mkdir(exist_ok=True)
         self.fencer: subprocess.Popen | None = None

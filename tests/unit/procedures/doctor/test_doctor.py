@@ -42,7 +42,7 @@ UNIT = {
 MODULES = frozenset(checks._NETWORK_MODULES)
 WELL = Facts(
     config=CONFIG, settings_file=Path("/etc/edgek/agent.toml"), mistakes=(), rootless=ROOTLESS,
-    systemd=True, unit=UNIT, python="/opt/edgek/venv/bin/python", python_lacks=(), python_error="",
+    systemd=True, unit=UNIT, python="/opt/edgek/venv/bin/python", python_error="",
     lingers=True, host_has_net_admin=True,
     directories=(Directory(CONFIG.state_dir, 990, 0o40711, False),), delegated=ALL, packages=(),
     packages_command="sudo apt-get install x", podman="5.4.2", kernel="6.12.34+rpt-rpi-v8",
@@ -99,7 +99,6 @@ def test_a_fencer_of_ordinary_priority_is_a_note_and_no_finding(monkeypatch):
         ({"unit": UNIT | {"ActiveState": "failed"}}, "installation", "error", "restart edgek"),
         ({"fencer_state": fencer.Fencer(runs=False)}, "installation", "warning", "edgek-fencer"),
         ({"unit": {}}, "installation", "warning", "sudo edgek install"),
-        ({"python_lacks": ("os.pidfd_open",)}, "python", "error", "/usr/bin/python3 -m venv"),
         ({**host(uid=None, ids=0), "listeners": ()}, "user", "error", "sudo edgek install"),
         ({"lingers": False}, "user", "error", "enable-linger edgek"),
         (host(ids=0), "ids", "error", "--add-subuids 165536-231071"),
@@ -316,13 +315,6 @@ def start_agent(tmp_path, monkeypatch, error):
 
     monkeypatch.setattr(daemon, "main", main)
     return CliRunner().invoke(agent, ["--node-name", "n1", "--state-dir", str(tmp_path)])
-
-
-def test_the_agent_refuses_a_python_that_lacks_a_function(tmp_path, monkeypatch):
-    monkeypatch.delattr(os, "pidfd_open")
-    done = start_agent(tmp_path, monkeypatch, AssertionError("It must not start."))
-    assert done.exit_code == 78
-    assert "without os.pidfd_open" in done.output
 
 
 def test_a_missing_right_is_a_sentence_and_a_bug_stays_a_traceback(tmp_path, monkeypatch):
