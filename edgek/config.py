@@ -8,14 +8,13 @@ from __future__ import annotations
 
 from enum import Enum
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from edgek.util.classes import field, frozen
 
 if TYPE_CHECKING:
     from edgek.util.net.outbound import Proxy
 
-T = TypeVar("T")
 
 GOSSIP_PRESETS = ("lan", "wan", "local")  # the values of `gossip_preset`, in any case
 
@@ -34,7 +33,7 @@ class Encryption(Enum):
         return self in (Encryption.WIREGUARD, Encryption.REQUIRE)
 
 
-def setting(default: T, words: str, *, empty: str = "", secret: bool = False) -> T:
+def setting[T](default: T, words: str, *, empty: str = "", secret: bool = False) -> T:
     """Declares a setting. `words` is its help text, in whole sentences that stand alone.
 
     `empty` describes the default when that is "" or ()."""

@@ -7,11 +7,9 @@ These errors are for bad input and failures outside edgek. Bugs are caught with 
 
 from __future__ import annotations
 
-from typing import ClassVar, Self, TypeVar
+from typing import ClassVar, Self
 
 import attrs
-
-E = TypeVar("E", bound=BaseException)
 
 
 class EdgekError(Exception):
@@ -294,7 +292,7 @@ class Invalid(EdgekError):
         self.name = name
 
 
-def first_of(group: BaseExceptionGroup[E]) -> E:
+def first_of[E: BaseException](group: BaseExceptionGroup[E]) -> E:
     """Returns the first error in a possibly nested group."""
     found: E | BaseExceptionGroup[E] = group
     while isinstance(found, BaseExceptionGroup):

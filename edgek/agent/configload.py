@@ -171,7 +171,7 @@ def _read_int(value: Any) -> int:
 def _read_float(value: Any) -> float:
     try:
         number = float(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         number = math.nan
     if math.isnan(number):
         raise ValueError(f"expected a number, got {value!r}")
@@ -395,7 +395,7 @@ def _lowest_port() -> int:
     """Return the lowest port on which a user may listen on this host, or 0 if that is unknown."""
     try:
         return int(LOWEST_PORT_FILE.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from operator import attrgetter
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from edgek.api.document import Document
 from edgek.api.machinery.fields import camel
@@ -17,8 +17,6 @@ from edgek.api.meta import Object
 from edgek.api.podspec.spec import PodTemplateSpec
 from edgek.api.workload import Workload
 from edgek.util.classes import Factory, evolve, field, fields_dict, frozen
-
-T = TypeVar("T")
 
 
 def _of_class(default: Callable[[Any], Any]) -> Any:
@@ -97,7 +95,7 @@ class Kind:
         return self.api_version.rpartition("/")[2]
 
 
-def fill(obj: T, **defaults: Any) -> T:
+def fill[T](obj: T, **defaults: Any) -> T:
     """Sets the fields that are unset. As in Kubernetes, an empty string counts as unset."""
     unset = {name: v for name, v in defaults.items() if getattr(obj, name) in (None, "")}
     return cast("T", evolve(cast("Any", obj), **unset)) if unset else obj

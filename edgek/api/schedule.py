@@ -96,7 +96,7 @@ def time_zone(name: str | None) -> tzinfo:
     try:
         if name[:1].isupper():  # which excludes the host's own "localtime"
             return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         pass
     raise ValueError("expected a time zone such as Europe/Berlin or UTC")
 

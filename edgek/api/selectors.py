@@ -78,7 +78,7 @@ def requirement_holds(r: LabelSelectorRequirement, labels: StrMap) -> bool:
 def _compares(r: LabelSelectorRequirement, labels: StrMap) -> bool:
     try:
         have, bound = int(labels[r.key]), int(r.values[0])
-    except (KeyError, ValueError, IndexError):
+    except KeyError, ValueError, IndexError:
         return False
     return have > bound if r.operator == "Gt" else have < bound
 

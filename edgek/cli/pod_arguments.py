@@ -13,7 +13,6 @@ import shlex
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from edgek.api.document import Doc
 from edgek.client import kinds, pods, targets
@@ -21,7 +20,6 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.targets import Target
 
-T = TypeVar("T")
 DEFAULT = "kubectl.kubernetes.io/default-container"  # an annotation
 _BEFORE_OTHER_NAMES = ("-c", "--container", "--target", "-n", "--namespace")
 
@@ -73,7 +71,9 @@ def _rank(pod: Doc) -> tuple[bool, bool]:
     return "deletionTimestamp" in pod["metadata"], not ready
 
 
-def or_first(client: Client, namespace: str, pod: str, container: str, do: Callable[[str], T]) -> T:
+def or_first[T](
+    client: Client, namespace: str, pod: str, container: str, do: Callable[[str], T]
+) -> T:
     """Call `do(container)`. If a name is needed, use the pod's default or first container."""
     try:
         return do(container)

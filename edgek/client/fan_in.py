@@ -8,13 +8,11 @@ from __future__ import annotations
 import queue
 import threading
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
-T = TypeVar("T", str, bytes)
 PIECES_MAX = 100  # The readers block when this many pieces are waiting.
 
 
-def merged(streams: Sequence[Iterator[T | Iterator[T]]]) -> Iterator[T]:
+def merged[T: (str, bytes)](streams: Sequence[Iterator[T | Iterator[T]]]) -> Iterator[T]:
     """Yield pieces until all streams have ended. A piece that is a stream is merged too. The first
     error of any stream is raised."""
     pieces: queue.Queue[T | Iterator[T] | BaseException | None] = queue.Queue(PIECES_MAX)

@@ -5,17 +5,15 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 from edgek.client.console import Console
 from edgek.client.failure import INTERRUPTED, Failure
 from edgek.client.watching import Deadline, across_restart
 
-T = TypeVar("T")
 POLL_S = 0.3
 
 
-def poll(
+def poll[T](
     read: Callable[[], T],
     deadline: Deadline | None = None,
     *,
@@ -34,7 +32,7 @@ def poll(
         yield across_restart(read, deadline)
 
 
-def follow(
+def follow[T](
     read: Callable[[], T],
     pending: Callable[[T], Sequence[str]],
     console: Console,

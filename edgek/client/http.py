@@ -448,7 +448,7 @@ def failure_of(answer: Answer) -> Failure:
         import json
 
         return failure_in(json.loads(body))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return Failure(f"the agent answered {answer.status}: {body[:200]}")
 
 

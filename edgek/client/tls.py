@@ -100,7 +100,7 @@ def _relay(secure: socket.socket, plain: socket.socket) -> None:
             for sink in writable:
                 try:
                     unsent[sink] = unsent[sink][sink.send(unsent[sink]) :]
-                except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                except BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError:
                     pass
                 except OSError:  # That side has closed, but its last message may be unread.
                     unsent[sink] = b""

@@ -6,14 +6,12 @@ import json
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 from edgek.api.document import Doc
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.kinds import Kind
 
-T = TypeVar("T")
 FOREVER_S = 10 * 365 * 86400.0
 RESTART_S = 30.0  # An agent that restarts is back within this time.
 RETRY_S = 0.3
@@ -35,7 +33,7 @@ class Deadline:
         return max(0.0, self._end - time.monotonic())
 
 
-def across_restart(read: Callable[[], T], deadline: Deadline | None = None) -> T:
+def across_restart[T](read: Callable[[], T], deadline: Deadline | None = None) -> T:
     """Return what `read` returns, and repeat it while the agent is away.
 
     Raises the Failure of `read`, also if the agent is not back in time or at the deadline.

@@ -45,7 +45,7 @@ class WebSocket:
                 del self._unsent[: self.raw.send(self._unsent, socket.MSG_DONTWAIT)]
         except BlockingIOError:
             pass
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             self._unsent.clear()
 
     def receive(self) -> list[bytes]:

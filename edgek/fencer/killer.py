@@ -23,7 +23,7 @@ import itertools
 import os
 import signal
 
-from edgek.util import syscalls
+from edgek import syscalls
 
 CGROUP_ROOTS = ("/sys/fs/cgroup", "/sys/fs/cgroup/unified")
 READ_BYTES_MAX = 16 * 1024  # of /proc/PID/cgroup (13 lines with version 1), or a command line

@@ -97,7 +97,7 @@ class Catalog:
             edit = writes.edit(old, evolve(old, spec=image.spec)) if old else [writes.create(image)]
             try:
                 return await self._commit(edit)
-            except (AlreadyExists, Conflict):
+            except AlreadyExists, Conflict:
                 await self._cache.wait_revision(self._store.revision())
                 if self._get(image.spec.name, image.spec.architecture) is old:
                     raise

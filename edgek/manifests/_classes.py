@@ -11,7 +11,7 @@ import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from types import FrameType
-from typing import Any, NamedTuple, ParamSpec, TypeVar, cast, get_args
+from typing import Any, NamedTuple, cast, get_args
 
 import attrs
 
@@ -22,8 +22,6 @@ from edgek.api.quantity import Quantity
 from edgek.api.registry import KINDS
 
 Origin = tuple[str, int]  # file and line
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Call(NamedTuple):
@@ -69,7 +67,7 @@ class Recorded:
             object.__setattr__(self, name, value)
 
 
-def records_unknown_keywords(helper: Callable[P, T]) -> Callable[P, T]:
+def records_unknown_keywords[**P, T](helper: Callable[P, T]) -> Callable[P, T]:
     """Makes a helper record a misspelled keyword on its result, as a constructor does."""
     known = inspect.signature(helper).parameters
     by_camel = {fields.camel(name): name for name in known}

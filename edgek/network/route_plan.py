@@ -345,7 +345,7 @@ def _may_have(block: str, owned: AddressBlocks, pod_cidr: str) -> bool:
     try:
         inside = IPv4Network(block).subnet_of(IPv4Network(pod_cidr))
         return inside and contains(owned, AddressBlocks(pods=(block,)))
-    except (ValueError, Invalid):  # whatever a peer wrote there
+    except ValueError, Invalid:  # whatever a peer wrote there
         return False
 
 

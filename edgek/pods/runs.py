@@ -74,7 +74,7 @@ def read(path: Path, listed: ObservedContainer) -> ObservedContainer:
             return c
         ended = evolve(listed, phase=Phase.EXITED, pid=0, made_of=made_of)
         earlier = _with_fields(ended, doc["earlier"], _OF_ENDED)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return listed
     if listed.phase is Phase.EXITED and is_end_of(earlier, listed.id, listed.finished_at):
         return earlier  # The agent ended before the recorded run began.

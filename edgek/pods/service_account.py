@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 import trio
 from attrs import evolve
@@ -37,7 +36,6 @@ from edgek.pods.dependencies import Dependencies
 from edgek.util.tasks import clock_jump
 
 log = logging.getLogger(__name__)
-C = TypeVar("C", bound=Container)
 
 MOUNT_PATH = "/var/run/secrets/kubernetes.io/serviceaccount"
 ROOT_CA = "kube-root-ca.crt"  # Kubernetes keeps this ConfigMap in every namespace.
@@ -119,7 +117,7 @@ def _with_volume(pod: Pod) -> Pod:
     return evolve(pod, spec=spec)
 
 
-def _with_mount(container: C) -> C:
+def _with_mount[C: Container](container: C) -> C:
     """A container's own mount at the usual path takes precedence."""
     if any(m.mount_path.rstrip("/") == MOUNT_PATH for m in container.volume_mounts):
         return container

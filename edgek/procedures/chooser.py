@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from typing import NotRequired, TypedDict, TypeVar
+from typing import NotRequired, TypedDict
 
 from edgek.api.answers.projects import Standing
 from edgek.client import caller
@@ -29,8 +29,6 @@ class Copy(TypedDict):
     standing: NotRequired[Standing]
 
 
-C = TypeVar("C", bound=Copy)
-F = TypeVar("F")
 Decide = Callable[[Question], Choice]  # `console.decide`, with the command's console and flags
 
 
@@ -39,7 +37,7 @@ def is_good(copy: Copy) -> bool:
     return copy.get("standing", "Good") == "Good" and not copy.get("foreign")
 
 
-def best(copies: Iterable[C], *, is_lost: bool = False) -> C:
+def best[C: Copy](copies: Iterable[C], *, is_lost: bool = False) -> C:
     """Return the newest good copy, and if possible one that is whole and can be restored now.
 
     A backup that another project's restore has started may have saved this one's mistake. That
@@ -53,12 +51,12 @@ def best(copies: Iterable[C], *, is_lost: bool = False) -> C:
     return min(copies, key=rank)
 
 
-def newest(copies: Iterable[C]) -> C:
+def newest[C: Copy](copies: Iterable[C]) -> C:
     """Return the newest copy, but one that was taken back only if all were."""
     return max(copies, key=lambda copy: (copy.get("standing") != "TakenBack", time_of(copy)))
 
 
-def choose(
+def choose[C: Copy](
     project: str,
     copies: Sequence[C],
     decide: Decide,
@@ -78,7 +76,7 @@ def choose(
     return offer([why], offered, decide, command)
 
 
-def offer(
+def offer[C: Copy](
     facts: Sequence[str], copies: Mapping[str, C], decide: Decide, command: Callable[[C], str]
 ) -> C:
     """Return the chosen one of the copies, which are given by their titles. `command` returns the
@@ -121,7 +119,7 @@ def refused(refusals: Mapping[str, Undecided]) -> Undecided:
     return Undecided("\n".join(f"for {name}, {each}" for name, each in sorted(refusals.items())))
 
 
-def surviving(whole: list[F], newer: list[F], is_read_only: Callable[[F], bool]) -> list[F]:
+def surviving[F](whole: list[F], newer: list[F], is_read_only: Callable[[F], bool]) -> list[F]:
     """Return which of a project's whole folders to go on from. If the services have written to one
     after its last copy, its disk has survived, and the others belong to the same moment."""
     return newer if all(map(is_read_only, newer)) else whole

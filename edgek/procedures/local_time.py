@@ -47,7 +47,7 @@ def parse(text: str, now: datetime) -> datetime:
     try:
         # In the first and the last year, a moment may not exist in the local zone.
         moment = _moment(words, now.astimezone()).astimezone()
-    except (Failure, OverflowError, OSError, ValueError):
+    except Failure, OverflowError, OSError, ValueError:
         raise Failure(f"cannot read the time {text!r}", f"write it like {_EXAMPLES}") from None
     if moment > now:
         raise Failure(f"{show(moment)} is in the future", f"it is now {show(now)}")

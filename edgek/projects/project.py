@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from edgek.api.kinds.cronjob import CronJob
 from edgek.api.kinds.job import Job
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from edgek.api.stored.project_record import ProjectRecord
     from edgek.controllers.storage.places import WorkloadPlace
 
-T = TypeVar("T", bound=Object)
 AnyWorkload = Workload | CronJob
 _MADE_BY = {"ReplicaSet": "Deployment", "Job": "CronJob"}
 
@@ -108,7 +107,9 @@ def _kinds() -> list[type[AnyWorkload]]:
     return [*WORKLOADS.values(), CronJob]
 
 
-def _workloads(snapshot: Snapshot, project: str | None, kinds: Iterable[type[T]]) -> Iterator[T]:
+def _workloads[T: Object](
+    snapshot: Snapshot, project: str | None, kinds: Iterable[type[T]]
+) -> Iterator[T]:
     """Yield the workloads of these kinds, of one project or of all.
 
     A Deployment's ReplicaSets, a CronJob's Jobs and whatever is being deleted do not count.

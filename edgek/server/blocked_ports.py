@@ -26,6 +26,6 @@ def _find(config: Config, is_needed: Callable[[firewall.Flow], bool]) -> list[Do
         needed = [flow._replace(needed=True) for flow in flows if flow.by_port and is_needed(flow)]
         with closing(Netfilter()) as netfilter:
             blocks = firewall.read_blocks(netfilter, filter_chains(netfilter), needed)
-    except (OSError, EdgekError):
+    except OSError, EdgekError:
         return []
     return [{"message": f.message, "commands": f.fix} for f in firewall.check(config, blocks)]

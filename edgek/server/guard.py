@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import orjson
 import trio
@@ -27,8 +26,6 @@ from edgek.server.routes import ApiRoute
 from edgek.util import progress
 from edgek.util.tasks.nursery import tasks
 
-R = TypeVar("R")
-T = TypeVar("T")
 RECHECK_S = 0.5  # how often an open stream's credential and permission are checked
 
 
@@ -119,7 +116,7 @@ async def _answer(
         return await _while_allowed(lambda: check() if steps else None, handle, request)
 
 
-async def _while_allowed(
+async def _while_allowed[T, R](
     check: Callable[[], None], run: Callable[[T], Awaitable[R]], channel: T
 ) -> R:
     """Returns or raises what `run` does, or cancels it and raises what `check` raises."""
@@ -134,7 +131,7 @@ async def _while_allowed(
         return await run(channel)
 
 
-async def _session(
+async def _session[T](
     check: Callable[[], None], run: Callable[[T], Awaitable[None]], socket: T
 ) -> None:
     try:

@@ -229,7 +229,7 @@ def remove_stale(path: Path) -> None:
         probe.setblocking(False)
         try:
             probe.connect(os.fspath(path))
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             path.unlink(missing_ok=True)
             return
         except BlockingIOError:

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from edgek.errors import Conflict
 from edgek.server.context import Context, caught_up
 
-T = TypeVar("T")
-
 ATTEMPTS_MAX = 5
 
 
-async def with_retries(context: Context, attempt: Callable[[], Awaitable[T]]) -> T:
+async def with_retries[T](context: Context, attempt: Callable[[], Awaitable[T]]) -> T:
     """Run `attempt`, which plans from the cache and then commits, and return its result.
 
     After a Conflict it runs again, but only if the store has changed meanwhile."""

@@ -27,9 +27,9 @@ from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
 from pathlib import PurePosixPath
 
+from edgek import syscalls
 from edgek.storage import file_access, written_files
 from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
-from edgek.util import syscalls
 
 Verb = Callable[[Records, Record, Record], None]
 
@@ -59,7 +59,7 @@ def _enter(job: Record) -> bool:
     try:
         job["pidfd"] = syscalls.pidfd_open(job["pid"])
         namespace = os.open(f"/proc/{job['pid']}/ns/mnt", os.O_RDONLY)
-    except (ProcessLookupError, FileNotFoundError):
+    except ProcessLookupError, FileNotFoundError:
         return False
     with opened("/", os.O_PATH) as host:
         _call("setns", namespace, _CLONE_NEWNS)

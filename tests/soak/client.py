@@ -91,6 +91,6 @@ class Client:
                 connection.sock.settimeout(ANSWER_S)
                 with connection.getresponse() as response:
                     lines = response.read().decode(errors="replace").splitlines()
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return None
         return lines[:-1] if lines[-1:] == ["end"] else None

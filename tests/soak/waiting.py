@@ -4,7 +4,7 @@ import json
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.soak import rules
 from tests.soak.ledger.images import CRASHING, DEAD
@@ -21,7 +21,6 @@ EXPECTED_S = 1.0
 FAILING_S = 5.0
 UNSETTLED_S = 15.0
 SURPRISING_S = 45.0
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -30,7 +29,7 @@ class View:
     answer: Answer | None
 
 
-def until(get: Callable[[], T], limit_s: float = PATIENCE_S) -> T:
+def until[T](get: Callable[[], T], limit_s: float = PATIENCE_S) -> T:
     """Return the first true result, or the last one within the limit."""
     return poll(get, limit_s)
 

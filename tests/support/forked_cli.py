@@ -21,7 +21,7 @@ from contextlib import suppress
 from functools import cache
 from typing import IO, NoReturn
 
-from edgek.util import syscalls
+from edgek import syscalls
 from tests.support import isolation
 from tests.support.paths import ROOT
 

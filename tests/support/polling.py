@@ -4,12 +4,10 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeVar
 
 TIMEOUT_S = 60
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 1.5
-T = TypeVar("T")
 
 is_asking = ContextVar("is_asking", default=False)
 
@@ -24,7 +22,7 @@ def asking() -> Iterator[None]:
         is_asking.reset(token)
 
 
-def poll(question: Callable[[], T], timeout_s: float, every_s: float | None = None) -> T:
+def poll[T](question: Callable[[], T], timeout_s: float, every_s: float | None = None) -> T:
     """Return the first true answer, or the last answer when the time is over.
 
     `every_s` fixes the pause, for a question that must not miss a short moment.
@@ -50,7 +48,7 @@ def pause_s(question_s: float, waited_s: float) -> float:
     return max(PAUSE_S_MIN, min(30 * question_s, max(0.4, waited_s / 5), PAUSE_S_MAX))
 
 
-def until(
+def until[T](
     condition: Callable[[], T],
     what: str | Callable[[], str] = "the condition holds",
     timeout_s: float = TIMEOUT_S,

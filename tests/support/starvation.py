@@ -34,7 +34,7 @@ def agents() -> Iterator[tuple[str, int, float]]:
         try:
             pid = int(file.read_text())
             waited_ns = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1])
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         yield file.parent.name, pid, waited_ns / 1e9
 

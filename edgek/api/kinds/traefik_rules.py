@@ -45,7 +45,7 @@ def parse(rule: str) -> list[Match]:
 
     try:
         found = _alternatives(ast.parse(re.sub(_TOKEN, python, rule).strip(), mode="eval").body)
-    except (SyntaxError, MemoryError, RecursionError):
+    except SyntaxError, MemoryError, RecursionError:
         raise ValueError("edgek cannot read this rule") from None
     return list(dict.fromkeys(found))
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from datetime import datetime
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 import attrs
 
@@ -22,7 +22,6 @@ from edgek.api.meta import Object
 from edgek.api.quantity import Quantity
 from edgek.errors import FieldError
 
-T = TypeVar("T")
 Hook = Callable[[Any, Any], Any]
 INT_MIN, INT_MAX = -(2**63), 2**63 - 1  # Kubernetes' widest integer, and JSON's in orjson
 FIELD_ERRORS_MAX = 200  # of one document; a person fixes the first ten, the rest is noise
@@ -156,7 +155,7 @@ def moment(value: Any, _: Any) -> datetime:
     return _parsed(times.from_wire, value)
 
 
-def _parsed(parse: Callable[[str], T], value: str) -> T:
+def _parsed[T](parse: Callable[[str], T], value: str) -> T:
     try:
         return parse(value)
     except ValueError as error:

@@ -71,7 +71,7 @@ def last_applied(doc: Document) -> Document | None:
     try:
         last = orjson.loads(doc["metadata"]["annotations"][LAST_APPLIED])
         is_manifest = last["kind"] == doc["kind"] and isinstance(last["metadata"], dict)
-    except (KeyError, TypeError, orjson.JSONDecodeError):
+    except KeyError, TypeError, orjson.JSONDecodeError:
         return None
     return last if is_manifest and not limits.excess(last) else None
 

@@ -53,9 +53,9 @@ def json_patch(doc: Mapping[str, Any], operations: Any) -> Any:
         except jsonpatch.JsonPatchTestFailed:
             why = "the test failed: the value is different or missing"
             raise _cannot(operation, index, why) from None
-        except (jsonpatch.JsonPatchConflict, jsonpointer.JsonPointerException):
+        except jsonpatch.JsonPatchConflict, jsonpointer.JsonPointerException:
             raise _cannot(operation, index, "the object has no such place") from None
-        except (RecursionError, orjson.JSONEncodeError):
+        except RecursionError, orjson.JSONEncodeError:
             raise BadRequest(f"read patch: nested deeper than {DEPTH_MAX} levels") from None
     return result
 

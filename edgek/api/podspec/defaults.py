@@ -5,8 +5,6 @@ Source: k8s.io/kubernetes/pkg/apis/core/v1/defaults.go.
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from attrs import evolve
 
 from edgek.api.container import (
@@ -33,10 +31,6 @@ from edgek.api.podspec.spec import (
 from edgek.api.podspec.validation_security import capability
 from edgek.api.volume import DownwardAPIVolumeFile, EmptyDirVolumeSource, Volume, VolumeProjection
 
-T = TypeVar("T")
-C = TypeVar("C", bound=Container)
-F = TypeVar("F", EnvVarSource, DownwardAPIVolumeFile)
-H = TypeVar("H", Probe, LifecycleHandler)
 FILE_MODE = 0o644  # of projected configMap and secret files
 TOKEN_LIFETIME_S = 3600
 SCHEDULER = "default-scheduler"
@@ -86,20 +80,20 @@ def pull_policy(image: str | None) -> str:
     return "Always" if not colon or tag == "latest" else "IfNotPresent"
 
 
-def _unless_empty(value: T | None, empty: T) -> T | None:
+def _unless_empty[T](value: T | None, empty: T) -> T | None:
     """Returns None for an empty value, such as `kubectl get -o yaml` writes.
 
     The template then stays equal to one without the field, and no pods are replaced."""
     return None if value == empty else value
 
 
-def _with_host_ports(c: C) -> C:
+def _with_host_ports[C: Container](c: C) -> C:
     """With hostNetwork, every container port is also a host port."""
     ports = tuple(evolve(p, host_port=p.host_port or p.container_port) for p in c.ports)
     return evolve(c, ports=ports)
 
 
-def _container(c: C) -> C:
+def _container[C: Container](c: C) -> C:
     return evolve(
         c,
         image_pull_policy=c.image_pull_policy or pull_policy(c.image),
@@ -143,7 +137,7 @@ def _env(env: EnvVar) -> EnvVar:
     return env if env.value_from is None else evolve(env, value_from=_field_ref(env.value_from))
 
 
-def _field_ref(source: F) -> F:
+def _field_ref[F: (EnvVarSource, DownwardAPIVolumeFile)](source: F) -> F:
     ref = source.field_ref
     return source if ref is None else evolve(source, field_ref=fill(ref, api_version="v1"))
 
@@ -155,7 +149,7 @@ def _lifecycle(value: Lifecycle | None) -> Lifecycle | None:
     return evolve(value, post_start=_http(value.post_start), pre_stop=_http(value.pre_stop))
 
 
-def _http(handler: H | None) -> H | None:
+def _http[H: (Probe, LifecycleHandler)](handler: H | None) -> H | None:
     if handler is None or handler.http_get is None:
         return handler
     return evolve(handler, http_get=fill(handler.http_get, path="/", scheme="HTTP"))

@@ -42,7 +42,7 @@ def parse(annotations: StrMap) -> dict[str, list[HookCommand]]:
     try:
         hooks = json.loads(annotations.get(HOOKS, "{}"))
         return {name: [_step(step) for step in steps] for name, steps in hooks.items()}
-    except (AttributeError, RecursionError, TypeError, ValueError):
+    except AttributeError, RecursionError, TypeError, ValueError:
         raise ValueError(f"expected JSON like {_EXAMPLE}") from None
 
 

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from edgek.api.document import Document
-
-D = TypeVar("D", bound=Document)
 
 REVISION = "deployment.kubernetes.io/revision"
 CAUSE = "kubernetes.io/change-cause"
@@ -36,7 +34,7 @@ def holder_kind(workload: Document) -> str:
     return "ControllerRevision" if "updateStrategy" in workload["spec"] else "ReplicaSet"
 
 
-def numbered(workload: Document, holders: Iterable[D]) -> list[tuple[int, D]]:
+def numbered[D: Document](workload: Document, holders: Iterable[D]) -> list[tuple[int, D]]:
     """The workload's revisions among `holders` with their numbers, oldest first."""
     known = []
     for other in holders:

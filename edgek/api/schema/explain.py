@@ -171,7 +171,7 @@ def _comments(cls: type) -> Mapping[str, str]:
     """Returns the comment above or beside each field, by Python name, or {} without source."""
     try:
         lines = inspect.getsource(cls).splitlines()
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return {}
     found: dict[str, str] = {}
     above: list[str] = []

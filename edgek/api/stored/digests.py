@@ -12,7 +12,7 @@ import re
 from collections.abc import Mapping
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import orjson
 
@@ -29,8 +29,6 @@ PREFIX = f"{records.PREFIX}digests-"  # followed by a hash of the writing node's
 STAMP = "edgek.dev/image-digests"  # an annotation of the pods: "IMAGE=DIGEST ..."
 FIRST = "edgek.dev/first-digests"  # on a workload, as a stamp: what it ran before `edgek adopt`
 RESTARTED = "kubectl.kubernetes.io/restartedAt"
-
-T = TypeVar("T", bound=Object)
 
 
 @frozen(kw_only=True)
@@ -213,7 +211,7 @@ def with_record(workload: Workload, record: Digests, node: str) -> Workload:
     return evolve(workload, metadata=meta)
 
 
-def stamped(obj: T) -> T:
+def stamped[T: Object](obj: T) -> T:
     """Return the object with its stand-ins and the digests of its updates in its template."""
     if not isinstance(obj, Workload):
         return obj

@@ -133,7 +133,7 @@ def decode(data: Any) -> ProjectRecord:
         record = _from_index(index, data)
     except KeyError as error:
         raise ValueError(f"the key `record` lacks the field `{error.args[0]}`") from None
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         raise ValueError("the key `record` has a field of the wrong type") from None
     if not all(map(_is_inside, (*record.files, *record.root_names))):
         raise ValueError("the record has a path that is not inside the project's folder")
@@ -144,7 +144,7 @@ def _read_key(data: Any, key: str) -> bytes:
     """Return the bytes under one key of a Secret's data. Raises ValueError."""
     try:
         return b64decode(data[key], validate=True)
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise ValueError(f"the key `{key}` is missing or is not base64") from None
 
 
@@ -153,7 +153,7 @@ def _read_index(data: Any) -> Doc:
     text = _read_key(data, "record")
     try:
         index = json.loads(text)
-    except (RecursionError, ValueError):
+    except RecursionError, ValueError:
         index = None
     if not isinstance(index, dict):
         raise ValueError("the key `record` is not a JSON object")

@@ -7,7 +7,7 @@ controllers add the record's stamp to the template as they read it.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import orjson
 
@@ -20,8 +20,6 @@ PREFIX = f"{records.PREFIX}config-"  # followed by a hash of the writing node's 
 STAMP = "edgek.dev/config-version"  # an annotation of the pods
 CONFIG_HASH = "edgek.dev/config-hash"  # in a Compose service's template: of its Secrets and files
 RELOADER = "reloader.stakater.com/"
-
-T = TypeVar("T", bound=Object)
 
 
 @frozen(kw_only=True)
@@ -70,7 +68,7 @@ def is_concerned(workload: Workload) -> bool:
     return workload.REVISIONED and any(key.startswith(PREFIX) or RELOADER in key for key in keys)
 
 
-def stamped(obj: T) -> T:
+def stamped[T: Object](obj: T) -> T:
     """Return the object with the stamp of its last restart, if any, in its template."""
     if not isinstance(obj, Workload) or not (stamp := restarts_of(obj).stamp):
         return obj

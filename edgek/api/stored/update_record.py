@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import orjson
 
@@ -20,8 +20,6 @@ from edgek.api.stored import digests, group_record, restarts
 from edgek.api.stored.group_record import PHASES, Group
 from edgek.api.workload import Workload
 from edgek.util.classes import asdict, evolve, fields_dict, frozen
-
-T = TypeVar("T", bound=Object)
 
 PREFIX = f"{records.PREFIX}update-"
 FAULT_PREFIX = f"{records.PREFIX}fault-"  # A pod's node reports "NUMBER TEXT" under it.
@@ -97,12 +95,12 @@ def wanted(workload: Workload) -> PodTemplateSpec:
     return stamped(workload).template()
 
 
-def stamped(obj: T) -> T:
+def stamped[T: Object](obj: T) -> T:
     """Return the object with the stamps of its records in its template."""
     return digests.stamped(restarts.stamped(obj))
 
 
-def as_run(obj: T) -> T:
+def as_run[T: Object](obj: T) -> T:
     """Return the object as its controller acts on it: after a rollback, with the good template."""
     update = update_of(obj)
     if update and update.group and update.good:  # Its spec counts only once the record has it.
@@ -136,7 +134,7 @@ def failed_digests(workload: Workload) -> dict[str, list[str]]:
     return {i: own for i, own in digests.every(workload).items() if own[0] not in good.get(i, ())}
 
 
-def with_template(obj: T, template: PodTemplateSpec) -> T:
+def with_template[T: Object](obj: T, template: PodTemplateSpec) -> T:
     """Return a workload that wants exactly this earlier template, which has its own stamp."""
     workload: Any = obj
     of_spec = (CHANGE_CAUSE, restarts.PREFIX, digests.PREFIX)

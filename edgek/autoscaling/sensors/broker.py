@@ -71,7 +71,7 @@ class BrokerReader(ABC):
                 if self._address:
                     try:
                         return await self.measure()
-                    except (trio.BrokenResourceError, EOFError):  # The server may have restarted.
+                    except trio.BrokenResourceError, EOFError:  # The server may have restarted.
                         await self.aclose()
                 self._stream = await trio.open_tcp_stream(*address)
                 self._address = address

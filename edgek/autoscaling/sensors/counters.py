@@ -91,7 +91,7 @@ def upper_bound(labels: Labels) -> float:
     """Return NaN if the label "le" is missing or not a number."""
     try:
         return float(dict(labels)["le"])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return math.nan
 
 

@@ -72,7 +72,7 @@ class _NATS(BrokerReader):
             if self._spec.consumer:
                 return Reading(count(info["num_pending"]) + count(info["num_ack_pending"]))
             return Reading(count(info["state"]["messages"]))
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             raise Garbled from None
 
     def _refusal(self, code: int, description: str) -> BrokerRefused:
@@ -90,7 +90,7 @@ class _NATS(BrokerReader):
         while operation not in self._answers:
             try:
                 await self._parser.parse(await self.receive())
-            except (ProtocolError, ValueError, AttributeError, RecursionError):
+            except ProtocolError, ValueError, AttributeError, RecursionError:
                 raise Garbled from None
         return self._answers[operation]
 

@@ -75,7 +75,7 @@ class _Redis(BrokerReader):
                 group = dict(zip(fields[::2], fields[1::2], strict=True))
                 if group[b"name"] == name.encode():
                     return group
-        except (TypeError, ValueError, KeyError):
+        except TypeError, ValueError, KeyError:
             raise Garbled from None
         raise BrokerRefused(
             f"stream {self._key!r} has no group {name!r}; create it with XGROUP CREATE"
@@ -93,7 +93,7 @@ class _Redis(BrokerReader):
             return lag, ""
         try:
             unread, complete = await self._count_after(group[b"last-delivered-id"], length)
-        except (TypeError, ValueError, LookupError):
+        except TypeError, ValueError, LookupError:
             raise Garbled from None
         except BrokerRefused:  # The user may lack XRANGE.
             if lag is None:
@@ -164,5 +164,5 @@ class _Redis(BrokerReader):
             try:
                 if (answer := parser.gets()) is not ...:
                     return answer
-            except (hiredis.ProtocolError, TypeError, ValueError):
+            except hiredis.ProtocolError, TypeError, ValueError:
                 raise Garbled from None

@@ -80,7 +80,7 @@ class Page:
         try:
             (family,) = text_string_to_metric_families(line.decode(errors="replace"))
             labels, value = family.samples[0].labels, float(family.samples[0].value)
-        except (ValueError, IndexError, OverflowError):
+        except ValueError, IndexError, OverflowError:
             raise ValueError(f"a line of {self._name} is not in Prometheus' text format") from None
         if any(labels.get(label.name, "") != label.value for label in self._labels):
             return None

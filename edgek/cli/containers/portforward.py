@@ -181,7 +181,7 @@ async def _handle(
         except* Failure as failures:
             for failure in _flat(failures):
                 sys.stderr.write(f"edgek: port {port}: {failure}\n")
-        except* (trio.BrokenResourceError, trio.ClosedResourceError, OSError):
+        except* trio.BrokenResourceError, trio.ClosedResourceError, OSError:
             pass  # one side left
 
 

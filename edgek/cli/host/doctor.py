@@ -85,7 +85,7 @@ def _examine(file: Path | None) -> _Report:
     except ImportError:
         from edgek.procedures.doctor import programs
 
-        python, _, error = programs.read_python()
+        python, error = programs.read_python()
         if not error:
             raise
         others = [

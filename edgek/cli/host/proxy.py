@@ -129,5 +129,5 @@ async def forward(stream: trio.SocketStream, path: str, all_users: bool = False)
             nursery.start_soon(pump, stream, agent)
             await pump(agent, stream)
             nursery.cancel_scope.cancel()
-    except* (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, OSError):
+    except* trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError, OSError:
         pass  # The client or the agent closed the connection.

@@ -62,7 +62,7 @@ def hint(args: Sequence[str]) -> str:
     longs = [name if name in _SWITCHES else f"{name}=" for name in names]
     try:
         flags, (image, *command) = getopt([arg.replace("$", "$$") for arg in args], _SHORT, longs)
-    except (GetoptError, ValueError):
+    except GetoptError, ValueError:
         return ""
     if {"-d", "--detach", "-p", "--publish", "--restart"}.isdisjoint(dict(flags)):
         return ""

@@ -268,7 +268,7 @@ def _show(entries: list[Record], form: str) -> None:
 def _local_time(seconds: int) -> str:
     try:
         return time.strftime("%Y-%m-%d %H:%M", time.localtime(seconds))
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return "-"
 
 

@@ -7,7 +7,6 @@ damage has changed. So a flag that is left in a script accepts no other damage.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 from urllib.parse import urlencode
 
 from edgek.client import caller
@@ -15,14 +14,13 @@ from edgek.client.console import Choice, Console, Question, decide
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 
-T = TypeVar("T")
 FLAG = "--accept-damage"
 _ID_CHARS = 8  # of the refusal's token, which itself is not printed
 _ROUTE = "/apis/edgek.dev/v1/volumes/accept-damage"
 _EFFECT = "No damaged file replaces a live one. Where there is none, it may be wrong or missing."
 
 
-def asking(
+def asking[T](
     client: Client, console: Console, request: Callable[[], T], *, dry_run: bool = False
 ) -> T:
     """Make a request, and repeat it after each damage that is accepted. Raises Failure."""

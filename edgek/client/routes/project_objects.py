@@ -12,7 +12,7 @@ from edgek.client import kinds
 from edgek.client.failure import tolerating
 from edgek.client.http import Client
 from edgek.cluster.cache.index import Index, Table
-from edgek.projects.project import Project, T
+from edgek.projects.project import Project
 
 
 def named(client: Client, name: str) -> Project:
@@ -51,7 +51,7 @@ class _RemoteIndex(Index):
         self._namespace = namespace
         self._tables = _Tables(client, namespace)
 
-    def get(self, cls: type[T], namespace: str, name: str) -> T | None:
+    def get[T: Object](self, cls: type[T], namespace: str, name: str) -> T | None:
         """Return one object, which is fetched if it is in another namespace."""
         if namespace in ("", self._namespace):
             return super().get(cls, namespace, name)

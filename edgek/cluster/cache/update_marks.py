@@ -83,7 +83,7 @@ def marks_of(volume: PersistentVolume, uid: str) -> Marks:
     try:
         doc = json.loads(volume.metadata.annotations[UPDATES_PREFIX + uid])
         marks = Marks(**{**doc, "snapshots": tuple(Taken(**each) for each in doc["snapshots"])})
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return now
     if marks.node == now.node and marks.epoch != now.epoch:
         plain = (evolve(each, revision="", attempt=0) for each in marks.snapshots)

@@ -23,9 +23,9 @@ from pathlib import Path
 
 import trio
 
+from edgek import syscalls
 from edgek.fencer import killer, packets
 from edgek.fencer.deadlines import KILLED, TERMED, DeadlineRefused, DeadlineTable, Pod
-from edgek.util import syscalls
 from edgek.util.backoff import next_backoff_s
 
 log = logging.getLogger(__name__)
@@ -184,7 +184,7 @@ class Link:
             try:
                 packet = await sock.recv(packets.PACKET_BYTES_MAX)
                 verb, fields = packets.decode(packet)
-            except (OSError, packets.ProtocolError):
+            except OSError, packets.ProtocolError:
                 break
             if verb in (TERMED, KILLED):
                 log.warning("fencing.%s uid=%s by=fencer", verb, " ".join(fields))

@@ -93,7 +93,7 @@ class _Frames:
         with trio.move_on_after(within_s):
             try:
                 chunk = await self._stream.receive_some(CHUNK_BYTES)
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 return False
             self._buffer += chunk
             return bool(chunk)

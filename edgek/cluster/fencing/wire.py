@@ -21,7 +21,7 @@ import math
 import struct
 import uuid
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from edgek.cluster.fencing import messages as m
 from edgek.cluster.fencing.epochs import (
@@ -47,7 +47,6 @@ _HEAD = struct.Struct(">BB16s")
 _EPOCH = struct.Struct(">IIIBB")
 _NODE_BYTES = 8
 _NO_NODE = bytes(_NODE_BYTES)
-_T = TypeVar("_T")
 
 
 def encode(cluster: str, message: m.Message) -> bytes:
@@ -105,7 +104,7 @@ def _read_record(r: _Reader) -> VoterRecord:
     return VoterRecord(life, epoch, UNDECIDED if choice == UNDECIDED else choice, ceiling)
 
 
-def _read(raw: bytes, read: Callable[[_Reader], _T], what: str) -> _T:
+def _read[T](raw: bytes, read: Callable[[_Reader], T], what: str) -> T:
     reader = _Reader(raw)
     try:
         found = read(reader)

@@ -64,7 +64,7 @@ def decode(data: bytes, settings: Settings, now: float, wall: float) -> dict[str
         stored = json.loads(data)
         records = stored["links"] if stored["format"] == FORMAT else {}
         return {node_id: restored(record) for node_id, record in records.items()}
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         return {}
 
 

@@ -74,7 +74,7 @@ def read_user(der: bytes) -> tuple[str, str] | None:
 def _read_key(pem: bytes) -> ec.EllipticCurvePublicKey:
     try:
         key = forms.load_pem_public_key(pem)
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, ec.EllipticCurvePublicKey) or key.curve.name != ec.SECP256R1.name:
         raise BadRequest("read public key: expected an ECDSA P-256 public key in PEM")

@@ -118,6 +118,6 @@ def issued_by(der: bytes, ca_certificate: bytes) -> bool:
     ca = authority.read_certificate(ca_certificate)
     try:
         x509.load_der_x509_certificate(der).verify_directly_issued_by(ca)
-    except (ValueError, TypeError, InvalidSignature, Invalid):
+    except ValueError, TypeError, InvalidSignature, Invalid:
         return False
     return True

@@ -75,7 +75,7 @@ def recorded_name(state_dir: Path) -> str:
     try:
         found = json.loads((state_dir / "identity.json").read_bytes())
         name = found.get("node_name") if isinstance(found, dict) else None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     return name if isinstance(name, str) else ""
 

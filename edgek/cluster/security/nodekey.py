@@ -113,6 +113,6 @@ def signed(public: str, message: bytes, signature: bytes) -> bool:
 
     try:
         Ed25519PublicKey.from_public_bytes(public_bytes(public)).verify(signature, message)
-    except (InvalidSignature, Invalid):
+    except InvalidSignature, Invalid:
         return False
     return True

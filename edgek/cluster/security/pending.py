@@ -72,7 +72,7 @@ def name(state_dir: Path) -> str:
     try:
         found = json.loads((state_dir / FILE).read_bytes())
         return str(found["identity"]["node_name"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return ""
 
 
@@ -133,7 +133,7 @@ def _previous_identity(path: Path) -> tuple[str, str]:
     try:
         found = json.loads(path.read_bytes())
         return str(found["cluster_id"]), str(found["node_key"])
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return "", ""
 
 

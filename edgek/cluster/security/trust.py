@@ -135,7 +135,7 @@ class Trust:
         try:
             found = files.load(data, PEERS_FORMAT, str(path)).get("peers")
             return tuple(read_seed(p) for p in found) if isinstance(found, list) else ()
-        except (Invalid, BadRequest):
+        except Invalid, BadRequest:
             return ()
 
     def save_seeds(self, seeds: Iterable[Seed]) -> None:
@@ -163,7 +163,7 @@ def chosen_network(state_dir: Path) -> tuple[str, str]:
             return "", ""
         saved = files.load(data, ADDRESS_FORMAT, ADDRESS_FILE)
         return str(IPv4Address(saved.get("address"))), str(saved.get("vpn", ""))
-    except (EdgekError, ValueError):
+    except EdgekError, ValueError:
         return "", ""
 
 

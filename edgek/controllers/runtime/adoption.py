@@ -9,7 +9,6 @@ Source: Kubernetes' controller_ref_manager.go.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
 
 import attrs
 
@@ -19,10 +18,8 @@ from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.writes import controller_of, edit, with_finalizer, without_owners
 
-T = TypeVar("T", bound=Object)
 
-
-def claim(
+def claim[T: Object](
     owner: Object, selector: LabelSelector, candidates: Iterable[T], finalizer: str = ""
 ) -> tuple[tuple[T, ...], tuple[Write, ...]]:
     """Return the candidates that `owner` manages, and the writes that adopt or release some.
@@ -65,7 +62,7 @@ def owner_keys(cls: type[Object], obj: Object, snapshot: Snapshot) -> Iterator[O
         yield ObjectKey(cls.KIND, namespace, ref.name)
 
 
-def _adopted(obj: T, owner: Object, finalizer: str) -> T:
+def _adopted[T: Object](obj: T, owner: Object, finalizer: str) -> T:
     refs = (*obj.metadata.owner_references, controller_of(owner))
     adopted = attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))
     return with_finalizer(adopted, finalizer) if finalizer else adopted

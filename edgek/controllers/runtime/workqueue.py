@@ -20,12 +20,9 @@ import heapq
 from collections import deque
 from collections.abc import Container, Hashable
 from itertools import takewhile
-from typing import Generic, TypeVar
 
 from edgek.util.backoff import backoff_s
 from edgek.util.classes import frozen
-
-K = TypeVar("K", bound=Hashable)
 
 # A key takes a few hundred bytes. This is twice the largest measured load (30,000 Services).
 QUEUE_KEYS_MAX = 65_536
@@ -45,7 +42,7 @@ class Queued:
     overflowed: bool
 
 
-class WorkQueue(Generic[K]):
+class WorkQueue[K: Hashable]:
     def __init__(self, *, keys_max: int = QUEUE_KEYS_MAX) -> None:
         self._keys_max = keys_max
         self._ready: deque[K] = deque()

@@ -7,7 +7,7 @@ so a user's concurrent change to other registers is kept.
 from __future__ import annotations
 
 from collections.abc import Container, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 
@@ -17,7 +17,6 @@ from edgek.api.meta import Object, OwnerReference
 from edgek.api.pod import Pod, PodTemplateSpec
 from edgek.cluster.store.api import Create, Delete, PutStatus, Replace, Revision, Write
 
-T = TypeVar("T", bound=Object | PodTemplateSpec)
 POD_GRACE_S = 30  # Kubernetes' default
 
 BURST_REPLICAS = 500  # pods created or deleted in one transaction, as in Kubernetes
@@ -87,7 +86,7 @@ def controller_of(obj: Object) -> OwnerReference:
     )
 
 
-def with_annotations(obj: T, changes: Mapping[str, str | None]) -> T:
+def with_annotations[T: Object | PodTemplateSpec](obj: T, changes: Mapping[str, str | None]) -> T:
     """Set annotations, or remove those that are None. Returns `obj` if nothing changes."""
     have = obj.metadata.annotations
     want = {k: v for k, v in {**have, **changes}.items() if v is not None}
@@ -102,7 +101,7 @@ def number_in(obj: Object, annotation: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) <= DIGITS_MAX else None
 
 
-def with_finalizer(obj: T, name: str, *, present: bool = True) -> T:
+def with_finalizer[T: Object | PodTemplateSpec](obj: T, name: str, *, present: bool = True) -> T:
     """Add or remove a finalizer. Returns `obj` if nothing changes."""
     have = obj.metadata.finalizers
     if (name in have) == present:
@@ -111,6 +110,6 @@ def with_finalizer(obj: T, name: str, *, present: bool = True) -> T:
     return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, finalizers=want))
 
 
-def without_owners(obj: T, uids: Container[str]) -> T:
+def without_owners[T: Object | PodTemplateSpec](obj: T, uids: Container[str]) -> T:
     refs = tuple(ref for ref in obj.metadata.owner_references if ref.uid not in uids)
     return attrs.evolve(obj, metadata=attrs.evolve(obj.metadata, owner_references=refs))

@@ -84,7 +84,7 @@ def move_of(volume: PersistentVolume, annotation: str = pv.MOVE) -> Move | None:
             path=str(doc.get("path", "")),
             directories=tuple(map(str, doc.get("directories", ()))),
         )
-    except (KeyError, OverflowError, TypeError, ValueError):
+    except KeyError, OverflowError, TypeError, ValueError:
         return None
 
 

@@ -36,7 +36,7 @@ def of(volume: PersistentVolume) -> Rewind | None:
     """Return the volume's unfinished rewind, or None if it has no readable record of one."""
     try:
         plan = Rewind(**json.loads(volume.metadata.annotations[pv.REWINDING]))
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
     lists = (plan.abandoned, plan.parts, plan.own, plan.spared, plan.left_out)
     if not all(isinstance(paths, list) for paths in lists):

@@ -41,7 +41,7 @@ def of(volume: PersistentVolume) -> Stop | None:
         doc = json.loads(volume.metadata.annotations[pv.STOPPED])
         stop = Stop(problem=str(doc["problem"]), final=dict(doc["final"]))
         return stop if doc["volume"] == volume.metadata.name else None
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
 
 

@@ -25,7 +25,7 @@ def in_root(root: str) -> dict[str, str]:
     try:
         with os.scandir(os.path.join(root, "volumes")) as entries:
             return {entry.name: f"{entry.path}/_data" for entry in entries if entry.is_dir()}
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
 
 

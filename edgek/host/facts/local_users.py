@@ -42,7 +42,7 @@ def may_use(uid: int, path: str) -> bool:
         return True
     try:
         found, user = os.stat(path), pwd.getpwuid(uid)
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return False
     in_group = found.st_gid in os.getgrouplist(user.pw_name, user.pw_gid)
     return uid != found.st_uid and in_group and bool(found.st_mode & stat.S_IWGRP)

@@ -386,7 +386,7 @@ def _contents(path: Path) -> tuple[float | None, int | None]:
             size_bytes += found.st_blocks * 512
             if not stat.S_ISDIR(found.st_mode):
                 newest = max(newest or 0.0, found.st_mtime)
-    except (FileNotFoundError, NotADirectoryError, PermissionError, TimeoutError):
+    except FileNotFoundError, NotADirectoryError, PermissionError, TimeoutError:
         return newest, None
     return newest, size_bytes
 

@@ -72,7 +72,7 @@ def rename(request: HomeRequest) -> None:
                 ledger.take_back(FOLDER, grant.name)
                 revoked.append(grant)
             os.rename(old.name, new.name, src_dir_fd=source, dst_dir_fd=target)
-        except (InstallError, OSError):
+        except InstallError, OSError:
             for grant in revoked:
                 ledger.give(grant)
             raise
@@ -136,6 +136,6 @@ def _content(file: Path) -> str | None:
             found = os.fstat(fd)
             if stat.S_ISREG(found.st_mode) and found.st_size <= FILE_BYTES_MAX:
                 return b64encode(Path(f"/proc/self/fd/{fd}").read_bytes()).decode()
-    except (InstallError, NotADirectoryError):
+    except InstallError, NotADirectoryError:
         pass
     return None

@@ -112,7 +112,7 @@ def _ask_podman(question: str, timeout_s: int) -> str:
     If it fails quickly enough, systemd gives up and closes the socket."""
     try:
         return _as_user("podman", "--remote", question, "--format=json", timeout_s=timeout_s)
-    except (subprocess.TimeoutExpired, InstallError):
+    except subprocess.TimeoutExpired, InstallError:
         raise InstallError(
             "Podman did not answer. No image was lost, but the pods may be stopped. To see the "
             "cause, run: sudo journalctl -t podman -n 20"

@@ -101,5 +101,5 @@ def _is_placed_by_system() -> bool:
     """Return whether the host's own file says where the stores of its users are."""
     try:
         return "rootless_storage_path" in tomllib.loads(_SYSTEM_CONF.read_text())["storage"]
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         return False

@@ -189,7 +189,7 @@ def _live_pid(path: Path) -> int | None:
     try:
         pid = int(path.read_text())
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
     return None if state == "Z" else pid
 

@@ -78,7 +78,7 @@ def pause_pid(config: Config) -> int | None:
     for runtime in (config.podman_socket.parent.parent, config.podman_socket.parent):
         try:
             return int((runtime / "libpod" / "tmp" / "pause.pid").read_bytes()[:16])
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
     return None
 

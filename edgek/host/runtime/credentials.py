@@ -82,7 +82,7 @@ def _entries(secret: Secret) -> Iterator[tuple[str, Credentials]]:
         auths = document["auths"] if secret.type == CONFIG_JSON else document
         for registry, auth in auths.items():
             yield _registry(registry), evolve(_credentials(auth), secret=secret.metadata.uid or "")
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         return
 
 

@@ -155,7 +155,7 @@ class _Download:
             layers = json.loads(await trio.Path(blob.path).read_bytes())["rootfs"]["diff_ids"] or []
             if all(_DIGEST.fullmatch(digest) for digest in layers):
                 return blob, layers
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             pass
         raise BadRequest("its config does not list its layers by SHA-256")
 

@@ -394,7 +394,7 @@ def _retry_after_s(answer: Response) -> float | None:
         wait_s = (
             int(text) if text.isdigit() else parsedate_to_datetime(text).timestamp() - time.time()
         )
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return max(1.0, min(wait_s, WAIT_MAX_S))
 

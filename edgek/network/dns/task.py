@@ -188,7 +188,7 @@ class DnsServer:
                     try:
                         async with send_lock:
                             await stream.send_all(len(reply).to_bytes(2, "big") + reply)
-                    except (trio.BrokenResourceError, trio.ClosedResourceError):
+                    except trio.BrokenResourceError, trio.ClosedResourceError:
                         nursery.cancel_scope.cancel()
                 if patience.cancelled_caught:  # half an answer may be out: the stream is lost
                     nursery.cancel_scope.cancel()

@@ -27,9 +27,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
+from edgek import syscalls
 from edgek.errors import Unavailable
 from edgek.network.ingress.text import ADMIN, ENDPOINTS
-from edgek.util import atomic, syscalls
+from edgek.util import atomic
 from edgek.util.inotify import IN_CLOSE_WRITE, IN_MOVED_TO, Inotify
 
 if TYPE_CHECKING:

@@ -13,12 +13,12 @@ import ssl
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from edgek import syscalls
 from edgek.api.core import Secret
 from edgek.api.meta import ObjectKey
 from edgek.api.remedies.steps import Command, Expanded, edgek
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.network.routes.model import HTTPS, Problem
-from edgek.util import syscalls
 from edgek.util.classes import frozen
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ def validity(certificate: str) -> Validity | None:
             common_name_only=not names,
             issuer=first.issuer.rfc4514_string(),
         )
-    except (ValueError, TypeError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, TypeError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         return None
 
 
@@ -128,7 +128,7 @@ def pair(certificate: str, key: str) -> tuple[str, str]:
         belongs = loaded.public_key() == first.public_key()
     except UnsupportedAlgorithm as error:
         return "", f"the key type is not supported: {error}"
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return "", "tls.key is not a PEM private key, or has a passphrase"
     if not belongs:
         return "", "tls.key does not match tls.crt"

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import trio
 
+from edgek import syscalls
 from edgek.api.container import Container
 from edgek.api.kinds.pod_state import is_one_off, keeps_containers
 from edgek.api.pod import ContainerStatus, Pod
@@ -30,7 +31,6 @@ from edgek.pods.exec.dialing import dial
 from edgek.pods.logs import reader as log_files
 from edgek.pods.logs.reader import LogFile, LogOptions, log_path, read_log, since_time
 from edgek.pods.reporting.usage import Gauge
-from edgek.util import syscalls
 from edgek.util.classes import evolve
 
 if TYPE_CHECKING:

@@ -53,7 +53,7 @@ async def follow(
 def _suspects(pid: int, places: Sequence[str]) -> set[str]:
     try:
         table = Table(entries(str(pid)))
-    except (FileNotFoundError, ProcessLookupError):  # It has ended.
+    except FileNotFoundError, ProcessLookupError:  # It has ended.
         return set()
     except OSError as error:
         raise Unavailable(f"read the container's mounts: {error}") from error

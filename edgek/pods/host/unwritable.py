@@ -67,7 +67,7 @@ async def disconnected(container: str, pid: int, deps: Dependencies) -> str:
             return ""
         requests = [{"do": "reach", "path": f"/proc/{pid}/root{point}"} for point in points]
         answers = await deps.root.ask(requests, timeout_s=PROBE_S)
-    except (OSError, Unavailable):  # It has ended, or a file server does not respond.
+    except OSError, Unavailable:  # It has ended, or a file server does not respond.
         return ""
     for point, answer in zip(points, answers, strict=True):
         if answer.get("errno") == errno.ENOTCONN:

@@ -120,7 +120,7 @@ class _Clock:
             try:
                 whole = key.decode("ascii").replace("Z", "+00:00")
                 self._base = datetime.fromisoformat(whole).timestamp()
-            except (ValueError, OverflowError):
+            except ValueError, OverflowError:
                 return None
             self._key = key
         fraction = text[19 : -len(zone)]

@@ -70,7 +70,7 @@ def attempts(state_dir: Path, uid: str, container: str) -> tuple[int, ...]:
 def _attempts_in(folder: Path) -> tuple[int, ...]:
     try:
         names = os.listdir(folder)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ()
     stems = (name.removesuffix(".log") for name in names if name.endswith(".log"))
     return tuple(sorted(int(stem) for stem in stems if stem.isdecimal()))

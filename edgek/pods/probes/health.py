@@ -44,7 +44,7 @@ async def with_check(image: Image, runtime: Runtime, warn: Callable[[str], None]
         )
     except RuntimeFailed as error:
         warn(f"the image's HEALTHCHECK is not used: {error.message}")
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         pass  # It has none.
     return image
 

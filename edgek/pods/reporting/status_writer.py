@@ -78,7 +78,7 @@ class StatusWriter:
         put = PutStatus(self._key, unstructure_part(status), uid=self._uid, durable=durable)
         try:
             await self._store.commit([put])
-        except (NotFound, Conflict):
+        except NotFound, Conflict:
             log.debug("podman.status_of_gone_pod pod=%s", self._key)
         except EdgekError as error:
             log.warning("podman.status_not_written pod=%s error=%s", self._key, error)

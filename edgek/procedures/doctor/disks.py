@@ -49,7 +49,7 @@ def _moved_store(home: Path) -> list[Path]:
     try:
         settings = tomllib.loads((home / storage_driver.CONF).read_text())
         return [Path(settings["storage"]["graphroot"])]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return []
 
 

@@ -121,14 +121,14 @@ def gather(file: Path | None) -> Facts:
 def _lacks_docker_grant() -> bool:
     try:
         return ledger.lacks_docker()
-    except (InstallError, OSError):  # `_armed` reports that.
+    except InstallError, OSError:  # `_armed` reports that.
         return False
 
 
 def _granted_folders(config: Config) -> list[str]:
     try:
         grants = [entry.grant for entry in grant_file.read(config.grants_file)]
-    except (OSError, ValueError):  # `_armed` reports that.
+    except OSError, ValueError:  # `_armed` reports that.
         return []
     return [grant.name for grant in grants if grant.type == FOLDER]
 
@@ -177,7 +177,7 @@ def _shows_proxy_password(file: Path) -> bool:
     try:
         proxy = tomllib.loads(decoded(file.read_bytes())).get("http_proxy", "")
         return "@" in str(proxy) and bool(file.stat().st_mode & stat.S_IROTH)
-    except (OSError, ValueError):  # `_settings` reports that.
+    except OSError, ValueError:  # `_settings` reports that.
         return False
 
 
@@ -292,11 +292,11 @@ def _peers(config: Config, unchecked: list[tuple[str, str]]) -> list[Seed]:
     path = config.state_dir / "cluster" / "peers.json"
     try:
         return [read_seed(peer) for peer in json.loads(path.read_bytes())["peers"]]
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         pass
     except PermissionError:
         unchecked.append(("peers", f"The list of members is not readable. {_NEEDS_ROOT}"))
-    except (OSError, ValueError, KeyError, TypeError, BadRequest):
+    except OSError, ValueError, KeyError, TypeError, BadRequest:
         unchecked.append(("peers", f"{path} is damaged. The agent writes it again."))
     return []
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Collection, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from edgek.api.document import Doc
 from edgek.client import kinds
@@ -12,8 +12,6 @@ from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.watching import Deadline, across_restart, until
 from edgek.controllers.nodes import draining
-
-T = TypeVar("T")
 
 
 class Api:
@@ -43,7 +41,7 @@ class Api:
         return across_restart(lambda: until(self._client, *where, test, deadline), deadline)
 
 
-def run(step: Coroutine[Any, Any, T]) -> T:
+def run[T](step: Coroutine[Any, Any, T]) -> T:
     """Raises Failure where the step raises Stopped."""
     try:
         step.send(None)

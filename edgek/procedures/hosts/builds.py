@@ -70,7 +70,7 @@ def _others_can_write(file: Path) -> bool:
             return True
     try:
         grants = [entry.grant for entry in grant_file.read(record.FILE.with_name("grants.json"))]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return True
     # In a granted folder, pods write as its owner or as root.
     return any(grant.type == "folder" and file.is_relative_to(grant.name) for grant in grants)

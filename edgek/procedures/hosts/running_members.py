@@ -50,7 +50,7 @@ def _saved_members(state_dir: Path) -> list[dict[str, Any]]:
     try:
         saved = joining.parse((state_dir / trust.FOLDER / trust.PEERS_FILE).read_bytes())
         seeds = [joining.read_seed(peer) for peer in saved.get("peers", ())]
-    except (OSError, EdgekError):  # A lone host has no such file.
+    except OSError, EdgekError:  # A lone host has no such file.
         return []
     return [seed.document() | {"state": "unheard", "version": ""} for seed in seeds]
 

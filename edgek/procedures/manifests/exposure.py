@@ -88,7 +88,7 @@ def read_record(node: str, folder: str) -> ExposureRecord | None:
         stored = json.loads(base64.b64decode(secret["data"]["record"]))
         agreed = [HostNeed(*each) for each in stored["agreed"]]
         return ExposureRecord(list(stored["writable"]), agreed, stored["has_reads"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         hint = f"run `edgek delete secret -n {_NAMESPACE} {name}`"
         raise Failure(f"the record of {folder} is damaged", hint) from None
 

@@ -61,7 +61,7 @@ def recorded(client: Client, namespace: str) -> ApplyOrigin:
             for number, path in enumerate(index["files"])
         }
         files = {os.path.join(folder, f): texts.get(f, "") for f in index["options"]["filename"]}
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return ApplyOrigin(namespace, "", {})
     name = project_name(locating.written_name(files.values()) or os.path.basename(folder))
     return ApplyOrigin(name if dns_name(name) == namespace else namespace, folder, files)

@@ -75,7 +75,7 @@ def authorized_line(identity: str, server: Server) -> str:
     """Return the line for authorized_keys, which allows SFTP and nothing else. Raises Failure."""
     try:
         key = serialization.load_ssh_private_key(f"{identity}\n".encode(), None).public_key()
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise Failure("`identity` is no OpenSSH private key without a passphrase") from None
     public = key.public_bytes(serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
     return f"{_DROPBEAR if server.is_dropbear else _OPENSSH} {public.decode()} edgek-backup"

@@ -10,7 +10,7 @@ from edgek.api.answers.failovers import Examined, LeftVolume
 from edgek.api.answers.projects import Point
 from edgek.client.failure import Failure
 from edgek.procedures import chooser, local_time
-from edgek.procedures.chooser import C, Copy, is_much_smaller, time_of
+from edgek.procedures.chooser import Copy, is_much_smaller, time_of
 from edgek.util.humanize import binary_size
 
 REPLICA, BACKUP = "replica", "backup"
@@ -34,7 +34,7 @@ class CopiesChoice(NamedTuple):
         return self.name if self.name.startswith(BACKUP) else ""
 
 
-def newest(points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
+def newest[C: Copy](points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
     """Return the newest point of each of these claims, unless no point has the claim."""
     having = {claim: [point for point in points if claim in point["claims"]] for claim in claims}
     return {claim: chooser.newest(found) for claim, found in having.items() if found}
@@ -83,7 +83,9 @@ def choose_named(
     return choose(volumes, points, preferred)._replace(name=name)
 
 
-def named(project: str, points: Sequence[C], claims: Collection[str], name: str) -> dict[str, C]:
+def named[C: Copy](
+    project: str, points: Sequence[C], claims: Collection[str], name: str
+) -> dict[str, C]:
     """Return the named point for each claim that it has, and the last good one for the others.
     Raises Failure."""
     own = [point for point in points if point["name"] == name]

@@ -51,7 +51,7 @@ def decode(note: Doc) -> Handover:
     try:
         fields = json.loads(data["handover"])
         return Handover(**{key: fields[key] for key in Handover._fields if key in fields})
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         hint = f"to plan anew, run: edgek delete configmap {name} -n kube-system"
         raise Failure("the note of an earlier run is damaged", hint) from None
 

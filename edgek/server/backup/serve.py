@@ -188,7 +188,7 @@ async def _instant(context: Context, request: Request) -> Answer:
     get = request.query.get
     try:
         parents = {name: str(id_) for name, id_ in orjson.loads(get("parents")).items()}
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         raise BadRequest("back up a project: parents must be a JSON object") from None
     job = ProjectJob(get("schedule"), get("tags"), get("project"), get("versions"), parents)
 

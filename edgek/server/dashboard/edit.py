@@ -14,7 +14,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 import trio
@@ -33,7 +33,6 @@ from edgek.server.rest.write import conflict
 from edgek.server.routes import ApiRoute
 from edgek.util.safe_text import yaml_text
 
-T = TypeVar("T")
 _THREADS = trio.CapacityLimiter(1)
 
 
@@ -113,6 +112,6 @@ def _ordered(new: Any, old: Any) -> Any:
     return new
 
 
-async def _compute(work: Callable[..., T], *arguments: object) -> T:
+async def _compute[T](work: Callable[..., T], *arguments: object) -> T:
     """YAML is too slow for the event loop."""
     return await trio.to_thread.run_sync(partial(work, *arguments), limiter=_THREADS)

@@ -166,7 +166,7 @@ def _may_use_socket(context: Context, name: str, uid: str) -> bool:
     """`name` is ACCOUNT@NODE. A deleted account's number may have gone to somebody else."""
     try:
         account = pwd.getpwuid(int(uid))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return False
     is_same = account.pw_name == name.rpartition("@")[0]
     return is_same and local_users.may_use(account.pw_uid, str(context.config.socket))

@@ -142,7 +142,7 @@ class WebSocket:
             try:
                 self._protocol.receive_data(bytes(data))
                 self._events.extend(self._protocol.events())
-            except (LocalProtocolError, RemoteProtocolError):
+            except LocalProtocolError, RemoteProtocolError:
                 return None
         return self._events.popleft()
 
@@ -150,7 +150,7 @@ class WebSocket:
         self._closed = True
         try:
             await self._write(self._protocol.send(event))
-        except (LocalProtocolError, trio.BrokenResourceError):
+        except LocalProtocolError, trio.BrokenResourceError:
             return  # closing both ways at once, or already gone
 
     async def _write(self, data: bytes) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 from edgek.api import codec
 from edgek.controllers.access.authorizer import Access, Rights
@@ -14,7 +14,6 @@ from edgek.server.rest.bodies import read_body
 from edgek.server.rest.discovery import REVIEW_KINDS
 from edgek.server.routes import REVIEWS, ApiRoute
 
-T = TypeVar("T")
 _KINDS = {f"{kind.lower()}s": kind for kinds in REVIEW_KINDS.values() for kind in kinds}
 
 
@@ -41,7 +40,7 @@ async def serve(context: Context, route: ApiRoute, request: Request) -> Reply:
     return Reply.json(head | review | {"status": status}, 201)
 
 
-def _field(doc: dict[str, Any], name: str, of: type[T]) -> T:
+def _field[T](doc: dict[str, Any], name: str, of: type[T]) -> T:
     value = doc.get(name)
     if value is None:
         return of()

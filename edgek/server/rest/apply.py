@@ -89,7 +89,7 @@ async def apply(context: Context, route: ApiRoute, request: Request) -> Reply:
             return await _update(context, route, old, doc, options)
         except _Conflicts as conflicts:
             return statuses.reply(conflicts.args[0])
-        except (Conflict, AlreadyExists):
+        except Conflict, AlreadyExists:
             continue
         except NotFound:
             if old is None or context.store.get(key_of(route)) is not None:

@@ -101,7 +101,7 @@ def _may_have_duplicates(body: bytes) -> bool:
     colons = body.count(b":") + body.count(rb"\u003a") + body.count(rb"\u003A")
     try:
         return orjson.dumps(orjson.loads(body)).count(b":") != colons
-    except (orjson.JSONDecodeError, orjson.JSONEncodeError):
+    except orjson.JSONDecodeError, orjson.JSONEncodeError:
         return True
 
 

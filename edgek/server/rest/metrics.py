@@ -118,7 +118,7 @@ class Gathering:
                 self._docs += orjson.loads(body)["items"]
             except EdgekError as error:
                 self.silent[node] = error.message
-            except (KeyError, TypeError, ValueError):
+            except KeyError, TypeError, ValueError:
                 self.silent[node] = "its answer is malformed"
             else:
                 del self.silent[node]

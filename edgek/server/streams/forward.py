@@ -316,7 +316,7 @@ def _refusal(node: str, status: int, body: bytes) -> EdgekError:
     try:
         document = orjson.loads(body)
         message, hint = parsed_texts.message_and_hint(document)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return PeerUnavailable(f"ask node {node}: it answered {status}")
     return kind(message, hint=hint).with_facts(**parsed_texts.facts_of_status(document))
 

@@ -309,7 +309,7 @@ def _size(data: bytes) -> tuple[int, int] | None:
     try:
         size = orjson.loads(data)
         width, height = int(size["Width"]), int(size["Height"])
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None
     return (width, height) if 0 < width < 65536 and 0 < height < 65536 else None
 

@@ -128,7 +128,7 @@ class _Channels:
             stream = self._streams[channel]
             try:
                 await (stream.send_eof() if closes else stream.send_all(message[1:]))
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 closes = True  # What the pod has sent is still delivered.
             if closes:
                 self._finish(channel, "in")

@@ -9,7 +9,7 @@ or pass, secret, token, key or credential in its name.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import attrs
 
@@ -19,10 +19,8 @@ from edgek.sources.applications.parameters import assignments, documentation, sh
 from edgek.sources.applications.parameters.construction import finish
 from edgek.sources.applications.parameters.merging import WRONG, Draft, ValueOrigin, merge
 
-P = TypeVar("P")
 
-
-def build(cls: type[P], values_files: Sequence[tuple[str, bytes]], sets: Sequence[str]) -> P:
+def build[P](cls: type[P], values_files: Sequence[tuple[str, bytes]], sets: Sequence[str]) -> P:
     """Lays the files, given as (name, content), over the defaults in order, and then `sets`."""
     root, draft = _root(cls), Draft({})
     errors: list[FieldError] = []

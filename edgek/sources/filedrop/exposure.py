@@ -49,7 +49,7 @@ def _first_writer(config: Config, mounted: dict[str, str], paths: Collection[str
     try:
         entries = grant_file.read(config.grants_file)
         granted = [entry.grant.name for entry in entries if entry.grant.type == "folder"]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         granted = ["/"]  # Any folder may be granted.
     for top, workload in mounted.items():
         if any(_can_write(os.path.realpath(top), path, granted) for path in paths):

@@ -125,7 +125,7 @@ def _read(
         return Read(ManifestFile("", error=f"{label}: the file's name is not UTF-8", mentions=None))
     try:
         data, mtime = _bytes(directory / name, bytes_max)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return Read(_missing(directory, name))
     except OSError as error:
         no_file = error.errno in (errno.EINVAL, errno.EISDIR, errno.ELOOP, errno.ENXIO)

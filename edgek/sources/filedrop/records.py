@@ -69,7 +69,7 @@ def parse(doc: Document) -> tuple[str, Applied] | None:
         return data["node"], Applied(
             data["file"], data["hash"], data["directory"], objects, frozenset(held), origin
         )
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

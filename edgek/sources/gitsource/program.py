@@ -15,12 +15,12 @@ from urllib.parse import urlsplit
 
 import trio
 
+from edgek import syscalls
 from edgek.api.kinds.gitsource import url_problem
 from edgek.errors import Unavailable
 from edgek.host.install import packages
 from edgek.sources.gitsource.errors import GitRefused, Unreachable
 from edgek.sources.gitsource.failures import SMALLER, failure
-from edgek.util import syscalls
 from edgek.util.net import outbound
 
 BYTES_MAX = 100 << 20  # of the download, and of the files in it

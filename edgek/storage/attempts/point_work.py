@@ -100,7 +100,7 @@ class PointWork:
         claims = [claim for claim in covered if claim.name in self._volumes]
         try:
             size = await point_size.measure(self._local, claims, snapshot)
-        except (EdgekError, OSError):
+        except EdgekError, OSError:
             return None
         offers = size["leaveOut"]
         if offers and all("/" in offer["name"] and not offer["isDatabase"] for offer in offers):

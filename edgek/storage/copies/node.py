@@ -41,7 +41,7 @@ from edgek.storage.worker import jobs, wire
 from edgek.util.humanize import first_few
 
 if TYPE_CHECKING:
-    from edgek.storage.worker.transfer import content_check
+    from edgek.storage.worker.folders import content_check
 
 OFFER_TIMEOUT_S = 30.0
 STARTING_S = 30.0  # for which an offer waits for a host that has just booted

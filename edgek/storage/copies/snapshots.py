@@ -462,7 +462,7 @@ class Snapshots:
                     return
                 try:
                     await store.commit(writes)
-                except (Conflict, NotFound):
+                except Conflict, NotFound:
                     if not left:
                         raise
                 else:

@@ -436,7 +436,7 @@ def _mode(path: str) -> int | None:
     """Return a path's type and permissions, or None if the path does not exist."""
     try:
         return os.stat(path).st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

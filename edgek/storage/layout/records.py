@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds.persistentvolume import CREATED, EPOCH, NODE, PROVISIONED_BY, PersistentVolume
@@ -14,8 +14,6 @@ from edgek.api.meta import ObjectMeta
 from edgek.api.volume import HostPathVolumeSource
 from edgek.errors import EdgekError
 from edgek.util.classes import evolve, frozen
-
-T = TypeVar("T", PersistentVolume, PersistentVolumeClaim)
 
 VOLUME, REPLICA, SNAPSHOT = "volume", "replica", "snapshot"  # the kinds of entries
 
@@ -139,12 +137,14 @@ def _document(obj: PersistentVolume | PersistentVolumeClaim) -> dict[str, Any]:
     return document
 
 
-def _read(stored: Any, part: str, cls: type[T]) -> T | None:
+def _read[T: (PersistentVolume, PersistentVolumeClaim)](
+    stored: Any, part: str, cls: type[T]
+) -> T | None:
     """Decode the object under the key `part` of a record, or return None if it is no valid
     `cls`."""
     document = stored.get(part) if isinstance(stored, Mapping) else None
     try:
         obj = structure_lenient(document) if document else None
-    except (EdgekError, AttributeError, KeyError, TypeError, ValueError):
+    except EdgekError, AttributeError, KeyError, TypeError, ValueError:
         return None
     return obj if isinstance(obj, cls) else None

@@ -16,6 +16,6 @@ def is_full(path: str, grants: Iterable[Grant]) -> bool:
     """Return whether the disk of a volume's path is full, or False if that cannot be read."""
     try:
         room = read_room(Folders(grants).reach(Path(path)))
-    except (OSError, EdgekError):
+    except OSError, EdgekError:
         return False
     return bool(room.size) and room.free < FULL_BYTES

@@ -52,7 +52,7 @@ async def _check_disks(pod: Pod, name: str, path: str, host_disks: HostDisks) ->
     for part in sorted({mount.sub_path or "" for mount in used}):
         try:
             real = Path(await trio.to_thread.run_sync(os.path.realpath, f"{path}/{part}"))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # The checks of the path itself say why.
         await host_disks.check(real)
         await host_disks.check_bindfs(real)

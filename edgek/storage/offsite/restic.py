@@ -17,9 +17,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import NamedTuple
 
+from edgek import syscalls
 from edgek.host.install import packages
 from edgek.storage.offsite import stall
-from edgek.util import syscalls
 
 UNREAD = 3  # restic's exit code for a snapshot that lacks files
 _LOCK_S = 1800  # after which restic counts a lock that was not renewed as abandoned

@@ -42,7 +42,7 @@ def read(record: IO[bytes] | bytes) -> Iterator[tuple[bytes, Extended]]:
                     os.fsencode(n): v if v is None else bytes.fromhex(v) for n, v in values.items()
                 }
                 yield os.fsencode(path), extended
-    except (gzip.BadGzipFile, zlib.error, EOFError, ValueError, TypeError, AttributeError):
+    except gzip.BadGzipFile, zlib.error, EOFError, ValueError, TypeError, AttributeError:
         message = f"the backup's record of attributes, {layout.ATTRIBUTES}, is damaged"
         raise Failure(f"{message}; restore another backup", "Damaged") from None
 

@@ -19,6 +19,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
+from edgek import syscalls
 from edgek.api.saved_path import check_tags
 from edgek.storage.offsite import layout, remarks, restic, sample, saving, set_aside, unlink
 from edgek.storage.offsite.capture import Capture
@@ -26,7 +27,6 @@ from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.offsite.unpacking import Unpacking
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import Failed
-from edgek.util import syscalls
 
 _COMMON_FIELDS = ("do", "access", "source", "aside", "only")  # of the jobs for a volume
 _MEMORY = "/dev/shm"  # gets a private tmpfs for a temporary cache

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TypeVar
 
 from edgek.api.core import Node
 from edgek.api.kinds.node import NodeVolume
@@ -17,10 +16,9 @@ from edgek.errors import BadRequest, Conflict, NotFound
 from edgek.storage.operations.context import Context, node_volumes
 
 WRITING = ("upload", "rm", "chown")
-T = TypeVar("T", bound=Object)
 
 
-def named(snapshot: Snapshot, cls: type[T], name: str, namespace: str = "") -> T:
+def named[T: Object](snapshot: Snapshot, cls: type[T], name: str, namespace: str = "") -> T:
     """Return the object of this class and name. Raises NotFound."""
     obj = snapshot.get(cls, namespace, name)
     if obj is None:

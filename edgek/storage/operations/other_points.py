@@ -211,7 +211,7 @@ async def read_backup(context: Context, other: OtherPoint) -> Contents:
         for doc in _of_project(other.project, docs):
             objects.put(structure_lenient(doc))
         spec = layout.projects_of(about).get(other.project)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise Unavailable(f"{other.name} is not a backup of edgek") from None
     if spec:
         return Contents(objects, spec.workloads, spec.lacks)

@@ -15,7 +15,7 @@ from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, groupby
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from edgek.storage.layout.on_disk import FICLONE
 
@@ -32,7 +32,6 @@ _FIDEDUPERANGE = 0xC0189436  # ioctl_fideduperange(2)
 Sums = dict[int, str]  # by the offset of each segment that is no hole: the digests of its blocks
 # By the offset of each segment that this process has read: its blocks' fingerprints and digests.
 Seen = dict[int, tuple[Sequence[int], str]]
-_T = TypeVar("_T")
 
 
 class Piece(NamedTuple):
@@ -178,7 +177,7 @@ def _renewed_digests(data: bytes, offset: int, seen: Seen) -> str:
     return digests
 
 
-def _map(function: Callable[[int], _T], offsets: Sequence[int]) -> Iterator[_T]:
+def _map[T](function: Callable[[int], T], offsets: Sequence[int]) -> Iterator[T]:
     """Yield a function's result for each offset in order, using threads if there are many.
 
     All cores work, as pods may be frozen. A result should not keep its segment, so that the next

@@ -10,12 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from enum import Enum, auto
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, NamedTuple, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple
 
 from edgek.storage.worker.wire import Failed, Wire
-
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
 class _Unloaded:
@@ -33,6 +30,7 @@ class _Unloaded:
 
 if TYPE_CHECKING:
     from edgek.storage.worker.folders import (
+        content_check,
         contents,
         differences,
         draft,
@@ -42,7 +40,6 @@ if TYPE_CHECKING:
         sub_folders,
     )
     from edgek.storage.worker.transfer import (
-        content_check,
         damage,
         digests,
         fetched,
@@ -53,6 +50,7 @@ if TYPE_CHECKING:
         stored,
     )
 else:
+    content_check = _Unloaded("folders.content_check")
     contents = _Unloaded("folders.contents")
     differences = _Unloaded("folders.differences")
     draft = _Unloaded("folders.draft")
@@ -60,7 +58,6 @@ else:
     open_files = _Unloaded("folders.open_files")
     rewind = _Unloaded("folders.rewind")
     sub_folders = _Unloaded("folders.sub_folders")
-    content_check = _Unloaded("transfer.content_check")
     digests = _Unloaded("transfer.digests")
     damage = _Unloaded("transfer.damage")
     fetched = _Unloaded("transfer.fetched")
@@ -77,14 +74,14 @@ class Kind(Enum):
     STREAM = auto()  # Its function gets the `Wire` as its first argument.
 
 
-class Call(NamedTuple, Generic[R]):
+class Call[R](NamedTuple):
     """A job with its arguments. R is the type of its answer."""
 
     name: str
     arguments: dict[str, Any]
 
 
-class Job(Generic[P, R]):
+class Job[**P, R]:
     """An entry of the table. A job that `confines` calls `host.confine`, and so needs a mount
     namespace of its own."""
 
@@ -111,15 +108,15 @@ def named(name: str) -> Job[..., Any]:
     return _BY_NAME[name]
 
 
-def _query(name: str, function: Callable[P, R], *, confines: bool = False) -> Job[P, R]:
+def _query[**P, R](name: str, function: Callable[P, R], *, confines: bool = False) -> Job[P, R]:
     return Job(name, Kind.QUERY, function, confines)
 
 
-def _change(name: str, function: Callable[P, None], *, confines: bool = False) -> Job[P, None]:
+def _change[**P](name: str, function: Callable[P, None], *, confines: bool = False) -> Job[P, None]:
     return Job(name, Kind.CHANGE, function, confines)
 
 
-def _stream(name: str, function: Callable[Concatenate[Wire, P], None]) -> Job[P, None]:
+def _stream[**P](name: str, function: Callable[Concatenate[Wire, P], None]) -> Job[P, None]:
     return Job(name, Kind.STREAM, function, confines=True)
 
 

@@ -192,7 +192,7 @@ class Client:
         }
         try:  # httpcore would notice only once it has connected.
             h11.Request(method=method, target=target, headers=list(fields.items()))
-        except (h11.LocalProtocolError, UnicodeError):
+        except h11.LocalProtocolError, UnicodeError:
             raise HTTPError("the path or a header has a character that HTTP forbids") from None
         url = URL(scheme=scheme, host=host, port=port, target=target)
         request = Request(method, url, headers=list(fields.items()), content=_Body(body))

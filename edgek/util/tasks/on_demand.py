@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar, TypeVarTuple
+from typing import TypeVarTuple
 
 import trio
 
-T = TypeVar("T")
 Args = TypeVarTuple("Args")
 
 
-class OnDemand(Generic[T]):
+class OnDemand[T]:
     """A part that `build` makes once. `build` imports the part's module in its own body.
 
     Its users call `get`. If the part has a task, that task begins with `wait`."""

@@ -9,11 +9,10 @@ from collections.abc import Callable, Generator, Iterable
 from typing import TypeVar, cast
 
 T = TypeVar("T")
-V = TypeVar("V")
 Sliced = Generator[None, None, T]
 
 
-def at_once(work: Sliced[T]) -> T:
+def at_once[T](work: Sliced[T]) -> T:
     while True:
         try:
             next(work)
@@ -21,7 +20,7 @@ def at_once(work: Sliced[T]) -> T:
             return cast("T", end.value)
 
 
-def mapping(function: Callable[[V], T], items: Iterable[V]) -> Sliced[list[T]]:
+def mapping[V, T](function: Callable[[V], T], items: Iterable[V]) -> Sliced[list[T]]:
     results = []
     for item in items:
         results.append(function(item))

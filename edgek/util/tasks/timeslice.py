@@ -8,14 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from time import perf_counter, thread_time
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import trio
 
 from edgek.util import limits as extent
 from edgek.util.tasks.sliced import Sliced
-
-T = TypeVar("T")
 
 # Several tasks may work at length at once, and a request waits for a turn of each, two or three
 # times over. Longer: everybody waits longer. Shorter: a bulk spends more on changing over (applying
@@ -41,7 +39,7 @@ class TimeSlice:
             self._ends_at = perf_counter() + TURN_S
 
 
-async def in_turns(work: Sliced[T]) -> T:
+async def in_turns[T](work: Sliced[T]) -> T:
     """Return the result, and let others run meanwhile. They must not change what it reads."""
     turn = TimeSlice()
     while True:
@@ -59,7 +57,7 @@ def pause_after(began_s: float, least_s: float, most_s: float) -> float:
     return max(least_s, min(PAUSE_FACTOR * (thread_time() - began_s), most_s))
 
 
-async def offload(work: Callable[[], T], *about: Any) -> T:
+async def offload[T](work: Callable[[], T], *about: Any) -> T:
     """Return the result of the pure function `work`, in a thread if a document is large."""
     for doc in about:
         if extent.excess(doc, BRIEF_VALUES_MAX):

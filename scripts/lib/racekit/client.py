@@ -71,7 +71,7 @@ class Api:
             connection.request(method, path, data, {"Content-Type": kind, **self._headers})
             answer = connection.getresponse()
             text = answer.read()
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             connection.close()
             if connection is not kept:
                 raise

@@ -89,7 +89,7 @@ spec:
 def containers_or_none(node: Node) -> dict[str, str]:
     try:
         return containers(node)
-    except (KeyError, IndexError):
+    except KeyError, IndexError:
         return {}
 
 

@@ -17,6 +17,6 @@ def agent_answers(node: Node, old_pid: int) -> bool:
     try:
         if node.agent_pid == old_pid:
             return False
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return node.run("edgek", "version", check=False).returncode == 0

@@ -76,7 +76,7 @@ class Writer(threading.Thread):
             try:
                 if self.put(name, number):
                     self.acknowledged[name] = number
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 self.refused += 1
                 self.stopping.wait(0.05)  # the agent is down; it comes back
 
@@ -156,7 +156,7 @@ def kill_agent(node: Node) -> None:
         try:
             os.kill(node.agent_pid, signal.SIGKILL)
             return
-        except (OSError, ValueError):  # between two lives
+        except OSError, ValueError:  # between two lives
             time.sleep(0.02)
     raise AssertionError("the supervisor starts no agent any more")
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from edgek import syscalls
 from edgek.api.grant import HOST_MOUNTS, HOST_PID, Grant
 from edgek.host.facts import grant_file
-from edgek.util import syscalls
 from tests.support.pods.podman_agent import Agent, running_agent
 from tests.support.pods.podman_host import IMAGE, OTHER_IMAGE, PodmanHost, root_archive
 from tests.support.pods.podman_rig import pod_document

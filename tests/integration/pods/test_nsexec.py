@@ -14,10 +14,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from edgek import syscalls
 from edgek.errors import NotFound, Unavailable
 from edgek.host.runtime.exec import nsexec
 from edgek.host.runtime.exec.nsexec import open_zygote
-from edgek.util import syscalls
 from tests.support.paths import ROOT
 
 

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
+from edgek import syscalls
 from edgek.fencer import deadlines, killer, packets
 from edgek.fencer.serve import CLIENTS_MAX, CLOCK_BOOTTIME, EXIT_TAKEN
-from edgek.util import syscalls
 from tests.support.paths import ROOT
 
 DEADLINE_S = 20.0  # for the machine to be slow in; nothing here waits that long when it works
@@ -51,7 +51,7 @@ class Running:
             client = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
             try:
                 client.connect(str(self.directory / "fencer.sock"))
-            except (FileNotFoundError, ConnectionRefusedError):
+            except FileNotFoundError, ConnectionRefusedError:
                 client.close()
                 assert self.process.poll() is None, self.process.communicate()
                 assert time.monotonic() < until

@@ -211,7 +211,7 @@ class ReplicationWorld:
             return
         try:
             host.take(sender, host.exchange.receive(sender, data, self.now))
-        except (PeerError, EdgekError):
+        except PeerError, EdgekError:
             self.broken += 1
             self.drain(host)
             self.disconnect(pair)

@@ -52,7 +52,7 @@ def read(directory: str) -> set[int]:
     try:
         with open(f"{directory}/{CONTENT}") as file:
             return set(map(int, file.read().split()))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return set()
 
 

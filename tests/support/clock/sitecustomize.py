@@ -14,7 +14,7 @@ def _shifted() -> float:
     try:
         with open(_FILE) as file:
             return _real() + float(file.read())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return _real()
 
 

@@ -324,7 +324,7 @@ class ApiServer:
                 while data := await source.receive_some(65536):
                     await sink.send_all(data)
                 await sink.send_eof()
-            except (trio.BrokenResourceError, trio.ClosedResourceError):
+            except trio.BrokenResourceError, trio.ClosedResourceError:
                 pass
 
         async def serve(client):

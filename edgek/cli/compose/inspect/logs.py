@@ -73,7 +73,7 @@ def _moment(_ctx: click.Context, _param: click.Parameter, text: str | None) -> f
         if text[-1] in "dhms":
             return time.time() - durations.seconds(text)
         return datetime.fromisoformat(text).timestamp()
-    except (Failure, OSError, OverflowError, ValueError):
+    except Failure, OSError, OverflowError, ValueError:
         raise click.BadParameter("expected a time such as 42m or 2026-01-31T08:00:00Z") from None
 
 

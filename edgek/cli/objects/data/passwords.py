@@ -61,7 +61,7 @@ def _hashed(password: str) -> str:
         library = ctypes.CDLL("libcrypt.so.1")
         library.crypt_gensalt.restype = library.crypt.restype = ctypes.c_char_p
         salt = library.crypt_gensalt(b"$2y$", ctypes.c_ulong(COST), secrets.token_bytes(16), 16)
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         salt = None
     if not salt:
         hint = "run `htpasswd -cB FILE USER`, and give --from-file FILE"

@@ -50,7 +50,7 @@ def from_file(file: str) -> bytes:
             for server, login in auths.items()
             if any(login.get(key) for key in ("auth", "password", "identitytoken"))
         }
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         raise Failure(f'{file} is not JSON with "auths" in it', hint) from None
     if not usable:
         raise Failure(f"{file} holds no password: a credential helper may keep them", hint)

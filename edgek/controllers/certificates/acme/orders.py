@@ -166,7 +166,7 @@ def _proxies_answer(solver: Http01, challenge: _Challenge, answer: bytes) -> boo
                 proxy.request("GET", path, headers={"Host": host})
                 if proxy.getresponse().read(1000).strip() != answer:
                     return False
-        except (ConnectionError, http.client.HTTPException):
+        except ConnectionError, http.client.HTTPException:
             return False  # It is starting.
         except OSError:
             continue  # The host is down.

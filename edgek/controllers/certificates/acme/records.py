@@ -76,7 +76,7 @@ def _server(text: str) -> Do53Nameserver:
 def _lookup(resolver: dns.resolver.Resolver, name: str, kind: str) -> list[str]:
     try:
         return [each.to_text().strip('".') for each in resolver.resolve(f"{name}.", kind)]
-    except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+    except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
         return []
 
 

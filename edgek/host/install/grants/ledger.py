@@ -88,7 +88,7 @@ def give(grant: Grant, secrets: Mapping[Path, str] = {}) -> None:
             for each in replaced:
                 _remove(each)
             _change(grant, secrets)
-        except (InstallError, OSError):
+        except InstallError, OSError:
             with contextlib.suppress(InstallError, OSError):  # Then it stays pending.
                 _change(old.grant, kept) if old else _remove(grant)
                 for each in whole:

@@ -13,7 +13,7 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from edgek.api.container import (
     ConfigMapKeySelector,
@@ -30,7 +30,6 @@ from edgek.host.mounts.variables.amounts import resolve_amount
 from edgek.host.mounts.variables.expansion import expand
 from edgek.util.limits import utf8_bytes
 
-T = TypeVar("T")
 ConfigMaps = Callable[[str, str], ConfigMap | None]  # (namespace, name) -> object
 Secrets = Callable[[str, str], Secret | None]
 
@@ -94,7 +93,7 @@ def resolve_field(pod: Pod, path: str) -> str:
     return _field(pod, path, _fields(pod, (), "", ""))
 
 
-def checked(found: T | None, kind: str, ref: Any) -> T | None:
+def checked[T](found: T | None, kind: str, ref: Any) -> T | None:
     """Return what a reference has found. Raises ObjectMissing for None, unless it is optional."""
     if found is None and not ref.optional:
         raise ObjectMissing(kind, ref.name)

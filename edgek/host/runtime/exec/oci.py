@@ -140,7 +140,7 @@ def log_message(log: str) -> str:
     """Return the messages of a runtime's JSON log as one line. Other text is returned as it is."""
     try:
         return "; ".join(orjson.loads(line)["msg"].strip() for line in log.splitlines())
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return log
 
 

@@ -23,7 +23,7 @@ import select
 import struct
 import sys
 
-from edgek.util import syscalls
+from edgek import syscalls
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -230,7 +230,7 @@ def kill_sessions(*sessions: int) -> None:
 def _session(name: str) -> int | None:
     try:
         return posix.getsid(int(name))
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
 
 

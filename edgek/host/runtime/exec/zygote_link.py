@@ -21,10 +21,9 @@ from typing import Any
 
 import trio
 
-from edgek import LOCATION
+from edgek import LOCATION, syscalls
 from edgek.errors import NotFound, RuntimeFailed, Unavailable
 from edgek.host.runtime.exec import zygote
-from edgek.util import syscalls
 
 _PROGRAM = (
     "import sys; sys.path.insert(0, sys.argv[2]); "

@@ -349,7 +349,7 @@ class Client:
         paths = await self.storage_paths()
         try:
             return await trio.to_thread.run_sync(listing.images, paths.graph_root, paths.driver)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise refusal from None
 
     async def load(self, tar: Iterable[bytes], names: Sequence[str]) -> Sequence[tuple[str, str]]:

@@ -20,8 +20,8 @@ from pathlib import Path
 
 import trio
 
+from edgek import syscalls
 from edgek.host.runtime.interface import Exit
-from edgek.util import syscalls
 from edgek.util.inotify import IN_CLOSE_WRITE, IN_MOVED_TO, Inotify
 
 log = logging.getLogger(__name__)

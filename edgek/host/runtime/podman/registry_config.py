@@ -94,7 +94,7 @@ def end_service(path: Path) -> int:
         asking.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
         try:
             asking.connect(str(path))
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             return 0  # it reads them when it starts
         asking.sendall(b"GET /_ping HTTP/1.0\r\n\r\n")
         _, extra, _, _ = asking.recvmsg(4096, socket.CMSG_SPACE(_CREDENTIALS.size))

@@ -208,7 +208,7 @@ def refusal(status: int, body: bytes) -> str:
     try:
         found = json.loads(body)
         text = str(found.get("message") or found.get("cause") or "")
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         text = body[:200].decode(errors="replace").strip().partition("\n")[0]
     return abridged(text or f"HTTP {status}", MESSAGE_CHARS_MAX)
 

@@ -14,11 +14,9 @@ import base64
 import json
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
-
-T = TypeVar("T")
 
 ANNOTATION = "run.oci.seccomp_bpf_data"
 LASTS_S = 300.0  # Then an upgrade of the host's default profile takes effect.
@@ -64,7 +62,7 @@ def _key(payload: Mapping[str, Any]) -> str:
     return json.dumps([payload.get(name) for name in _DECIDING])
 
 
-def _put(entries: dict[str, T], key: str, value: T) -> None:
+def _put[T](entries: dict[str, T], key: str, value: T) -> None:
     """Add an entry, in place of the oldest if there are too many."""
     entries.pop(key, None)
     entries[key] = value

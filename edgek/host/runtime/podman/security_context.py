@@ -11,7 +11,7 @@ Source: Kubernetes, pkg/securitycontext/util.go, pkg/kubelet/kuberuntime/securit
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from edgek.api.container import Container, PodSecurityContext, SeccompProfile, SecurityContext
 from edgek.api.grant import PRIVILEGED, host_command
@@ -23,8 +23,6 @@ from edgek.errors import ConfigError
 from edgek.host.runtime.ids import Ids
 from edgek.host.runtime.model import Image
 from edgek.util.classes import frozen
-
-T = TypeVar("T")
 
 
 @frozen
@@ -144,7 +142,7 @@ def sysctls(pod: Pod, ids: Ids | None) -> dict[str, str]:
     return {name: value for name, value in out.items() if value}
 
 
-def _either(own: T | None, of_pod: T | None) -> T | None:
+def _either[T](own: T | None, of_pod: T | None) -> T | None:
     return of_pod if own is None else own
 
 

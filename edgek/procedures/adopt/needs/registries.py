@@ -112,7 +112,7 @@ def _credentials(login: Login) -> Doc:
         )
         answer = json.loads(done.stdout)
         name, password = answer["Username"], answer["Secret"]
-    except (OSError, subprocess.SubprocessError, ValueError, KeyError, TypeError):
+    except OSError, subprocess.SubprocessError, ValueError, KeyError, TypeError:
         raise Failure("its helper gives no password") from None
     if name == "<token>":
         return {"identitytoken": password}

@@ -163,7 +163,7 @@ def _labelled_sources(id: str) -> list[str]:
     argv = ["ctr", "--connect-timeout=1s", "--namespace=moby", "content", "ls", f"digest=={id}"]
     try:
         table = subprocess.run(argv, capture_output=True, text=True, timeout=10).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return []
     # Commas separate the labels, and also the paths in one label.
     labels = re.findall(rf"{re.escape(_SOURCE)}([^=]+)=(\S+?)(?=,[^,=]+=|\s|$)", table)
@@ -259,7 +259,7 @@ def _archive(id: str, console: Console) -> _Archive:
         config = tables["manifest.json"][0]["Config"]
         is_whole = names >= {*tables["manifest.json"][0]["Layers"]}
         marks = tables["index.json"]["manifests"][0].get("annotations") or {}
-    except (tarfile.TarError, ValueError, LookupError, TypeError):
+    except tarfile.TarError, ValueError, LookupError, TypeError:
         raise Failure(f"`docker save {id}` gives no whole image") from None
     sources = [
         f"{key.removeprefix(_SOURCE)}/{path}"

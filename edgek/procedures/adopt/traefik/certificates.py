@@ -145,13 +145,13 @@ def _of_resolvers(traefik: Traefik, unread: list[str]) -> Iterator[Held]:
             stored = json.loads(b"null" if data is None else data or b"{}")
             accounts = [stored[name] for name in stored if name.lower() == resolver]
             entries = [entry for account in accounts for entry in account["Certificates"] or ()]
-        except (ValueError, KeyError, TypeError, AttributeError):
+        except ValueError, KeyError, TypeError, AttributeError:
             unread.append(path)
             continue
         for entry in entries:
             try:
                 yield _checked(entry["certificate"], entry["key"], resolver)
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 unread.append(f"certificate in {path}")
 
 

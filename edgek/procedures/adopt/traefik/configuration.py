@@ -211,7 +211,7 @@ def _parse(name: str, text: str) -> Settings:
     try:
         is_toml = name.lower().endswith(".toml")
         return dict(_flatten("", tomllib.loads(text) if is_toml else bounded_yaml.load(text)))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         hint = "correct it, since it may have a login"
         raise Failure(f"Traefik's {name} is not valid YAML or TOML", hint) from None
 

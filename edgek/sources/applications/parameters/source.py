@@ -37,7 +37,7 @@ def _members(cls: type) -> dict[str, tuple[str, ast.stmt, str]]:
         file, (lines, first) = inspect.getfile(cls), inspect.getsourcelines(cls)
         head = "if True:\n" if lines[0][0].isspace() else "\n"  # A nested class is indented.
         tree = ast.increment_lineno(ast.parse(head + "".join(lines)), first - 2)
-    except (OSError, TypeError, SyntaxError):
+    except OSError, TypeError, SyntaxError:
         return {}
     node = next((n for n in ast.walk(tree) if isinstance(n, ast.ClassDef)), None)
     if node is None:

@@ -49,7 +49,7 @@ class Damage:
         try:
             with chdir(generation):  # A path may be too long to have a prefix.
                 self._compare()
-        except (OSError, Unreadable):
+        except OSError, Unreadable:
             self.lacks_listing = True
             self.problems = {ROOT: NO_LISTING}
 

@@ -40,7 +40,7 @@ def _is_from(origin: Mapping[str, object]) -> bool:
     try:
         with open(_ORIGIN, "rb") as file:
             return bool(json.load(file) == origin)
-    except (FileNotFoundError, ValueError):  # An older release notes none.
+    except FileNotFoundError, ValueError:  # An older release notes none.
         return origin["epoch"] == 1
 
 

@@ -113,7 +113,7 @@ def _reading(record: str) -> Iterator[None]:
         yield
     except OSError as error:
         raise Unreadable(f"a copy's {record} cannot be read: {error.strerror}", hint) from None
-    except (Failed, zlib.error):
+    except Failed, zlib.error:
         raise Unreadable(f"a copy's {record} is damaged", hint) from None
 
 

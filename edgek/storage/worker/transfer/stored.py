@@ -172,7 +172,7 @@ def duplicate(source: str, draft: str) -> None:
     try:
         cp.archive({source: draft}, "--", source, draft)
         host.sync_file_system(draft)
-    except (Failed, OSError):
+    except Failed, OSError:
         host.remove(draft)
         raise
 

@@ -15,11 +15,11 @@ import attrs
 import pytest
 import trio
 
+from edgek import syscalls
 from edgek.errors import Unavailable
 from edgek.network.ingress import proxy, task
 from edgek.network.ingress.default_certificate import COMMON_NAME
 from edgek.network.ingress.haproxy import Files
-from edgek.util import syscalls
 from tests.support.network.haproxy import (
     DEADLINE_S,
     GATEWAY,

@@ -197,6 +197,6 @@ def disk(image, kind, size):
     with ExitStack() as stack:
         try:
             place = stack.enter_context(mounted(image, kind, size))
-        except (FileNotFoundError, subprocess.CalledProcessError):
+        except FileNotFoundError, subprocess.CalledProcessError:
             pytest.skip(f"mkfs.{kind} or loop devices are missing")
         yield place

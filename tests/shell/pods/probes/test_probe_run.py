@@ -46,7 +46,7 @@ async def served(handler, tls=None):
                     return
                 request += data
             await handler(request, stream)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass
         finally:
             await trio.aclose_forcefully(stream)

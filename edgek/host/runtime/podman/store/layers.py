@@ -46,7 +46,7 @@ def is_damaged(store: Records, layer: Record) -> bool:
             if isinstance(entry, _File):
                 files.append(entry)
             length += entry.size if isinstance(entry, _File) else len(entry)
-    except (ValueError, EOFError, zlib.error, gzip.BadGzipFile):
+    except ValueError, EOFError, zlib.error, gzip.BadGzipFile:
         return False  # Containers do not need this file.
     if length != layer.get("diff-size") or _has_detours(root, files):
         return False  # It has sparse files, or its paths do not say where the files are.
@@ -90,7 +90,7 @@ def is_folder(path: Path) -> bool:
     """Unlike `Path.is_dir` of Python 3.14, this raises OSError if the disk cannot be read."""
     try:
         return stat.S_ISDIR(os.stat(path).st_mode)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
 
 
@@ -166,5 +166,5 @@ def _status(path: Path) -> os.stat_result | None:
     """Return None only for a path that is missing, and raise OSError for one that is unreadable."""
     try:
         return os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None

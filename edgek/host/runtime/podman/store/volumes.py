@@ -20,7 +20,7 @@ def set_aside(root: Path, volume: Path) -> bool:
         with suppress(PermissionError):  # It belongs to a container's user, and may have files.
             if not os.listdir(volume / "_data"):
                 return False
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     (root / LEFTOVERS).mkdir(mode=0o700, exist_ok=True)
     volume.rename(root / LEFTOVERS / volume.name)

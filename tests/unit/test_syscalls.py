@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from edgek.util import syscalls
+from edgek import syscalls
 
 
 def test_a_process_is_signalled_and_awaited_by_its_descriptor():
