@@ -170,15 +170,7 @@ def _spawn(request: dict[str, Any], fds: list[int]) -> int:
         raise OSError(ESRCH, "the container has exited") from None
     if options:
         argv = ["nsenter", "--preserve-credentials", f"--target={pid}", *options, "--", *argv]
-    return posix.posix_spawnp(
-        argv[0],
-        argv,
-        {"PATH": PATH, "LC_ALL": "C", **request["env"]},
-        file_actions=[(posix.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
-        setsid=True,
-        setsigmask=(),
-        setsigdef=(_signal.SIGPIPE, _signal.SIGXFSZ, _signal.SIGINT),
-    )
+    return syscalls.spawn_in_new_session(argv, {"PATH": PATH, "LC_ALL": "C", **request["env"]}, fds)
 
 
 def _spawn_detached(request: dict[str, Any], stdio: list[int]) -> tuple[int, list[int]]:
