@@ -20,7 +20,8 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.storage import retention
 from edgek.errors import Conflict
 from edgek.storage.context import Context
-from edgek.storage.copies.node import NodeCopies, damage_summary
+from edgek.storage.copies.checks import damage_summary
+from edgek.storage.copies.node import NodeCopies
 from edgek.storage.worker import jobs
 from edgek.util import progress
 

@@ -2,7 +2,7 @@
 
 A copy is a directory with a record, in `.edgek/copies` of a class directory. It is always complete:
 a new pass is built beside it, synced, and then takes its place by a rename. No pod ever mounts a
-copy. `NodeCopies.activate` makes it the directory of a new PersistentVolume.
+copy. `CopyStore.activate` makes it the directory of a new PersistentVolume.
 """
 
 from __future__ import annotations

@@ -89,7 +89,7 @@ class Results:
                 if node == self._me:
                     await self._receive(offer, node, worker, arriving)
                 else:
-                    async with self._copies.connect(offer, node) as receiver:
+                    async with self._copies.peers.connect(offer, node) as receiver:
                         await self._relay(worker, receiver, node, arriving)
         if self._volume_of(pod).key != volume.key:  # Its node may not have heard of a failover.
             raise Conflict("the claim was switched to another volume during the copy")
@@ -127,7 +127,7 @@ class Results:
     async def serve(self, offer: Message, node: str, sender: relay.Connection) -> None:
         """Receive the results that another member offers."""
         try:
-            with _progressing() as progress, self._copies.while_reachable(node):
+            with _progressing() as progress, self._copies.peers.while_reachable(node):
                 await self._receive(offer, node, sender, progress)
             await relay.confirm(sender)
         except EdgekError as error:

@@ -96,8 +96,8 @@ class _SnapshotChecks:
         try:
             with progress.step(f"Checking {name} of {project}"):
                 live = await self._volumes.points.live_folder(self._uid)
-                contents = await copies.check_contents(key, live, self._checked)
-                damage = await copies.damage(key)
+                contents = await copies.checks.check_contents(key, live, self._checked)
+                damage = await copies.checks.damage(key)
         except EdgekError as error:
             if not isinstance(error, NotFound):
                 return checked(project, "points", name, why=error.message)

@@ -11,10 +11,8 @@ from __future__ import annotations
 import logging
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from math import inf
-from typing import Any
 from urllib.parse import quote
 
 import trio
@@ -25,6 +23,7 @@ from edgek.controllers.claims import replica_checks, replicas
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.errors import EdgekError, Unavailable
 from edgek.storage.context import Context
+from edgek.storage.copies.checks import RemoteReplica, limited_step
 from edgek.storage.replicas.sender import report
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.storage.worker import jobs
@@ -35,7 +34,6 @@ log = logging.getLogger(__name__)
 
 START_S = 600.0  # after the agent's start, while the services need the disks
 RETRY_S = 3600.0
-STEP_S = 1800.0  # A step may have to wait for a pass.
 NAMED_MAX = 10
 
 
@@ -97,7 +95,7 @@ class Checker:
         assert check is not None
         if asked := [key for key in replica.metadata.annotations if key.startswith(COPY_ANEW)]:
             if files := [f for f in check.differing if replica_checks.request_for(f) in asked]:
-                await self._ask(replica, "refetch", paths=[f.name() for f in files])
+                await self._copy_of(replica).refetch([file.name() for file in files])
             served = with_annotations(replica, dict.fromkeys(asked))
             await self._context.store.commit(edit(replica, served))
             if files and self._volumes.renew_replicas:
@@ -115,12 +113,12 @@ class Checker:
         if not (check and copy and (check.node, check.epoch) == (copy.node, copy.epoch)):
             raise Unavailable("its copy has been removed or replaced")
         if with_listing:
-            check = evolve(check, damage=await self._ask(replica, "damage") or None)
+            check = evolve(check, damage=await self._copy_of(replica).damage() or None)
             if check.damage:
                 message = f"The copy on node {check.node} is damaged: {check.damage}"
                 self._context.emit(replica, "Warning", "Damaged", message)
                 await self._store(replica, check)  # The copy's disk may refuse what follows.
-                await self._ask(replica, "refetch", paths=[])
+                await self._copy_of(replica).refetch()
         if check.differing:
             _, left = await self._compare(replica, only=check.differing)
             check = evolve(check, differing=tuple(left.values()))
@@ -140,10 +138,8 @@ class Checker:
         differing = dict[str, DifferingFile]()
         with progress.step(f"Comparing {replica.key.namespace} with its replica") as step:
             step.total_bytes = replica.status.copy.size_bytes if replica.status.copy else 0
-            while pieces := await self._ask(
-                replica, "digests", tenth=tenth, only=named, after=after
-            ):
-                with _limited():
+            while pieces := await self._copy_of(replica).digests(tenth, named, after):
+                with limited_step():
                     source = await self._volumes.source_of(volume)
                     job = jobs.COMPARE_DIGESTS(source=source, pieces=pieces)
                     workers = self._volumes.copies.workers
@@ -160,22 +156,11 @@ class Checker:
                 after = pieces[-1][:2]
         return files, differing
 
-    async def _ask(self, replica: VolumeReplica, step: str, **job: Any) -> Any:
-        """Return the answer of the copy's node to one step of a check."""
+    def _copy_of(self, replica: VolumeReplica) -> RemoteReplica:
         assert replica.status.copy is not None
-        node, name = replica.status.copy.node, replicas.copy_name(replica, self._context.snapshot)
-        with _limited():
-            return await self._volumes.copies.ask_for_check(node, name, step, **job)
+        name = replicas.copy_name(replica, self._context.snapshot)
+        return RemoteReplica(self._volumes.copies.peers, replica.status.copy.node, name)
 
     async def _store(self, replica: VolumeReplica, check: ReplicaCheck) -> ReplicaCheck:
         await report(self._context, [(replica, {"check": check})], durable=True)
         return check
-
-
-@contextmanager
-def _limited() -> Iterator[None]:
-    """Raise Unavailable if one step of a check does not end, as on a disk that hangs."""
-    with trio.move_on_after(STEP_S) as limit:
-        yield
-    if limit.cancelled_caught:
-        raise Unavailable(f"a disk gave no answer in {STEP_S / 60:.0f} minutes")

@@ -217,7 +217,8 @@ class Monitor:
         """Complete the digests of the new snapshots. A check completes those that this has not."""
         while self._volumes.lacking_digests:
             with suppress(NotFound):
-                await self._volumes.copies.complete_digests(self._volumes.lacking_digests.pop())
+                name = self._volumes.lacking_digests.pop()
+                await self._volumes.copies.checks.complete_digests(name)
 
     def _start(self, check: Callable[[str], Awaitable[None]], subject: str) -> None:
         """Run `check` in the background, or once more if it is running."""

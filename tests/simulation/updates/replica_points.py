@@ -14,7 +14,6 @@ from edgek.controllers.storage import losses, replica_points
 from edgek.errors import Unavailable
 from edgek.projects.updates.points import replica_holds
 from edgek.status.behaviours import registry as behaviours
-from edgek.storage.copies.node import NodeCopies
 from edgek.storage.layout import on_disk
 from edgek.storage.replicas.passes import Batch
 from edgek.storage.replicas.sender import Sender
@@ -111,14 +110,15 @@ def _expect_reported_losses(world: FailoverWorld) -> None:
 def failing_claim(world: FailoverWorld) -> None:
     """The other claim's copy stays and says why. Its remedy lets it go on alone."""
     sound, failing = CLAIMS
-    send = NodeCopies.send
+    copies = world.home.agent.volumes.storage.volumes.get().copies
+    send = copies.send
 
-    async def send_or_fail(self, volume, *arguments, **options):
+    async def send_or_fail(volume, *arguments, **options):
         if volume.claim_key().name == failing:
             raise Unavailable("a file cannot be read")
-        return await send(self, volume, *arguments, **options)
+        return await send(volume, *arguments, **options)
 
-    with mock.patch.object(NodeCopies, "send", send_or_fail):
+    with mock.patch.object(copies, "send", send_or_fail):
         world.net.run(SEEN_S)
         before = _point(world)
         world.net.run(PASS_S)

@@ -184,7 +184,7 @@ async def test_an_offer_of_an_older_stream_is_refused_and_keeps_the_copy(pair, v
     before = await pair.far.copies.list()
     offer = {"name": "c", "claim_uid": pair.volume.claim_uid(), "epoch": 1, **version}
     with pytest.raises(Unavailable, match="too old to send copies") as refusal:
-        async with pair.near.copies.connect(offer, FAR) as receiver:
+        async with pair.near.copies.peers.connect(offer, FAR) as receiver:
             await relay.await_done(receiver, "copy a volume")
     assert refusal.value.hint == f"upgrade edgek on node {NODE}"
     assert await pair.far.copies.list() == before

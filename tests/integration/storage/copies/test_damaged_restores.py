@@ -127,7 +127,7 @@ async def test_a_point_gives_the_right_bytes_or_leaves_the_named_file(project, w
 async def test_a_flipped_bit_is_named_and_never_restored(project, way, seed):
     rng, live, volumes = Random(f"flip {way} {seed}"), project.live, project.volumes
     await project.take("one")
-    await volumes.copies.complete_digests(copy_name(project.uid, "one"))
+    await volumes.copies.checks.complete_digests(copy_name(project.uid, "one"))
     wanted = files(project.tree, live)
     data = await project.path("one")
     flipped = {f"dir/{number}" for number in rng.sample(range(4), 2)}
@@ -166,7 +166,7 @@ async def test_a_replica_and_its_trash_entry_are_right_or_name_the_file(project,
     error = await refused_and_agreed(gate, partial(gate.check, data, "the replica"))
     assert any(is_named(name, error) for name in damaged)
 
-    await copies.refetch(pair.name)
+    await copies.checks.refetch(pair.name)
     await pair.send()
     assert files(pair.far.tree, await copies.path(pair.name)) == wanted
     await copies.discard(pair.name)

@@ -193,7 +193,7 @@ async def test_a_rotten_file_is_named_before_anything_stops_and_then_left_out(pa
     for name in ("ledger", "notes"):
         (project.live / name).write_text("balance=100")
     await project.take("one")
-    await project.volumes.copies.complete_digests(copy_name(project.uid, "one"))
+    await project.volumes.copies.checks.complete_digests(copy_name(project.uid, "one"))
     flip(await project.path("one") / "ledger", 8)
     for name in ("ledger", "notes"):
         (project.live / name).write_text("balance=250")

@@ -66,7 +66,7 @@ class Project:
         return points
 
     def restart(self):
-        self.far._staged = StagedCopies(self.pair.far.volumes)
+        self.far.staged = StagedCopies(self.pair.far.volumes)
 
 
 @pytest.fixture
@@ -152,7 +152,7 @@ async def test_a_switch_that_was_cut_short_is_finished_before_the_next_pass(proj
 async def test_a_late_switch_is_refused_once_a_copy_is_sent_anew(project):
     await project.renew("one")
     await project.stage("two")
-    await project.far._staged.expect(NAMES[1], "three")  # Its worker is about to start.
+    await project.far.staged.expect(NAMES[1], "three")  # Its worker is about to start.
     with pytest.raises(Conflict):
         await project.near.switch(FAR, NAMES, "two")
     assert await project.held() == ["one", "one"]

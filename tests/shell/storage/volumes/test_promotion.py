@@ -20,7 +20,7 @@ from edgek.controllers.claims import replicas
 from edgek.controllers.storage import losses, stops
 from edgek.controllers.storage.stops import Stop
 from edgek.errors import Conflict, Unavailable
-from edgek.storage.copies.node import Located
+from edgek.storage.copies.interface import Located
 from edgek.storage.volumes import mover  # noqa: F401  (An import would let virtual time pass.)
 from tests.support.benches.replicated_claims import ask_to_stop
 from tests.support.objects.memberkit import member
