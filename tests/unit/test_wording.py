@@ -61,7 +61,7 @@ CODES = {
     "network.ports.port_keeper": 2,
     "pods.host.hostpath_advice": 1,
     "server.native.handlers": 1,
-    "storage.copies.snapshots": 1,
+    "storage.copies.ledger": 1,
     "storage.volumes.mover": 2,
 }
 

@@ -34,7 +34,7 @@ from edgek.server.http.slow_answer import slow_answer
 from edgek.server.streams import forward
 from edgek.server.volumes import answers, file_changes
 from edgek.storage import programs
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.operations import former_replicas, lookup, other_points
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch

@@ -41,6 +41,7 @@ from edgek.projects.updates.attempts import groups, partial_points, project_atte
 from edgek.projects.updates.leaders import group_pods
 from edgek.projects.updates.points import point_steps
 from edgek.storage.attempts.point_work import PointWork
+from edgek.storage.commits import commit
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.volumes.mover import with_hint
@@ -229,7 +230,7 @@ class Groups:
                 raise Conflict("an old snapshot is in use")
         else:
             await self._volumes().room.free_for_rollback(volumes)
-            await snapshots.restore_all(
+            await self._volumes().replacement.restore_all(
                 volumes, names, lambda new: _restored(step, new, context.snapshot, time.time())
             )
             message = f"Restored {what}; the data that it replaced is in the trash"
@@ -269,7 +270,7 @@ class Groups:
             return edits
 
         with suppress(EdgekError):  # The store's disk may be the full one.
-            await self._volumes().snapshots.commit(writes)
+            await commit(self._context, writes)
 
 
 def _may_fail_over(namespace: str, snapshot: Snapshot) -> bool:

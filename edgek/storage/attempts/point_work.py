@@ -21,6 +21,7 @@ from edgek.projects.updates import history
 from edgek.projects.updates.attempts import coverage, groups, partial_points
 from edgek.projects.updates.attempts.groups import Attempt
 from edgek.projects.updates.points import point_steps
+from edgek.storage.commits import commit
 from edgek.storage.context import Context
 from edgek.storage.copies.interface import Copy, Progress
 from edgek.storage.operations import point_size
@@ -79,7 +80,7 @@ class PointWork:
     async def _save(self, present: Mapping[str, PersistentVolume]) -> None:
         """Snapshot the `present` claims, and record that all claims here are saved."""
         if not present:
-            await self._local.snapshots.commit(lambda: self._record_saved({}))
+            await commit(self._context, lambda: self._record_saved({}))
             return
         if self._local.renew_replicas and self._precedes_new_images():
             await self._local.renew_replicas(self._attempt.namespace)
@@ -116,12 +117,12 @@ class PointWork:
             """Return the commit that clears the lack of room from the volumes' annotations."""
             self._check_due()
             writes = list[Write]()
-            for volume in map(self._local.snapshots.current, self._volumes.values()):
+            for volume in map(self._local.holds.current, self._volumes.values()):
                 marks = groups.marks_of(volume, self._group).without_problem()
                 writes += edit(volume, groups.with_marks(volume, self._group, marks), expected=True)
             return writes
 
-        await self._local.snapshots.commit(without_problem)
+        await commit(self._context, without_problem)
 
     async def _take(self) -> None:
         """Take the snapshots at one instant, and record them."""
@@ -145,7 +146,7 @@ class PointWork:
         while self._group.request:
             await trio.sleep(PROGRESS_S)
             with suppress(EdgekError):
-                await self._local.snapshots.commit(self._progress_writes)
+                await commit(self._context, self._progress_writes)
 
     async def _require_room(self) -> None:
         """Raise an error unless there is disk space for the point, and a restore can rewind every

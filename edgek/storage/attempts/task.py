@@ -27,6 +27,7 @@ from edgek.controllers.policies import on_partition
 from edgek.errors import Conflict, EdgekError, NotFound
 from edgek.projects.updates import steps
 from edgek.projects.updates.steps import Do, VolumeStep
+from edgek.storage.commits import commit
 from edgek.storage.context import Context
 from edgek.storage.obstacles import Obstacle
 from edgek.storage.volumes.mover import with_hint
@@ -127,7 +128,7 @@ class Updates:
             self._context.emit(step.workload or pod, "Normal", "SnapshotTaken", f"Took {what}")
         elif step.do is Do.RESTORE:
             await self._volumes.room.free_for_rollback(volumes)
-            await snapshots.restore_all(volumes, names, restored)
+            await self._volumes.replacement.restore_all(volumes, names, restored)
             message = f"Restored {what}; the data that it replaced is in the trash"
             self._context.emit(step.workload or pod, "Normal", "DataRestored", message)
         else:
@@ -151,7 +152,7 @@ class Updates:
             latest = self._refreshed(pod, step)
             return steps.record_marks(latest, problem) if latest is not None else ()
 
-        await self._volumes.snapshots.commit(writes)
+        await commit(self._context, writes)
 
     async def _report(self, pod: Pod, step: VolumeStep, error: EdgekError | OSError) -> None:
         """Log a failed step. A failed snapshot or restore is also recorded and gets an Event."""

@@ -85,7 +85,7 @@ async def pack(context: Context, volume: PersistentVolume, send: Send) -> None:
         raise Conflict("another backup is reading it", hint="wait until that ends")
     _saving.add(name)
     try:
-        async with local.snapshots.temporary(name):
+        async with local.ledger.temporary(name):
             pause = partial(copies.freeze, volume, FREEZE_S)
             await copies.send(volume, context.config.node_name, name, pause=pause)
             await run(context, [*ARCHIVE, "pack", str(await copies.path(name))], output=send)
@@ -129,7 +129,7 @@ async def activate(local: NodeVolumes, filled: Mapping[str, Document]) -> None:
             files = restoring.taken(local, directory_of(volume), name)
             moves.append((await stack.enter_async_context(files), volume))
         for data, volume in moves:
-            await local.snapshots.place(data, volume)
+            await local.replacement.place(data, volume)
 
 
 async def run(

@@ -28,9 +28,10 @@ from edgek.errors import Conflict, EdgekError, FolderMissing, PathDenied, Unavai
 from edgek.host.mounts.folders import command, to_grant
 from edgek.projects import spared_files
 from edgek.projects.spared_files import Scope
+from edgek.storage.commits import commit
 from edgek.storage.context import Context
+from edgek.storage.copies.ledger import Ledger
 from edgek.storage.copies.node import NodeCopies
-from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.layout import checks, mounts
 from edgek.storage.layout.on_disk import TRASH
 from edgek.storage.local import disks, room
@@ -60,10 +61,10 @@ class FolderRestore:
     """Restores volumes into folders on this node, after a rewind, a recovery or a move."""
 
     def __init__(
-        self, context: Context, volumes: Directories, copies: NodeCopies, snapshots: Snapshots
+        self, context: Context, volumes: Directories, copies: NodeCopies, ledger: Ledger
     ) -> None:
         self._context, self._volumes = context, volumes
-        self._copies, self._snapshots = copies, snapshots
+        self._copies, self._ledger = copies, ledger
         self._workers = copies.workers
 
     async def prepare(self, folder: PersistentVolume, source: str) -> None:
@@ -78,7 +79,7 @@ class FolderRestore:
         scope = await self._scope(folder, path, parts, source, is_rewind=True)
         await self._check_files(folder, path, scope, source, replaces=True)
         if await self._exists(folder):
-            await self._snapshots.note(_copy_name(folder), "")
+            await self._ledger.note(_copy_name(folder), "")
             await self._copy(folder)
 
     async def prepare_move(self, volume: PersistentVolume, has_arrived: bool) -> None:
@@ -99,7 +100,7 @@ class FolderRestore:
                 await self._context.copy_images(claim.namespace)
             return
         if used and _is_intact(used) and await self._exists(used):
-            await self._snapshots.note(_copy_name(used), "")
+            await self._ledger.note(_copy_name(used), "")
             await self._copy(used)
         granted = volumes.folders().holding(Path(path))
         has_parent = granted is None or (granted.keeps_owners and granted.path != Path(path))
@@ -110,18 +111,18 @@ class FolderRestore:
         """Duplicate a move's data beside the folder. If that fails, the pods only wait longer."""
         copy = volume.metadata.annotations[pv.FROM_COPY]
         draft = _draft_path(folder, copy)
-        await self._snapshots.note(draft, move.id_in(copy))
+        await self._ledger.note(draft, move.id_in(copy))
         try:
             job = jobs.MAKE_DRAFT(folder=folder, source=source, draft=draft)
             await self._workers.run("copy a folder ahead", job)
         except EdgekError as error:
             log.warning("volumes.draft_failed folder=%s error=%s", folder, error)
-            await self._snapshots.discard(draft)
+            await self._ledger.discard(draft)
 
     async def discard_draft(self, copy: str) -> None:
         """Remove the duplicate of a move's data that was made beside the folder, if any."""
         for draft in self._drafts(copy):
-            await self._snapshots.discard(draft)
+            await self._ledger.discard(draft)
 
     def _drafts(self, copy: str) -> list[str]:
         return [key for key in self._volumes.state.snapshots if key == _draft_path(key, copy)]
@@ -291,8 +292,8 @@ class FolderRestore:
             if plan.saved:  # Its copy for the trash has taken time.
                 await self._check_none_open(plan)
         await self._write_files(volume, plan, former)
-        await self._snapshots.commit(
-            lambda: folder_restore.end(self._latest(volume), target, snapshot)
+        await commit(
+            self._context, lambda: folder_restore.end(self._latest(volume), target, snapshot)
         )
 
         note = folders.placed_note(volume, snapshot)
@@ -379,7 +380,7 @@ class FolderRestore:
                 found=findings,
             )
 
-        await self._snapshots.commit(writes)
+        await commit(self._context, writes)
 
     async def _write_files(
         self, volume: PersistentVolume, plan: _Plan, former: PersistentVolume | None
@@ -535,7 +536,7 @@ class FolderRestore:
         until it is dismissed, but with `stale_since` only if a report of lost writes names it."""
         volumes = self._volumes
         name = _copy_name(folder)
-        async with self._snapshots.temporary(name):
+        async with self._ledger.temporary(name):
             if not await self._copy(folder):
                 hint = "stop what else uses it, such as a container of Docker's"
                 raise Conflict("its files change although the pods are stopped", hint=hint)

@@ -72,3 +72,8 @@ class Progress:
     phase: str  # Copying, Finishing (the last pass), or Restoring
     done_bytes: int
     total_bytes: int  # 0 while it is unknown
+
+
+def copy_name(uid: str, name: str) -> str:
+    """Return the name of the copy that holds a claim's snapshot."""
+    return f"{SNAPSHOT_PREFIX}{uid}-{name}"

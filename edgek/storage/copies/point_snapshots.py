@@ -23,13 +23,17 @@ from edgek.cluster.store.api import Write
 from edgek.controllers.storage import rewinds
 from edgek.controllers.storage.rewinds import Rewind
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.storage.commits import commit
 from edgek.storage.context import Context
 from edgek.storage.copies import together
+from edgek.storage.copies.damage_gate import DamageGate
 from edgek.storage.copies.folder_restore import FolderRestore, advising_grant
 from edgek.storage.copies.freeze import freeze_project
-from edgek.storage.copies.interface import Copy, Estimate, Located, Pause, Progress
+from edgek.storage.copies.holding import Holds
+from edgek.storage.copies.interface import Copy, Estimate, Located, Pause, Progress, copy_name
+from edgek.storage.copies.ledger import Ledger
 from edgek.storage.copies.node import NodeCopies
-from edgek.storage.copies.snapshots import Snapshots, copy_name
+from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.copies.together import LastPasses
 from edgek.storage.local.directories import STOPPED_POLL_S, Directories
 from edgek.storage.worker import jobs
@@ -77,6 +81,9 @@ class Points:
     _copies: NodeCopies
     _snapshots: Snapshots
     _folders: FolderRestore
+    _ledger: Ledger
+    _holds: Holds
+    _damage: DamageGate
     _fresh_until: dict[str, float] = field(factory=dict)  # by the name of a snapshot's copy
 
     # --- taking --------------------------------------------------------------------------------
@@ -100,25 +107,24 @@ class Points:
         before anything stops. `left_out` has sub-folders by claim uid. With `precedes_rewind`, the
         caller keeps the pods stopped until `write`.
         """
-        snapshots = self._snapshots
         taking = _Taking(
             volumes=volumes, name=name, record=record, left_out=left_out, show=progress
         )
         keys = {volume.claim_uid(): copy_name(volume.claim_uid(), name) for volume in volumes}
-        with snapshots.using(*keys.values()):
-            async with snapshots.holding(volumes, holds.Cause.SNAPSHOT) as stop_all:
+        with self._ledger.using(*keys.values()):
+            async with self._holds.holding(volumes, holds.Cause.SNAPSHOT) as stop_all:
                 try:
                     for key in keys.values():
-                        await snapshots.note(key, "")
+                        await self._ledger.note(key, "")
                     await self._copy_at_one_instant(taking, stops, stop_all)
                     for uid, key in keys.items():
                         if precedes_rewind:
                             self._fresh_until[key] = trio.current_time() + FRESH_S
-                        await snapshots.note(key, uid)
-                    await snapshots.commit(lambda: record(taking.copies))
+                        await self._ledger.note(key, uid)
+                    await commit(self._context, lambda: record(taking.copies))
                 except EdgekError:
                     for key in keys.values():
-                        await snapshots.discard(key)
+                        await self._ledger.discard(key)
                     raise
                 finally:
                     self._volumes.stopped_for_point.pop(_namespace(volumes), None)
@@ -145,7 +151,7 @@ class Points:
             has_stopped_all = True
             await stop_all()
             await passes.run()
-            self._snapshots.check_held(taking.volumes)
+            self._holds.check_held(taking.volumes)
             return True
 
         transfers = [partial(self._send, taking, volume) for volume in taking.volumes]
@@ -267,9 +273,9 @@ class Points:
     def holding(
         self, volumes: Sequence[PersistentVolume]
     ) -> AbstractAsyncContextManager[Callable[[], Awaitable[None]]]:
-        """As `Snapshots.holding`, for a rewind. The pods of an unfinished one wait already."""
+        """As `Holds.holding`, for a rewind. The pods of an unfinished one wait already."""
         in_use = [volume for volume in volumes if rewinds.of(volume) is None]
-        return self._snapshots.holding(in_use, holds.Cause.REPLACEMENT)
+        return self._holds.holding(in_use, holds.Cause.REPLACEMENT)
 
     async def restore(
         self,
@@ -288,7 +294,6 @@ class Points:
         mover then calls `write`. Ask `bytes_to_restore` first whether the rewind is possible. It
         replaces an unfinished one.
         """
-        snapshots = self._snapshots
         keys = [copy_name(uid, used) for uid in saved for used in (name, saved[uid])]
         plans = dict[str, Rewind]()
 
@@ -296,10 +301,10 @@ class Points:
             """Return the commit that obliges this node to rewind the volumes."""
             snapshot = self._context.snapshot
             now = time.time()
-            latest = map(snapshots.current, volumes)
+            latest = map(self._holds.current, volumes)
             return finish([rewinds.successor(v, plans[v.key.name], snapshot, now) for v in latest])
 
-        with snapshots.using(*keys):
+        with self._ledger.using(*keys):
             async with self.holding(volumes) as stop:
                 for volume in volumes:
                     present = saved[volume.claim_uid()]
@@ -308,7 +313,7 @@ class Points:
                     plan = await self._plan(volume, name, present, unsaved, stored)
                     plans[volume.key.name] = plan
                 await stop()
-                await snapshots.commit(begin)
+                await commit(self._context, begin)
 
     async def write(
         self, volume: PersistentVolume, progress: Callable[[Progress], Awaitable[None]]
@@ -332,7 +337,7 @@ class Points:
             await self._copies.workers.follow(
                 f"write {volume.data_path()}", jobs.REWIND(is_remote=is_remote, **job), progress
             )
-        self._snapshots.damage.forget(volume.claim_uid())
+        self._damage.forget(volume.claim_uid())
         self._volumes.note_shrunk(volume)
 
     async def _find(self, volume: PersistentVolume, *names: str) -> dict[str, Located]:
@@ -365,7 +370,7 @@ class Points:
             lacking.update(located.copy.left_out)
         source = f"{stored[name].generation}/data"
         command = f"edgek project restore {_namespace([volume])} {name}"
-        damaged = await self._snapshots.damage.check(
+        damaged = await self._damage.check(
             Path(source),
             f"the point {name}",
             replaces=True,

@@ -2,7 +2,7 @@
 
 Each has a hidden folder in a class directory, named after the volume and the backup. A backup never
 changes, so neither does what belongs there. The files are in `data`, and `complete` exists only
-while all of them are on the disk. `Snapshots.sweep` removes the folders once the agent has run for
+while all of them are on the disk. `Ledger.sweep` removes the folders once the agent has run for
 a day without a restore.
 
 A rehearsal has a folder of another name, and gives way to any restore on its node.
@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary
 import trio
 
 from edgek.errors import BadRequest, Conflict, NoRoom, Unavailable
-from edgek.storage.copies.snapshots import COMPLETE
+from edgek.storage.copies.ledger import COMPLETE
 from edgek.storage.layout.on_disk import FREE_SPACE, MARKER
 from edgek.storage.offsite.layout import DATA, NO_ROOM
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -64,7 +64,7 @@ async def rehearsing(local: NodeVolumes, directory: str) -> AsyncIterator[Path]:
             with trio.CancelScope() as activity.rehearsal:
                 shared = local.directories().get(directory, False)
                 await local.copies.prepare(directory, shared=shared)
-                async with local.snapshots.temporary(str(folder)):
+                async with local.ledger.temporary(str(folder)):
                     await local.disks.remove(folder)
                     yield folder
                 return
@@ -94,10 +94,9 @@ async def stage(
     """Have `fill` download into the staging folder `name` and sync it, unless that is done. The
     volume's download from another backup is removed first, and all if the disk is full."""
     folder = _folder(directory, name)
-    snapshots = local.snapshots
     await local.copies.prepare(directory, shared=local.directories().get(directory, False))
-    async with running(local), snapshots.resumable(str(folder)):
-        await snapshots.discard_unused(str(folder).rpartition("-")[0])
+    async with running(local), local.ledger.resumable(str(folder)):
+        await local.ledger.discard_unused(str(folder).rpartition("-")[0])
         if await is_complete(local, directory, name):
             return
         await local.disks.remove(folder / COMPLETE)
@@ -109,7 +108,7 @@ async def stage(
             reason = error.facts.get("restore")  # Its message may have any file's name.
             if not (reason == NO_ROOM if reason else "no space left" in error.message.lower()):
                 raise
-            await snapshots.discard(str(folder))
+            await local.ledger.discard(str(folder))
             hint = _room_hint(local, directory)
             raise NoRoom(f"the disk of {directory} is full", hint=hint) from None
         await local.disks.change("create_host_path", str(folder / COMPLETE), file=True)
@@ -119,11 +118,11 @@ async def stage(
 async def taken(local: NodeVolumes, directory: str, name: str) -> AsyncIterator[Path]:
     """Yield the directory of files that `stage` has downloaded, for the block to move away."""
     folder = _folder(directory, name)
-    async with local.snapshots.resumable(str(folder)):
+    async with local.ledger.resumable(str(folder)):
         if not await is_complete(local, directory, name):
             raise Conflict("restore volume: its files were removed meanwhile", hint="try again")
         yield folder / DATA
-        await local.snapshots.discard(str(folder))
+        await local.ledger.discard(str(folder))
 
 
 def _room_hint(local: NodeVolumes, directory: str) -> str:

@@ -138,7 +138,7 @@ class Sender:
             part.way = await self._choose_way(part, keeps_drafts)
             if part.way == COPY:
                 await part.worker.aclose()  # The next one is given the copy.
-                await stack.enter_async_context(self._local.snapshots.temporary(part.copy_name()))
+                await stack.enter_async_context(self._local.ledger.temporary(part.copy_name()))
         transfers = [partial(self._copy, part) for part in self._by_way(COPY)]
         if await together.copy(transfers, self._capture_all):
             await self._save_instant()
@@ -155,7 +155,7 @@ class Sender:
         with suppress(EdgekError):  # A host whose disk is full still needs its backup.
             directory = local.directory_for(part.volume)
             if directory and part.way == ASIDE:
-                aside: Path = await stack.enter_async_context(local.snapshots.staging(directory))
+                aside: Path = await stack.enter_async_context(local.ledger.staging(directory))
                 disk = await local.disks.inspect(directory)
                 part.spare_bytes = max(SPARE_BYTES, int(short_below(Room(disk.size, disk.free))))
                 part.aside = str(aside)

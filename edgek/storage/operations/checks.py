@@ -17,7 +17,7 @@ from edgek.controllers.claims import replica_checks, replicas
 from edgek.errors import EdgekError, NotFound
 from edgek.projects import wording
 from edgek.status.explain.volumes.replica_checks import findings
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.operations.context import Context, Items, Others, gather
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.storage.worker.folders.differences import listed

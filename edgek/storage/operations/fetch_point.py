@@ -18,8 +18,7 @@ from edgek.errors import Conflict, Unavailable
 from edgek.projects.recovery import fetched_points
 from edgek.projects.recovery.fetched_points import BACKUP, OtherPoint
 from edgek.storage import programs
-from edgek.storage.copies.interface import Copy
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import Copy, copy_name
 from edgek.storage.local import room
 from edgek.storage.offsite import reader, restoring
 from edgek.storage.operations import other_points
@@ -61,7 +60,7 @@ class Fetch:
         if only_stages:
             return
         keys = [copy_name(volume.claim_uid(), name) for volume in volumes.values()]
-        with self.local.snapshots.using(*keys):
+        with self.local.ledger.using(*keys):
             for claim, volume in volumes.items():
                 await self._keep(claim, volume, directories[claim], name, damaged[claim])
 
@@ -144,7 +143,7 @@ class Fetch:
             size_bytes=0,
             left_out=left_out,
         )
-        await self.local.snapshots.note(key, "")
+        await self.local.ledger.note(key, "")
         self.local.room.leftovers.expect_point([volume], name)
         async with restoring.taken(self.local, directory, self.staged_name(claim)) as data:
             job = jobs.KEEP(
@@ -155,4 +154,4 @@ class Fetch:
                 record=asdict(copy),
             )
             await self.local.copies.workers.run(f"keep the fetched files of the claim {claim}", job)
-        await self.local.snapshots.note(key, uid)
+        await self.local.ledger.note(key, uid)

@@ -78,7 +78,7 @@ class Import:
                 raise BadRequest(f"expected a size such as 10Gi, got {size!r}") from None
             await self._target().admitted(size)
             return
-        self.volumes.snapshots.check_replaceable(volume)
+        self.volumes.holds.check_replaceable(volume)
         if self.replace:
             return
         hint = "--replace restarts its pods and moves the present data to the trash"
@@ -101,10 +101,9 @@ class Import:
         volume = self.volume
         if volume is not None and self.updates:
             return await self._update(volume, archive)
-        snapshots = self.volumes.snapshots
         target = self._target()
         directory = self.volumes.directory_for(volume) if volume else str(target.directory())
-        async with snapshots.staging(directory) as staged:
+        async with self.volumes.ledger.staging(directory) as staged:
             usable = await room.require(
                 self.volumes,
                 directory,
@@ -113,12 +112,12 @@ class Import:
                 trashes=volume is not None and self.replace,
             )
             size_bytes = await self._unpack(archive, staged, usable)
-            fill = partial(snapshots.place, staged)
+            fill = partial(self.volumes.replacement.place, staged)
             if volume is None:
                 await target.create(self.size or f"{size_bytes // 2**30 + 1}Gi", fill)
             else:
                 await self.check()  # A pod may have begun to use it.
-                await snapshots.replace(volume, fill)
+                await self.volumes.replacement.replace(volume, fill)
         old = replaced(self.context, volume) if volume else {"oldVolume": ""}
         return {"node": self.context.config.node_name, "sizeBytes": size_bytes, **old}
 

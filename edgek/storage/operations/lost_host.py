@@ -28,6 +28,7 @@ from edgek.errors import Conflict
 from edgek.projects.project import Project
 from edgek.projects.recovery import failover, fetched_points, move_plan
 from edgek.projects.recovery.fetched_points import Contents, OtherPoint
+from edgek.storage.commits import commit
 from edgek.storage.offsite import restoring
 from edgek.storage.operations import recover
 from edgek.storage.operations.fetch_point import Fetch
@@ -119,8 +120,8 @@ async def run(fetch: Fetch, contents: Contents, home: str) -> None:
             successors = []
             for name, claim in claims.items():
                 successors.append(_successor(fetch, claim, directories[name]))
-                await local.snapshots.place(staged[name], successors[-1])
-            await local.snapshots.commit(lambda: _switch(fetch, contents, successors, lost))
+                await local.replacement.place(staged[name], successors[-1])
+            await commit(context, lambda: _switch(fetch, contents, successors, lost))
 
 
 def _require_still_lost(other: OtherPoint, lost: Sequence[str], snapshot: Snapshot) -> None:

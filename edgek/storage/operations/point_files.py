@@ -14,7 +14,7 @@ from edgek.errors import BadRequest, Unavailable
 from edgek.projects.recovery.fetched_points import OtherPoint
 from edgek.storage import programs
 from edgek.storage.context import DIRECTORY
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.offsite import layout, read_cache, reader, restoring, sender
 from edgek.storage.offsite.sizes import Size
 from edgek.storage.operations import other_points
@@ -125,6 +125,6 @@ async def in_backup(
     access = other_points.access_to(context, other.schedule)
     start = context.pod_io.start_as_root
     size = Size(found["size"], found["roomBytes"])
-    async with restoring.running(local), local.snapshots.staging(directory) as staged:
+    async with restoring.running(local), local.ledger.staging(directory) as staged:
         await reader.restore(start, access, local, directory, staged, args, size, patterns=patterns)
         yield staged / layout.DATA

@@ -491,7 +491,7 @@ async def _replace(
                 data = str(await volumes.copies.path(chosen.stored))  # It must still be there.
                 new = with_annotations(new, {FROM_COPY: chosen.stored})
             if live and damaged and await _is_usable(live, volumes):
-                await volumes.snapshots.keep_live(live, damaged, data)
+                await volumes.replacement.keep_live(live, damaged, data)
             await _commit(context, partial(_switch, context, claim, before, copy, new))
     finally:
         with trio.CancelScope(shield=True), suppress(EdgekError):  # The hold also ends by itself.
@@ -551,7 +551,7 @@ async def _prepare_successor(
             start, backup.access, volumes, backup.snapshot, str(claim.key), place
         )
         async with restoring.taken(volumes, place, name) as data:
-            await volumes.snapshots.place(data, new)
+            await volumes.replacement.place(data, new)
         return new
     if copy.kind in (BOUND, RELEASED):
         return None

@@ -31,6 +31,7 @@ from edgek.controllers.storage.replica_points import ClaimCopy
 from edgek.errors import Conflict, EdgekError
 from edgek.projects.project import Project
 from edgek.projects.recovery import failover, move_plan, moved_workloads, new_home
+from edgek.storage.commits import commit
 from edgek.storage.context import Context
 from edgek.storage.copies.damage_gate import Damaged
 from edgek.storage.layout import on_disk
@@ -140,7 +141,7 @@ class Failovers:
                         return False  # The host has returned meanwhile.
                     order = done
             if order.is_done and not order.has_followed:
-                await self._volumes.snapshots.commit(lambda: self._repin_writes(order))
+                await commit(self._context, lambda: self._repin_writes(order))
         except (EdgekError, OSError) as error:
             log.warning("replicas.not_failed_over project=%s error=%s", order.project, error)
             failed = evolve(order, problem=with_hint(error))
@@ -180,7 +181,7 @@ class Failovers:
             was_due = is_due()
             return self._switch_writes(project, lost, found, done) if was_due else []
 
-        await self._volumes.snapshots.commit(plan)
+        await commit(self._context, plan)
         if not was_due:
             return False
         taken = times.epoch_to_wire(found.taken_at)

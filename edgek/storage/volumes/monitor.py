@@ -209,7 +209,8 @@ class Monitor:
             self._shares[name] = error.message
 
     async def _sweep_snapshots(self, _: str) -> None:
-        await self._volumes.snapshots.sweep()
+        await self._volumes.holds.release_abandoned()
+        await self._volumes.ledger.sweep()
         if self._context.snapshot.has(ProjectHistory):
             await self._volumes.room.leftovers.sweep()
 
@@ -334,7 +335,7 @@ class Monitor:
             self._wake()
         await volumes.bin.report(inspection)
         if path not in self._searched and path in volumes.folders().snapshot_directories():
-            await volumes.snapshots.note_inherited(path)
+            await volumes.ledger.note_inherited(path)
             self._searched.add(path)
         await volumes.state.save()
 

@@ -19,7 +19,8 @@ from edgek.api.meta import ObjectKey
 from edgek.errors import Conflict, NotFound
 from edgek.projects.updates.points import point_requests
 from edgek.storage.context import Context
-from edgek.storage.copies.snapshots import Snapshots, copy_name
+from edgek.storage.copies.interface import copy_name
+from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.local.state import VolumeState
 
 GRACE_S = 50.0  # for a point to arrive after the end of its attempt

@@ -20,9 +20,11 @@ from edgek.controllers.runtime.writes import delete
 from edgek.errors import Conflict, NoRoom, NotFound, Unavailable
 from edgek.host.facts.disk import Room, short_of
 from edgek.projects.updates.points import new_points, retention
+from edgek.storage.commits import commit
 from edgek.storage.context import Context
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.copies.point_snapshots import Points
-from edgek.storage.copies.snapshots import Snapshots, copy_name
+from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.layout.on_disk import COPIES, FREE_SPACE
 from edgek.storage.local import room
 from edgek.storage.local.directories import Directories
@@ -257,7 +259,7 @@ class PointRoom:
             return [delete(point)] if point else []
 
         async with self.leftovers.removing:
-            await self._snapshots.commit(deletion)
+            await commit(self._context, deletion)
             for uid in old.claim_uids:
                 with suppress(NotFound):
                     await self._snapshots.remove(uid, old.name)

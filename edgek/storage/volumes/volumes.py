@@ -21,8 +21,11 @@ from edgek.storage.local.directories import Directories, directory_of
 if TYPE_CHECKING:
     from edgek.storage.copies.damage_gate import DamageGate
     from edgek.storage.copies.folder_restore import FolderRestore
+    from edgek.storage.copies.holding import Holds
+    from edgek.storage.copies.ledger import Ledger
     from edgek.storage.copies.node import NodeCopies
     from edgek.storage.copies.point_snapshots import Points
+    from edgek.storage.copies.replacement import Replacement
     from edgek.storage.copies.results import Results
     from edgek.storage.copies.snapshots import Snapshots
     from edgek.storage.volumes.point_room import PointRoom
@@ -45,33 +48,65 @@ class NodeVolumes(Directories):
 
         return Results(self._context, self, self.copies)
 
-    @property
+    @cached_property
     def damage(self) -> DamageGate:
-        return self.snapshots.damage
+        from edgek.storage.copies.damage_gate import DamageGate
+
+        return DamageGate(self._context, self.copies)
+
+    @cached_property
+    def ledger(self) -> Ledger:
+        from edgek.storage.copies.ledger import Ledger
+
+        return Ledger(self._context, self, self.copies)
+
+    @cached_property
+    def holds(self) -> Holds:
+        from edgek.storage.copies.holding import Holds
+
+        return Holds(self._context, self, self.ledger)
 
     @cached_property
     def snapshots(self) -> Snapshots:
         from edgek.storage.copies.snapshots import Snapshots
 
-        return Snapshots(
+        return Snapshots(self._context, self, self.copies, self.ledger, self.holds)
+
+    @cached_property
+    def replacement(self) -> Replacement:
+        from edgek.storage.copies.replacement import Replacement
+
+        return Replacement(
             self._context,
             self,
             self.copies,
-            lambda *a: self.folder_restore.prepare(*a),
-            lambda *a: self.folder_restore.carry_over(*a),
+            self.ledger,
+            self.holds,
+            self.snapshots,
+            self.damage,
+            self.folder_restore,
         )
 
     @cached_property
     def folder_restore(self) -> FolderRestore:
         from edgek.storage.copies.folder_restore import FolderRestore
 
-        return FolderRestore(self._context, self, self.copies, self.snapshots)
+        return FolderRestore(self._context, self, self.copies, self.ledger)
 
     @cached_property
     def points(self) -> Points:
         from edgek.storage.copies.point_snapshots import Points
 
-        return Points(self._context, self, self.copies, self.snapshots, self.folder_restore)
+        return Points(
+            self._context,
+            self,
+            self.copies,
+            self.snapshots,
+            self.folder_restore,
+            self.ledger,
+            self.holds,
+            self.damage,
+        )
 
     @cached_property
     def room(self) -> PointRoom:
@@ -111,7 +146,7 @@ class NodeVolumes(Directories):
             place = partial(self.disks.change, "restore", directory, name=name, record=record)
             trashed = entry.seconds_left is not None
             if entry.kind == records.SNAPSHOT and await self.disks.shares_files(entry.path):
-                async with self.snapshots.staging(directory) as staged:
+                async with self.ledger.staging(directory) as staged:
                     await self._duplicate(entry, staged)
                     await place(entry=str(staged.relative_to(directory)), trashed=False)
                 await self.disks.change("expire", directory, entry=entry.name, trashed=trashed)

@@ -11,6 +11,7 @@ from edgek.cluster.cache import claims
 from edgek.controllers.claims import folders
 from edgek.controllers.claims.known_copies import BACKUP
 from edgek.controllers.storage import folder_restore, recovery
+from edgek.storage.commits import commit
 from edgek.storage.copies.folder_restore import FolderRestore
 from edgek.storage.layout import on_disk
 from edgek.storage.local import directories
@@ -38,9 +39,7 @@ async def _ends_what_has_begun(self, volume):
     if not folder_restore.has_begun(volume):
         return await _run(self, volume)
     target, snapshot = folders.target_of(volume), self._context.snapshot
-    return await self._volumes.snapshots.commit(
-        lambda: folder_restore.end(volume, target, snapshot)
-    )
+    return await commit(self._context, lambda: folder_restore.end(volume, target, snapshot))
 
 
 async def _removes_stale(self, name, known=None):

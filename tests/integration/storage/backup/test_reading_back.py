@@ -15,7 +15,7 @@ from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.errors import Conflict, Unavailable
 from edgek.storage.backup import offsite
 from edgek.storage.backup.hosts import Hosts
-from edgek.storage.copies import snapshots
+from edgek.storage.copies import ledger
 from edgek.storage.offsite import layout, reader, remarks, restoring, saved_attributes, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.offsite.sizes import Size
@@ -245,8 +245,8 @@ async def test_a_rehearsal_gives_way_to_a_restore_and_is_removed_after_a_crash(n
                 await rehearsing().__aenter__()
     folder.mkdir()
     node.volumes.state.snapshots.update(noted)  # That is what a crash leaves.
-    monkeypatch.setattr(snapshots, "LINGER_S", 0)
-    await node.volumes.snapshots.sweep()
+    monkeypatch.setattr(ledger, "LINGER_S", 0)
+    await node.volumes.ledger.sweep()
     assert not folder.exists()
 
 

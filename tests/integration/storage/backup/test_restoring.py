@@ -13,7 +13,7 @@ from edgek.errors import Conflict, NoRoom, Unavailable
 from edgek.storage import archive
 from edgek.storage.backup import repository as repositories
 from edgek.storage.backup import volumes
-from edgek.storage.copies import snapshots
+from edgek.storage.copies import ledger
 from edgek.storage.layout.on_disk import SPARE_BYTES
 from edgek.storage.local import room
 from edgek.storage.offsite import layout, reader, restoring, sender
@@ -166,17 +166,17 @@ async def test_a_full_disk_gets_its_room_back_and_two_restores_do_not_mix(node):
 
 async def test_what_is_given_up_expires_but_not_while_a_restore_goes_on(node, monkeypatch):
     async def slowly(data):
-        await node.volumes.snapshots.sweep()
+        await node.volumes.ledger.sweep()
         assert restore.folder.exists()
         await restore.fill(data)
 
     restore = Restore(node)
     await restore.stage()
-    monkeypatch.setattr(snapshots, "LINGER_S", 0)
-    await node.volumes.snapshots.sweep()
-    monkeypatch.setattr(snapshots, "UNCLAIMED_S", 0)
+    monkeypatch.setattr(ledger, "LINGER_S", 0)
+    await node.volumes.ledger.sweep()
+    monkeypatch.setattr(ledger, "UNCLAIMED_S", 0)
     await restore.stage(slowly, restoring.name_of("pvc-next", "monday"))
-    await node.volumes.snapshots.sweep()
+    await node.volumes.ledger.sweep()
     assert not [*restore.folder.parent.glob(".restoring-*")]
 
 

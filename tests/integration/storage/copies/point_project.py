@@ -4,7 +4,7 @@ import trio
 
 from edgek.api.kinds.persistentvolume import FROM_COPY, HOLD, REWINDING
 from edgek.controllers.storage import switch
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 
 
 class Project:

@@ -13,7 +13,7 @@ from edgek.api.meta import ObjectKey
 from edgek.controllers.storage import switch
 from edgek.errors import Conflict
 from edgek.storage.copies.damage_gate import Damaged, DamageGate
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.layout import on_disk
 from edgek.storage.worker.attributes import ACL
 from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
@@ -106,7 +106,7 @@ async def test_a_point_gives_the_right_bytes_or_leaves_the_named_file(project, w
     else:
         finish = partial(switch.switch, snapshot=project.snapshot, keep=False)
         restore = partial(
-            volumes.snapshots.restore_all, [project.rig.volume()], {project.uid: "one"}, finish
+            volumes.replacement.restore_all, [project.rig.volume()], {project.uid: "one"}, finish
         )
     error = await refused_and_agreed(volumes.damage, restore)
 
@@ -144,7 +144,7 @@ async def test_a_flipped_bit_is_named_and_never_restored(project, way, seed):
             await project.begin_restore("one", "present")
         else:
             finish = partial(switch.switch, snapshot=project.snapshot, keep=False)
-            await volumes.snapshots.restore_all([volume], {project.uid: "one"}, finish)
+            await volumes.replacement.restore_all([volume], {project.uid: "one"}, finish)
 
     error = await refused_and_agreed(volumes.damage, restore)
     if way == "rewind":

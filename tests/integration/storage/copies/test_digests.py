@@ -7,7 +7,7 @@ import time
 import pytest
 
 from edgek.errors import Conflict
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.worker.transfer import damage, digest_file
 from edgek.storage.worker.transfer.generation import DIGEST_LOG, DIGESTS, Records
 from tests.integration.storage.copies.copying import MIB, pair, pytestmark, tree  # noqa: F401

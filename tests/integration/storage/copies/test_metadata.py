@@ -15,7 +15,7 @@ from edgek.api.kinds.persistentvolume import PLACED, REWINDING
 from edgek.controllers.storage import switch
 from edgek.errors import Unavailable
 from edgek.storage import archive
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.worker import attributes, jobs, listing
 from edgek.storage.worker.attributes import ACL, DEVICE, OWNER
 from edgek.storage.worker.transfer.damage import Damage

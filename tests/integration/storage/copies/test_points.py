@@ -8,7 +8,7 @@ import pytest
 from edgek.controllers.storage import move
 from edgek.errors import Conflict, Unavailable
 from edgek.storage.copies import point_snapshots, workers
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.volumes import mover
 from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
 from tests.integration.storage.copies.point_project import Project

@@ -19,6 +19,7 @@ from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, losses, switch
 from edgek.errors import Unavailable
 from edgek.host.runtime.exec.nsexec import open_zygote
+from edgek.storage.commits import commit
 from edgek.storage.operations import recover
 from edgek.storage.volumes.mover import Mover, end_of_second
 from tests.integration.storage.copies.copying import Side, pytestmark  # noqa: F401
@@ -56,7 +57,7 @@ class FolderClaim:
         await self.volumes.ensure(self.bound())
 
     async def commit(self, writes):
-        await self.volumes.snapshots.commit(lambda: writes)
+        await commit(self.volumes._context, lambda: writes)
 
     async def mark(self, obj, marks):
         await self.commit(edit(obj, with_annotations(obj, marks)))
@@ -283,7 +284,7 @@ async def test_a_rewind_away_from_the_folder_spares_the_same(site, source, mount
     async def fill(new):
         tree(Path(new.path()), dict.fromkeys(ALL, "old"))
 
-    await site.volumes.snapshots.replace(site.bound(), fill)
+    await site.volumes.replacement.replace(site.bound(), fill)
     wanted = dict.fromkeys(ALL, "sent") | dict.fromkeys(replaced, "old")
     assert files(Path(site.bound().path())) == wanted
     assert ("'compose.yaml'" in site.note()) == (source == "." and WRITTEN in mounts)

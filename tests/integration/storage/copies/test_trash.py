@@ -259,7 +259,7 @@ async def test_a_restore_on_a_disk_that_is_62_percent_full_is_refused(disks, pai
     restore = partial(near.copies.activate, pair.name, keep=True, trashes=True)
     figures = "needs 93 MiB, but .* has 11. MiB free, of which 30 MiB must stay free, or the trash"
     with pytest.raises(Unavailable, match=figures) as refusal:
-        await near.volumes.snapshots.replace(pair.volume, restore)
+        await near.volumes.replacement.replace(pair.volume, restore)
     assert "edgek volume purge" in refusal.value.hint
     assert sorted(os.listdir(near.rig.directory)) == [".edgek", "pvc-data"]
     pair.name = "snapshot-t"
@@ -276,7 +276,7 @@ async def test_reflinks_need_no_room(disks, pair):
     (pair.source / "rows").write_bytes(b"x" * 150 * MIB)
     await pair.send(node=NODE)
     restore = partial(near.copies.activate, pair.name, keep=True, trashes=True)
-    await near.volumes.snapshots.replace(pair.volume, restore)
+    await near.volumes.replacement.replace(pair.volume, restore)
     (new,) = near.rig.directory.glob("pvc-*-e2-*/rows")
     assert new.stat().st_size == 150 * MIB
 

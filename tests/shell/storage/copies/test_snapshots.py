@@ -9,7 +9,7 @@ from edgek.cluster.store.api import Delete
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import move, switch
 from edgek.errors import Conflict, NotFound, Unavailable
-from edgek.storage.copies import snapshots
+from edgek.storage.copies import ledger
 from edgek.storage.copies.freeze import freeze
 from edgek.storage.copies.interface import Copy
 from edgek.storage.volumes.volumes import NodeVolumes
@@ -89,7 +89,7 @@ async def test_snapshots_stay_as_long_as_their_claim(rig, autojump_clock, disk):
     with pytest.raises(Conflict, match="already exists"):
         await take(rig, "one")
     await rig.restart()
-    await trio.sleep(2 * snapshots.LINGER_S)
+    await trio.sleep(2 * ledger.LINGER_S)
     assert await kept(rig) == ["one"]
     rig.store.commit_now([Delete(ObjectKey("PersistentVolumeClaim", "default", "data"))])
     await trio.sleep(5)
@@ -103,9 +103,9 @@ async def test_temporary_and_interrupted_snapshots_expire_after_a_restart(
     with trio.move_on_after(5):
         await take(rig, "interrupted")
     await rig.restart()
-    await trio.sleep(snapshots.LINGER_S / 2)
+    await trio.sleep(ledger.LINGER_S / 2)
     assert (len(disk.complete), len(disk.unfinished), await kept(rig)) == (1, 1, [])
-    await trio.sleep(snapshots.LINGER_S)
+    await trio.sleep(ledger.LINGER_S)
     assert (disk.complete, disk.unfinished, disk.trashed) == ({}, set(), [])
 
 
@@ -146,7 +146,7 @@ async def test_a_cancelled_restore_leaves_the_claim_as_it_was(rig, autojump_cloc
 
     monkeypatch.setattr(volumes, "wait_stopped", never_stops)
     with trio.move_on_after(60):
-        await volumes.snapshots.replace(rig.volume(), fill)
+        await volumes.replacement.replace(rig.volume(), fill)
     assert HOLD not in rig.volume().metadata.annotations
     assert sorted(path.name for path in rig.directory.iterdir()) == [".edgek", "pvc-data"]
 
@@ -155,7 +155,7 @@ async def test_the_copy_of_a_move_that_ended_unseen_expires(rig, autojump_clock,
     def mark(value):
         rig.store.commit_now(edit(rig.volume(), with_annotations(rig.volume(), {MOVE: value})))
 
-    monkeypatch.setattr(snapshots, "UNCLAIMED_S", 100)
+    monkeypatch.setattr(ledger, "UNCLAIMED_S", 100)
     rig.stop()
     elsewhere = with_annotations(rig.volume(), {"edgek.dev/node": "source"})
     moving = move.Move(id="1", node=NODE, volumes=(elsewhere.key.name,))
@@ -198,9 +198,9 @@ async def test_a_snapshot_that_is_being_deleted_cannot_be_read(rig, autojump_clo
 async def test_an_import_gets_the_room_of_one_that_a_crash_has_left(rig, autojump_clock):
     await rig.pods.storage.volumes.get().ensure(rig.volume())
     (left := rig.directory / ".edgek/import-00").mkdir()
-    await rig.pods.storage.volumes.get().snapshots.note(str(left), "")
+    await rig.pods.storage.volumes.get().ledger.note(str(left), "")
     await rig.restart()
-    staging = rig.pods.storage.volumes.get().snapshots.staging
+    staging = rig.pods.storage.volumes.get().ledger.staging
     async with staging(str(rig.directory)) as first:
         assert not left.exists()
         first.mkdir()

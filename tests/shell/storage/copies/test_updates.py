@@ -523,7 +523,7 @@ async def test_without_its_snapshot_a_workload_is_not_rolled_back(autojump_clock
         if accident == "deleted":
             await snapshots.remove(volume.claim_uid(), taken.name)
         else:
-            await snapshots.replace(volume, fill)
+            await site.rig.pods.storage.volumes.get().replacement.replace(volume, fill)
         await site.runs("v2")
         site.fail()
         await site.wait(10)

@@ -24,7 +24,7 @@ from edgek.errors import NoRoom
 from edgek.host.mounts.folders import Folders
 from edgek.projects.updates.history import with_undone
 from edgek.projects.updates.points import point_requests, retention
-from edgek.storage.copies.snapshots import copy_name
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.copies.workers import Workers
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.local import room
@@ -76,7 +76,7 @@ class FolderNode:
         record = {"name": place.name, "node": NODE, "claim_uid": uid, "epoch": 1, "generation": 1}
         record |= {"taken_at": self.now, "atomic": True, "size_bytes": units * UNIT}
         (place / "record.json").write_text(json.dumps(record))
-        await self.volumes.snapshots.note(place.name, uid)
+        await self.volumes.ledger.note(place.name, uid)
 
     async def add_update_snapshot(self, name: str, units: int) -> None:
         await self.add_snapshot(name, units)

@@ -25,7 +25,7 @@ from edgek.controllers.storage import volume as volume_controller
 from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import serve
-from edgek.storage.copies import snapshots  # noqa: F401  (An import would let virtual time pass.)
+from edgek.storage.copies import replacement  # noqa: F401  (An import lets virtual time pass.)
 from edgek.storage.operations import recover, trash
 from edgek.storage.volumes import mover  # noqa: F401
 from tests.support.objects.memberkit import member
