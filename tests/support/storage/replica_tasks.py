@@ -36,6 +36,7 @@ class FakeCopies:
         self.here, self.sent, self.listings, self.failure = {}, [], 0, ""
         self.trashed, self.freeze_s = [], 0.25
         self.unwatched = ""
+        self.workers = self
 
     async def send(self, volume, node, name, *, pause, stage):
         self.sent.append(trio.current_time())
@@ -60,8 +61,7 @@ class FakeCopies:
     async def path(self, name):
         return self.here[name][1]
 
-    async def query(self, what, do, **job):
-        assert do == "damage"
+    async def query(self, what, job):
         return {"count": 0, "topmost": []}
 
     async def require_room(self, name, volume):

@@ -25,6 +25,10 @@ class FakeCopies:
     def __init__(self):
         self.complete, self.unfinished, self.failure = {}, set(), None
         self.trashed = []
+        self.checks = self.workers = self
+
+    async def complete_digests(self, name):
+        pass
 
     async def send(self, volume, node, name, *, pause, progress):  # noqa: F811
         self.unfinished.add(name)

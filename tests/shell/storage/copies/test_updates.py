@@ -61,6 +61,7 @@ class UpdatingNode:
 
     def __init__(self, rig, kind, monkeypatch):
         self.rig, self.kind, self.copies = rig, kind, {}
+        self.checks = self.workers = self
         self.saw = {}  # by version: the files that it has ever found in a claim
         self.steps, self.cut_at, self.is_off = 0, None, False
         self.full = ""  # the part of a copy that fails: ahead, last or restore
@@ -110,7 +111,10 @@ class UpdatingNode:
     async def path(self, name):
         return Path("/copies", name, "1/data")
 
-    async def query(self, _what, _do, **_):
+    async def complete_digests(self, _name):
+        pass
+
+    async def query(self, _what, _job):
         found = {"count": len(self.damaged), "first": self.damaged, "topmost": []}
         return {**found, "digest": "", "claim_uid": ""}
 
