@@ -1,4 +1,4 @@
-"""The program that lists and copies a container's files, with the records of `file_access.py`.
+"""The program that lists and copies a container's files, with the records of `files/records.py`.
 
 It starts as root in Podman's namespaces, and runs nothing of the image. It opens the container's
 root, and then takes the ids and capabilities that an exec would have, so that the kernel decides
@@ -29,7 +29,12 @@ from pathlib import PurePosixPath
 
 from edgek import syscalls
 from edgek.storage import file_access, written_files
-from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
+from edgek.storage.files.lookup import located, requested
+from edgek.storage.files.owners import Owner, host_ids
+from edgek.storage.files.receiving import Receiver
+from edgek.storage.files.records import Record, Records, serve
+from edgek.storage.trees.by_descriptor import opened
+from edgek.storage.trees.errors import FileError, Refused
 
 Verb = Callable[[Records, Record, Record], None]
 
@@ -46,7 +51,7 @@ def _call(function: str, *arguments: object) -> None:
     """Call a function of the C library that Python lacks. Raises OSError."""
     if getattr(ctypes.CDLL(None, use_errno=True), function)(*arguments) != 0:
         number = ctypes.get_errno()
-        raise file_access.FileError(number, os.strerror(number), function)
+        raise FileError(number, os.strerror(number), function)
 
 
 def _enter(job: Record) -> bool:
@@ -108,7 +113,7 @@ def _drop_privileges(job: Record) -> None:
 def _stat(records: Records, job: Record, request: Record) -> None:
     """Say whether the path leads to a directory."""
     is_directory = False
-    with suppress(OSError), file_access.requested(job, request) as (_, name):
+    with suppress(OSError), requested(job, request) as (_, name):
         is_directory = name == "."
     records.send("entry", isDirectory=is_directory)
 
@@ -146,7 +151,7 @@ class _IntoContainer(Receiver):
     def _written(self, target: str) -> AbstractContextManager[tuple[int, str]]:
         """Locate an earlier file, which may be in a directory that was merged through a link."""
         request = {"path": posixpath.join(self._top_path, target), "follow": False}
-        return file_access.requested({"root": self._root, "isContainer": True}, request)
+        return requested({"root": self._root, "isContainer": True}, request)
 
     def _attributes(
         self, record: Record, parent: os.stat_result, old: os.stat_result | None
@@ -171,8 +176,8 @@ def _upload(records: Records, job: Record, request: Record) -> None:
 
     records.on_data = check_running
     if request.get("owner"):
-        file_access.host_ids(request["owner"])
-    with file_access.requested(job, request) as (directory, name):
+        host_ids(request["owner"])
+    with requested(job, request) as (directory, name):
         receiver = _IntoContainer(records, job["root"], request)
         receiver.receive(directory, name, request["path"], request["name"])
     check_running()
@@ -212,4 +217,4 @@ VERBS: dict[str, Verb] = {
 
 def main() -> None:
     inside = {name: partial(_in_container, verb) for name, verb in VERBS.items()}
-    file_access.main({**inside, "written": _written})
+    serve({**inside, "written": _written})

@@ -1,4 +1,4 @@
-"""The program behind `edgek project restore --file`, with the records of `file_access.py`.
+"""The program behind `edgek project restore --file`, with the records of `files/records.py`.
 
 It reads a file or a folder of a point, or puts one back into a volume whose pods keep running. It
 runs as root in Podman's namespaces, and uses only the standard library.
@@ -19,8 +19,14 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import PurePosixPath
 from urllib.parse import quote, unquote
 
-from edgek.storage import file_access, refusals
-from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused, located, opened
+from edgek.storage import refusals
+from edgek.storage.files.lookup import located
+from edgek.storage.files.owners import Owner
+from edgek.storage.files.receiving import Receiver
+from edgek.storage.files.records import Record, Records, serve
+from edgek.storage.files.sending import send_tree, used_bytes
+from edgek.storage.trees.by_descriptor import opened, status_of, walk
+from edgek.storage.trees.errors import Refused
 from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.open_files import has_writer
 
@@ -54,10 +60,10 @@ def _has(records: Records, job: Record, _request: Record) -> None:
         records.send("has", exists=False)
         return
     with located(job["root"], path) as (directory, name):
-        every = file_access.walk(directory, name, path)
+        every = walk(directory, name, path)
         sizes = Counter(size=0, roomBytes=0)
         for status in (status for _, status, _ in every if stat.S_ISREG(status.st_mode)):
-            sizes.update(size=status.st_size, roomBytes=file_access.used_bytes(status))
+            sizes.update(size=status.st_size, roomBytes=used_bytes(status))
         journal = shown(_journal_of(directory, name))
         folder = os.readlink(f"/proc/self/fd/{directory}")
         with opened(job["root"], os.O_PATH) as root:
@@ -68,7 +74,7 @@ def _has(records: Records, job: Record, _request: Record) -> None:
 def _exists(root: str, path: str) -> bool:
     try:
         with located(root, path) as (directory, name):
-            return file_access.status_of(directory, name) is not None
+            return status_of(directory, name) is not None
     except OSError as error:
         if error.errno != errno.ENOENT:
             raise
@@ -80,9 +86,7 @@ def _read(records: Records, job: Record, _request: Record) -> None:
     path = job["path"]
     with located(job["root"], path) as (directory, name):
         records.send("found", isFolder=name == ".")
-        file_access.send_tree(
-            records, directory, name, path, left_out=job["left_out"], describe=_with_acl
-        )
+        send_tree(records, directory, name, path, left_out=job["left_out"], describe=_with_acl)
 
 
 def _with_acl(fd: int, mode: int) -> Record:
@@ -134,7 +138,7 @@ def _check_outside_databases(root: str, path: str) -> None:
     nearest = next(str(p) for p in PurePosixPath(path, "_").parents if _exists(root, str(p)))
     top = os.stat(root)
     with located(root, nearest) as (directory, _), ExitStack() as stack:
-        while not any(file_access.status_of(directory, marker) for marker in _OF_DATABASES):
+        while not any(status_of(directory, marker) for marker in _OF_DATABASES):
             if os.path.samestat(os.fstat(directory), top):
                 return
             above = stack.enter_context(opened("..", os.O_PATH, directory))
@@ -149,9 +153,7 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
     if journal := _journal_of(directory, name):
         raise Refused(f"{path} is a database with changes in {journal}; {_INSTEAD}")
-    if name.endswith(JOURNALS) and file_access.status_of(
-        directory, name.rpartition("-")[0] or name
-    ):
+    if name.endswith(JOURNALS) and status_of(directory, name.rpartition("-")[0] or name):
         raise Refused(f"{path} is the journal of a database, whose files must agree; {_INSTEAD}")
 
     def check(parent: int, child: str, place: str, status: os.stat_result) -> None:
@@ -162,8 +164,8 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
         if child in _OF_DATABASES or (child.endswith(JOURNALS) and status.st_size):
             raise Refused(f"{place} belongs to a database, whose files must agree; {_INSTEAD}")
 
-    if file_access.status_of(directory, name):
-        for _ in file_access.walk(directory, name, path, check):
+    if status_of(directory, name):
+        for _ in walk(directory, name, path, check):
             pass
 
 
@@ -180,7 +182,7 @@ def _make_parents(root: str, path: str) -> None:
     """Create the missing directories above the path, each with its parent's owner and mode."""
     for parent in reversed(PurePosixPath(path).parents):
         with located(root, str(parent)) as (directory, name):
-            if file_access.status_of(directory, name) is None:
+            if status_of(directory, name) is None:
                 above = os.fstat(directory)
                 os.mkdir(name, 0o700, dir_fd=directory)
                 with opened(name, os.O_DIRECTORY | os.O_NOFOLLOW, directory) as made:
@@ -211,7 +213,7 @@ class _PutBack(Receiver):
         return (record["uid"], record["gid"]), record["mode"] & 0o777 | inherited
 
     def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
-        old = file_access.status_of(directory, name)
+        old = status_of(directory, name)
         if old and name != "." and stat.S_ISDIR(old.st_mode) != (record["op"] == "directory"):
             self._displace(directory, name, path)
             old = None
@@ -296,4 +298,4 @@ def _are_equal(directory: int, one: str, other: str, mode_limit: int) -> bool:
 
 
 def main() -> None:
-    file_access.main({"has": _has, "read": _read, "put": _put})
+    serve({"has": _has, "read": _read, "put": _put})

@@ -10,8 +10,12 @@ from pathlib import Path
 from edgek.cli.volumes.places import session
 from edgek.client.routes.volumes import FilesAddress
 from edgek.procedures.hosts import local_files
-from edgek.storage import file_access
-from edgek.storage.file_access import Owner, Receiver, Record, Records, Refused
+from edgek.storage.files.owners import Owner
+from edgek.storage.files.receiving import Receiver
+from edgek.storage.files.records import Record, Records
+from edgek.storage.files.sending import send_tree
+from edgek.storage.trees.by_descriptor import opened
+from edgek.storage.trees.errors import Refused
 
 
 class ContainerPath:
@@ -44,8 +48,8 @@ def send(records: Records, source: Path, *, as_tar: bool = False) -> None:
     sticky bits are sent too, and a `source` that is a special file is skipped."""
     name = source.name or "."
     linked: dict[tuple[int, int], str] | None = {} if as_tar else None
-    with file_access.opened(str(source.parent), os.O_PATH) as directory:
-        file_access.send_tree(records, directory, name, str(source), may_skip=as_tar, linked=linked)
+    with opened(str(source.parent), os.O_PATH) as directory:
+        send_tree(records, directory, name, str(source), may_skip=as_tar, linked=linked)
 
 
 def receive(records: Records, target: Path) -> None:

@@ -23,7 +23,7 @@ from edgek.client import kinds
 from edgek.client.failure import Failure
 from edgek.client.http import Client
 from edgek.client.routes import volumes
-from edgek.storage.file_access import Record
+from edgek.storage.files.records import Record
 
 
 class CopySide(NamedTuple):

@@ -1,4 +1,4 @@
-"""Translates between tar archives and the records of `edgek.storage.file_access`."""
+"""Translates between tar archives and the records of `edgek.storage.files.records`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ import tarfile
 from collections.abc import Callable, Iterator
 from typing import IO, Any
 
-from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
+from edgek.storage.files.records import CHUNK_BYTES, Record, Records
+from edgek.storage.trees.errors import Refused
 
 _NS = 10**9
 _TYPES = {

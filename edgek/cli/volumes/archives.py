@@ -23,7 +23,8 @@ from edgek.client.records import Show
 from edgek.client.routes import file_sessions
 from edgek.client.routes.volumes import exported, url
 from edgek.procedures.hosts import local_files
-from edgek.storage.file_access import CHUNK_BYTES, Owner, Record
+from edgek.storage.files.owners import Owner
+from edgek.storage.files.records import CHUNK_BYTES, Record
 
 _bandwidth_option = click.option(
     "--bandwidth",

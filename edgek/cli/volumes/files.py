@@ -24,8 +24,12 @@ from edgek.client.http import Client
 from edgek.client.routes.file_sessions import is_local
 from edgek.client.routes.volumes import FilesAddress
 from edgek.procedures.hosts import local_files
-from edgek.storage import file_access
-from edgek.storage.file_access import Owner, Record, Refused
+from edgek.storage.files.owners import Owner, chown_tree, located_on_host
+from edgek.storage.files.receiving import Receiver
+from edgek.storage.files.records import Record
+from edgek.storage.files.sending import send_tree, size_of
+from edgek.storage.trees.by_descriptor import opened
+from edgek.storage.trees.errors import Refused
 from edgek.util.humanize import counted
 
 _container_option = click.option(
@@ -248,8 +252,8 @@ def _chown_as_root(path: str, task: Record) -> int:
             f"nothing was changed: edgek's user may not change {escaped(task['file'])}",
             f"on node {task['node']}, run: sudo {command}",
         )
-    with file_access.located_on_host(path) as (directory, name):
-        return file_access.chown_tree(directory, name, path, task["owner"])
+    with located_on_host(path) as (directory, name):
+        return chown_tree(directory, name, path, task["owner"])
 
 
 def _entries(verb: str, place: FilesAddress) -> list[Record]:
@@ -283,14 +287,14 @@ def upload(source: str, place: FilesAddress, owner: Owner | None) -> None:
     os.stat(source)
     parent, name = os.path.split(os.path.realpath(source))
     with (
-        file_access.opened(parent, os.O_PATH) as directory,
+        opened(parent, os.O_PATH) as directory,
         session("upload", place, name=own_name(source), owner=owner) as records,
     ):
         name, shown = name or ".", options.on_terminal(sys.stderr)
-        total = file_access.size_of(directory, name, source) if shown else None
+        total = size_of(directory, name, source) if shown else None
         with progress_bar("Copying", total) as bar:
             records.on_data = bar.advance
-            file_access.send_tree(records, directory, name, source)
+            send_tree(records, directory, name, source)
             records.flush()
             records.receive()
 
@@ -308,5 +312,5 @@ def download(place: FilesAddress, target: str) -> None:
             raise Refused(f"{target} is a symbolic link; name a file or a directory")
         with progress_bar("Copying", records.receive()["size"] if shown else None) as bar:
             records.on_data = bar.advance
-            receiver = file_access.Receiver(records, in_volume=False, umask=umask)
+            receiver = Receiver(records, in_volume=False, umask=umask)
             receiver.receive(directory, name, target, own_name(place.path))

@@ -15,7 +15,7 @@ from edgek.client.routes.volumes import BASE, FilesAddress
 from edgek.util.humanize import binary_size
 
 if TYPE_CHECKING:
-    from edgek.storage.file_access import Records
+    from edgek.storage.files.records import Records
 
 POD_FILES = "/apis/edgek.dev/v1/files"
 _PREFIXES = {

@@ -18,7 +18,7 @@ from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
 from edgek.client.routes import damage
 from edgek.client.routes.volumes import FilesAddress, records, url
-from edgek.storage.file_access import Record
+from edgek.storage.files.records import Record
 
 claim_argument = click.argument("claim", shell_complete=places.claims)
 freeze_option = click.option(

@@ -14,7 +14,8 @@ from edgek.client import caller
 from edgek.client.channels import CLOSE, ERROR, STDERR, STDIN, STDOUT, exit_code, open_socket
 from edgek.client.failure import Failure, escaped, one_line
 from edgek.client.http import Client
-from edgek.storage.file_access import CHUNK_BYTES, Record, Records, Refused
+from edgek.storage.files.records import CHUNK_BYTES, Record, Records
+from edgek.storage.trees.errors import Refused
 
 STDERR_BYTES_MAX = 2048
 PROGRESS, WARNING = 5, 6  # the channels of `util/progress.py`, which is slow to import

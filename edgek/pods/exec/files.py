@@ -14,7 +14,7 @@ from edgek.host.mounts.prepare import empty_dir, memory_dir
 from edgek.host.mounts.usage import MEMORY
 from edgek.host.runtime.exec import oci
 from edgek.host.runtime.exec.overrides import Overrides
-from edgek.storage.file_access import UNMAPPED_ID
+from edgek.storage.files.owners import UNMAPPED_ID
 from edgek.storage.programs import python_module
 
 

@@ -112,6 +112,6 @@ def _remedy(
 
 
 def _is_system(path: Path) -> bool:
-    from edgek.storage.file_access import is_system  # An idle agent does not need its memory.
+    from edgek.storage.files.owners import is_system  # An idle agent does not need its memory.
 
     return is_system(str(path.resolve()))

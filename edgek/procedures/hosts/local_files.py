@@ -22,7 +22,9 @@ from typing import IO, BinaryIO
 from edgek.client.failure import Failure
 from edgek.host.install.system import USER
 from edgek.procedures.manifests.trust import granted_folders
-from edgek.storage.file_access import LINKS_MAX, UNMAPPED_ID, opened
+from edgek.storage.files.lookup import LINKS_MAX
+from edgek.storage.files.owners import UNMAPPED_ID
+from edgek.storage.trees.by_descriptor import opened
 from edgek.util import atomic
 
 _FOLDER = getattr(os, "O_PATH", 0) | os.O_DIRECTORY | os.O_NOFOLLOW  # Only Linux has O_PATH.

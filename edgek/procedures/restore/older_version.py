@@ -12,7 +12,7 @@ from edgek.client.http import Client
 from edgek.client.routes.file_sessions import session_at
 from edgek.procedures import chooser, local_time, points
 from edgek.procedures.restore import choice, one_file
-from edgek.storage.file_access import Refused
+from edgek.storage.trees.errors import Refused
 
 READ_BYTES_MAX = 256 << 20  # of all versions together, which may come over a slow link
 

@@ -25,9 +25,12 @@ from edgek.procedures import chooser, local_time
 from edgek.procedures.restore import choice, planning
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.projects.compose.names import dns_name
-from edgek.storage import file_access
-from edgek.storage.file_access import Records, Refused
+from edgek.storage.files.lookup import located
+from edgek.storage.files.receiving import Receiver
+from edgek.storage.files.records import Records
 from edgek.storage.point_files import quoted, unquoted
+from edgek.storage.trees.by_descriptor import opened, remove_tree
+from edgek.storage.trees.errors import Refused
 from edgek.storage.worker.folders.differences import listed
 from edgek.util.humanize import binary_size, counted
 
@@ -326,7 +329,7 @@ def _download(source: PathInPoint, size: int, directory: int, name: str, console
         records.receive()  # The agent first fetches what is in a backup.
         with console.bar("Copying", size) as bar:
             records.on_data = bar.advance
-            receiver = file_access.Receiver(records, in_volume=False, umask=umask)
+            receiver = Receiver(records, in_volume=False, umask=umask)
             receiver.receive(directory, name, source.title(), "")
 
 
@@ -419,7 +422,7 @@ def _plan_own_file(
         flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
         with (
             suppress(PermissionError),
-            file_access.opened(posixpath.basename(path), flags, directory) as fd,
+            opened(posixpath.basename(path), flags, directory) as fd,
         ):
             if os.read(fd, len(content) + 1) == content:
                 return ReplaceOwnFile(path, content, "", is_equal=True)
@@ -492,10 +495,10 @@ def _copy_out(step: CopyOut, console: Console) -> None:
 @contextmanager
 def _folder(path: str) -> Iterator[int]:
     """Open a folder through no link, which a pod may have made. Raises Refused or OSError."""
-    with file_access.located("/", os.path.abspath(path), follow=False) as (parent, name):
+    with located("/", os.path.abspath(path), follow=False) as (parent, name):
         if name != ".":
             raise Refused(f"there is no folder {path}")
-        with file_access.opened(".", os.O_DIRECTORY, parent) as directory:
+        with opened(".", os.O_DIRECTORY, parent) as directory:
             yield directory
 
 
@@ -508,5 +511,5 @@ def _draft(directory: int, name: str) -> Iterator[str]:
         os.rename(draft, name, src_dir_fd=directory, dst_dir_fd=directory)
     except BaseException:
         with suppress(OSError, Refused):
-            file_access.remove_tree(directory, draft, draft)
+            remove_tree(directory, draft, draft)
         raise

@@ -81,7 +81,7 @@ def recorded(work: Callable[[Records], Awaitable[Document]]) -> Stream:
 
 
 class Records(Reporter):
-    """Sends the records of `storage/file_access.py`."""
+    """Sends the records of `storage/files/records.py`."""
 
     def __init__(self, send: Send) -> None:
         self._send, self._turn = send, trio.Lock()

@@ -27,7 +27,7 @@ from edgek.server.volumes.answers import (
 from edgek.storage import file_access
 from edgek.storage.operations import imports, lookup
 from edgek.storage.operations.context import node_volumes
-from edgek.storage.programs import PYTHON
+from edgek.storage.programs import python_module
 from edgek.util.classes import frozen
 
 CLEANUP_S = 2.0  # for the program to remove a partial file when its session ends early
@@ -59,7 +59,7 @@ async def access(context: Context, request: Request, verb: str) -> Answer:
         if verb in lookup.WRITING:
             volumes = await node_volumes(context)
             guard = volumes.writing(subject)
-    argv = [*PYTHON, file_access.__file__, json.dumps(job)]
+    argv = [*python_module(file_access.__name__), json.dumps(job)]
 
     async def serve(socket: Socket) -> None:
         try:

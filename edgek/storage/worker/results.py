@@ -8,7 +8,7 @@ without data if the receiver has that block or it is a hole.
 
 The receiver asks for each frame with `next`, and changes the claim only between a frame and its own
 following message. That lets its agent pause it. Other pods may change the claim at any moment, so
-files are found as in `file_access.py`.
+files are found as in `files/lookup.py`.
 """
 
 from __future__ import annotations
@@ -27,8 +27,11 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import IO
 
-from edgek.storage.file_access import Record, Refused, located, opened, remove_tree, status_of, walk
+from edgek.storage.files.lookup import located
+from edgek.storage.files.records import Record
 from edgek.storage.layout.on_disk import FREE_SPACE, INCOMING, SPARE_BYTES
+from edgek.storage.trees.by_descriptor import opened, remove_tree, status_of, walk
+from edgek.storage.trees.errors import Refused
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import CHUNK_BYTES, Failed, Wire
 from edgek.util import atomic

@@ -14,7 +14,7 @@ from edgek.cli.containers.tar_records import FromTar, ToTar, relay
 from edgek.client.failure import Failure
 from edgek.cluster.store.api import Bind, Delete, PutStatus
 from edgek.errors import PeerUnavailable
-from edgek.storage.file_access import Refused
+from edgek.storage.trees.errors import Refused
 from tests.integration.cli.helpers import forwarded
 from tests.support.clients import needs_busybox
 from tests.support.objects.memberkit import node

@@ -22,7 +22,7 @@ _rename = os.rename
 
 async def start(others: Start, argv: Sequence[str]):
     """As `NodePodIO.start_as_root`. `others` starts every other program."""
-    if argv[-2:-1] == [file_access.__file__]:
+    if argv[:-1] == python_module(file_access.__name__):
         return _Process(file_access.main, argv[-1])
     if argv[:-1] == python_module(point_files.__name__):
         return _Process(point_files.main, argv[-1])

@@ -23,7 +23,8 @@ from edgek.host.facts import grant_file
 from edgek.procedures.backups import age, archive, writing
 from edgek.procedures.kit import kits
 from edgek.procedures.up.mount_question import make_folder
-from edgek.storage.file_access import Records, Refused
+from edgek.storage.files.records import Records
+from edgek.storage.trees.errors import Refused
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the rule is root's")
 

@@ -7,14 +7,22 @@ import os
 import resource
 import stat
 import subprocess
-import sys
 
 import pytest
 
 from edgek.cli.containers import container_path
 from edgek.storage import file_access
 from edgek.storage.container_files import _IntoContainer
-from edgek.storage.file_access import Receiver, Records, Refused, located, opened, send_tree
+from edgek.storage.files import sending
+from edgek.storage.files.lookup import located
+from edgek.storage.files.owners import is_system, located_on_host
+from edgek.storage.files.receiving import Receiver
+from edgek.storage.files.records import Records
+from edgek.storage.files.sending import send_tree
+from edgek.storage.programs import python_module
+from edgek.storage.trees import by_descriptor
+from edgek.storage.trees.by_descriptor import opened, walk
+from edgek.storage.trees.errors import Refused
 
 
 def packed(path):
@@ -50,7 +58,7 @@ def test_a_stream_cut_anywhere_leaves_the_old_or_the_new_file(places, monkeypatc
 
     if not unnamed_files:
         monkeypatch.setattr(os, "open", open_as_nfs)
-    monkeypatch.setattr(file_access, "CHUNK_BYTES", 4)
+    monkeypatch.setattr(sending, "CHUNK_BYTES", 4)
     (source / "file").write_text("the new text")
     (target / "file").write_text("old")
     stream, seen = packed(source), set()
@@ -148,15 +156,15 @@ def test_a_host_path_has_no_links_and_is_no_system_directory(places):
     (source / "link").symlink_to(target)
     refusals = {f"{source}/link/x": "symbolic link", f"{source}/..": "absolute", "/etc": "system"}
     for path, reason in refusals.items():
-        with pytest.raises(Refused, match=reason), file_access.located_on_host(path):
+        with pytest.raises(Refused, match=reason), located_on_host(path):
             pass
 
 
 def test_system_directories():
     for path in ("/", "//etc", "/etc/ssh/", "/srv/.", "/home/pi", "/var/lib", "/opt/edgek/venv"):
-        assert file_access.is_system(path), path
+        assert is_system(path), path
     for path in ("/srv/data", "/home/pi/data", "/var/lib/grafana", "/etcetera"):
-        assert not file_access.is_system(path), path
+        assert not is_system(path), path
 
 
 def nest(top, depth):
@@ -175,7 +183,7 @@ def test_du_and_rm_work_deeper_than_the_limits_of_paths_descriptors_and_the_stac
     def run(verb, **request):
         job = json.dumps({"verb": verb, "root": str(tmp_path)})
         done = subprocess.run(
-            [sys.executable, "-I", "-S", file_access.__file__, job], capture_output=True,
+            [*python_module(file_access.__name__), job], capture_output=True,
             input=json.dumps({"op": "request", **request}) + "\n", text=True, check=True,
             preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256)),
         )  # fmt: skip
@@ -194,12 +202,12 @@ def test_du_and_rm_work_deeper_than_the_limits_of_paths_descriptors_and_the_stac
 
 def test_a_walk_does_not_follow_a_deep_directory_out_of_its_tree(places, monkeypatch):
     source, _, outside = places
-    monkeypatch.setattr(file_access, "DEPTH_MAX", 1)
+    monkeypatch.setattr(by_descriptor, "DEPTH_MAX", 1)
     nest(source, 5)
     with opened(str(source), os.O_PATH) as directory:
-        walk = file_access.walk(directory, ".", ".")
+        walked = walk(directory, ".", ".")
         inner = (source / "down/down/down/a").stat()
-        next(path for _, found, path in walk if os.path.samestat(found, inner))
+        next(path for _, found, path in walked if os.path.samestat(found, inner))
         (source / "down/down/down").rename(outside / "moved")
         with pytest.raises(Refused, match="was moved meanwhile"):
-            list(walk)
+            list(walked)

@@ -19,9 +19,12 @@ from edgek.procedures.restore.one_file import _pass_tree
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import point_files as routes
-from edgek.storage.file_access import Receiver, Records, Refused, opened
+from edgek.storage.files.receiving import Receiver
+from edgek.storage.files.records import Records
 from edgek.storage.operations.point_files import command
 from edgek.storage.refusals import ACL
+from edgek.storage.trees.by_descriptor import opened
+from edgek.storage.trees.errors import Refused
 from tests.support import privileges
 from tests.support.storage.acls import acl
 

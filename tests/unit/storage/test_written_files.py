@@ -4,7 +4,7 @@ import os
 import time
 
 from edgek.storage import written_files
-from edgek.storage.file_access import opened
+from edgek.storage.trees.by_descriptor import opened
 
 
 def test_mounts_links_passing_files_and_old_files_do_not_count(tmp_path):

@@ -33,7 +33,7 @@ from edgek.cli.volumes.files import own_name
 from edgek.client.failure import Failure
 from edgek.client.routes.file_sessions import is_local
 from edgek.client.routes.volumes import FilesAddress
-from edgek.storage.file_access import Record
+from edgek.storage.files.records import Record
 
 STREAM = "-"  # in place of the local path: a tar archive on standard input or output
 ID_MAX = 65_535  # the highest owner that every host's containers have

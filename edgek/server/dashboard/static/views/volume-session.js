@@ -1,5 +1,5 @@
 // Reads a volume's files through the WebSocket routes behind `edgek volume ls` and `cat`.
-// edgek/storage/file_access.py describes the records: lines of JSON, with raw bytes after "data".
+// edgek/storage/files/records.py describes the records: lines of JSON, with raw bytes after "data".
 import { request, socket } from "../api.js";
 
 const [STDIN, STDOUT, STATUS] = [0, 1, 3]; // The first byte of a message names its channel.
