@@ -168,17 +168,17 @@ async def _accept_damage(context: Context, request: Request) -> Reply:
 
 async def _recover(context: Context, request: Request) -> Answer:
     from edgek.controllers.storage import empty_volume, recovery
-    from edgek.storage.operations import recover
+    from edgek.storage.operations import catalogue, recover
 
     query, me, key = request.query, context.config.node_name, claim_of(request.query)
     if not key.name:
         raise BadRequest("recover a claim: the query needs claim=NAME")
     if request.method == "GET" and request.peer.node:
-        items, silent = await gather(context, partial(recover.own_items, context, key), {})
+        items, silent = await gather(context, partial(catalogue.own_items, context, key), {})
         return Reply.json({"items": items, "silent": silent})
     if request.method == "GET":
         others, backups = _others(context, request), query.get("backups") != "false"
-        return Reply.json(await recover.listing(context, key, others, with_backups=backups))
+        return Reply.json(await catalogue.listing(context, key, others, with_backups=backups))
     node, name = query.get("node") or me, query.get("from")
     if name == recovery.EMPTY and not (query.get("node") or request.peer.node):
         node = empty_volume.node_for(key, me, context.cache.snapshot)

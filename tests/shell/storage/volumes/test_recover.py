@@ -26,7 +26,7 @@ from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import serve
 from edgek.storage.copies import replacement  # noqa: F401  (An import lets virtual time pass.)
-from edgek.storage.operations import recover, trash
+from edgek.storage.operations import catalogue, recover, trash
 from edgek.storage.volumes import mover  # noqa: F401
 from tests.support.objects.memberkit import member
 from tests.support.objects.storagekit import storage
@@ -222,7 +222,7 @@ async def test_a_deleted_claims_volume_is_preferred_to_its_other_entries(
         replica = evolve(entry, name="replica", kind="replica", time=entry.time + 60)
         snapshot = evolve(entry, name="snapshot", kind="snapshot", time=entry.time - 60)
         entries = [snapshot, replica, entry]
-        monkeypatch.setattr(recover, "_entries", AsyncMock(return_value=entries))
+        monkeypatch.setattr(catalogue, "_entries", AsyncMock(return_value=entries))
         listing = await listed(rig)
         first, *others = listing["items"]
         assert (first["name"], first["losesSince"]) == (entry.name, None)
@@ -244,7 +244,7 @@ async def test_the_replica_of_a_destroyed_volume_outranks_an_earlier_volume(
         (entry,) = await rig.pods.storage.volumes.get().trash()
         later = {"time": entry.time + 60, "epoch": entry.epoch + 1}
         entries = [entry, evolve(entry, name="replica", kind="replica", **later)]
-        monkeypatch.setattr(recover, "_entries", AsyncMock(return_value=entries))
+        monkeypatch.setattr(catalogue, "_entries", AsyncMock(return_value=entries))
         listing = await listed(rig)
         assert [item["name"] for item in listing["items"]] == ["replica", entry.name]
         assert all(item["losesSince"] == item["time"] for item in listing["items"])
@@ -481,11 +481,11 @@ async def test_a_new_empty_folder_is_no_copy_to_go_on_from(node, autojump_clock,
     async with node() as rig:
         rig.claim(policy="Retain", hostPath={"path": str(folder)})
         await supersede(rig, {pv.CREATED: "true", pv.ACCOUNTED_UNTIL: "1000"})
-        (found,) = await recover.local_copies(context(rig), CLAIM)
+        (found,) = await catalogue.local_copies(context(rig), CLAIM)
         assert f"{folder} has no files" in found.copy.problem
 
         (folder / "rows").write_text("from the old disk")
-        (found,) = await recover.local_copies(context(rig), CLAIM)
+        (found,) = await catalogue.local_copies(context(rig), CLAIM)
         assert found.copy.is_usable()
 
 
