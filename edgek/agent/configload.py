@@ -411,7 +411,8 @@ def _check_prefix(values: Mapping[str, Any]) -> list[FieldError]:
         return [FieldError("ipv6_prefix", f"{message}: {error}", hint)]
     if network.prefixlen != PREFIX_BITS:
         return [FieldError("ipv6_prefix", message, hint)]
-    if network.is_multicast or network.is_link_local or network.is_reserved:
+    is_ipv4 = network.network_address.ipv4_mapped is not None
+    if is_ipv4 or network.is_multicast or network.is_link_local or network.is_reserved:
         return [FieldError("ipv6_prefix", f"{prefix} is no network that can be routed", hint)]
     return []
 

@@ -12,6 +12,8 @@ import h11
 from edgek.server.http.messages import Headers, Peer, Query, Reply, Request
 
 _PHRASES = {status.value: status.phrase for status in HTTPStatus}
+# Kubernetes uses the phrases from before RFC 9110.
+_PHRASES |= {413: "Request Entity Too Large", 422: "Unprocessable Entity"}
 _date = lru_cache(1)(format_date_time)
 
 

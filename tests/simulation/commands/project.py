@@ -125,7 +125,9 @@ class Project:
             for host in self.world.machines.values()
             for file in self._files_on(host)
         }
-        return State(objects, self.containers(), self.places(), own_files)
+        drafts = {f"repository/{id_}" for id_ in self.world.repository.drafts()}
+        places = {place: writes for place, writes in self.places().items() if place not in drafts}
+        return State(objects, self.containers(), places, own_files)
 
     def _files_on(self, host: Machine) -> list[Path]:
         """`places` has the writes of a service that mounts the whole folder."""

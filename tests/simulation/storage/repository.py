@@ -42,6 +42,12 @@ class Repository:
     def points(self) -> list[layout.Point]:
         return layout.points(layout.parse(json.dumps([*self.snapshots.values()]).encode()))
 
+    def drafts(self) -> set[str]:
+        """Return the snapshots that a later one of their run has replaced. No restore reads them,
+        and the next run may remove them."""
+        tags = (tag for snapshot in self.snapshots.values() for tag in snapshot["tags"])
+        return {tag.removeprefix("draft=") for tag in tags if tag.startswith("draft=")}
+
     def add(self, args: Sequence[str], at: float) -> str:
         tags = [t for a in args if a.startswith("--tag=") for t in a.partition("=")[2].split(",")]
         id_, time = os.urandom(4).hex(), datetime.fromtimestamp(at, UTC).isoformat()

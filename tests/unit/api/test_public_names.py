@@ -60,20 +60,25 @@ def spellings(command, words="edgek"):
 
 
 # Runs in the released tree. A module's public names are its `__all__`, or those that it defines.
+# Its type variables are only part of its own signatures.
 DESCRIBE_RELEASE = f"""
-import ast, click, importlib, inspect, json, sys
+import ast, click, importlib, inspect, json, sys, typing
 from edgek.cli.root import edgek
 from edgek.agent.configload import FIELDS, load
 {inspect.getsource(describe)}
 {inspect.getsource(spellings)}
 found = {{}}
+TYPE_VARIABLES = typing.TypeVar | typing.ParamSpec
 for module in map(importlib.import_module, sys.argv[1:]):
     nodes = ast.parse(inspect.getsource(module)).body
     targets = (t for n in nodes for t in getattr(n, "targets", [getattr(n, "target", n)]))
     parts = (part for t in targets for part in getattr(t, "elts", [t]))
     names = (getattr(part, "name", None) or getattr(part, "id", "_") for part in parts)
     names = getattr(module, "__all__", names)
-    found[module.__name__] = {{n: describe(getattr(module, n)) for n in names if n[0] != "_"}}
+    public = {{n: getattr(module, n) for n in names if n[0] != "_"}}
+    found[module.__name__] = {{
+        n: describe(value) for n, value in public.items() if not isinstance(value, TYPE_VARIABLES)
+    }}
 config = load({{}}, {{}})
 settings = {{name: getattr(config, name) for name in FIELDS}}
 told = dict(file=module.__file__, names=found, cli=list(spellings(edgek)), settings=settings)
