@@ -156,7 +156,10 @@ def run(
     newer_data.recover(plan.answer["project"], plan.trashed)
     say_lines(console, (f"{each.claim} now has the data of {each.id}." for each in plan.trashed))
     say_lines(console, _replaced_lines(plan.answer["project"]))
-    return _make_home(client, plan, console, Deadline(timeout_s))
+    deadline = Deadline(timeout_s)
+    # Another host may have made the switch, of which this one has yet to learn.
+    readiness.await_data(client, plan.answer["project"], deadline)
+    return _make_home(client, plan, console, deadline)
 
 
 def _confirm(plan: PlannedBringBack, console: Console) -> None:

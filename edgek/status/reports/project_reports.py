@@ -27,7 +27,7 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.api.podspec.options import COMPOSE_SERVICE
 from edgek.api.registry import KINDS
-from edgek.api.stored import group_record, offers
+from edgek.api.stored import group_record, holds, offers
 from edgek.api.stored.point_requests import DONE, PointRequest, open_requests, requests_of
 from edgek.api.stored.update_record import as_run
 from edgek.cluster.cache import update_marks
@@ -160,7 +160,7 @@ def readiness(project: Project, now: float) -> answers.Readiness:
 
 
 def _data_changes(project: Project) -> Iterator[Wait]:
-    """Yield the restores, rollbacks and moves that write the project's data, or are about to."""
+    """Yield the restores, rollbacks, moves and recoveries that write the project's data, or will."""
     snapshot = project.snapshot
     attempt = project_attempts.under_way(project.name, snapshot)
     if attempt and attempt.group.purpose == group_record.RESTORE:
@@ -184,6 +184,8 @@ def _data_changes(project: Project) -> Iterator[Wait]:
             progress, is_stalled = move.state(volume, snapshot)
             steps = [group_waits.claim_step(project.name, name)] if is_stalled else []
             yield Wait(f"{wording.claim_title(project.name, name, snapshot)}: {progress}", steps)
+        elif volume and holds.of(volume).cause is holds.Cause.RECOVERY:
+            yield Wait(f"{wording.claim_title(project.name, name, snapshot)} is being recovered")
 
 
 def points_of(project: Project) -> list[RestorePoint]:

@@ -39,7 +39,8 @@ async def replica_here(place, size=1, damaged=()):
         return call
 
     found = {"count": len(damaged), "first": damaged, "topmost": [], "digest": "", "claim_uid": ""}
-    copies = SimpleNamespace(list=giving([copy]), path=giving(data), query=giving(found))
+    workers = SimpleNamespace(query=giving(found))
+    copies = SimpleNamespace(list=giving([copy]), path=giving(data), workers=workers)
     context = SimpleNamespace(config=SimpleNamespace(node_name="n1"), snapshot=bench.snapshot)
     local = SimpleNamespace(copies=copies, damage=DamageGate(context, copies))
     pod_io = SimpleNamespace(start_as_root=start_here)
