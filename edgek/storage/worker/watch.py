@@ -1,12 +1,12 @@
-"""Tells what has changed in a tree since it was walked, so that a freeze need not walk it again.
+"""Tells what has changed in a tree since it was listed, so that it is walked only once.
 
 Each entry gets an inotify watch before it is read. Watching only directories would not do: they
 hear neither of a new hard link to one of their files, nor of what is written through that link.
 A write through a mapping causes no event, but its file is either still open or has been closed.
 
-The freeze walks the whole tree after lost events or too many changes, on NFS, FUSE, FAT or an
-overlay, with a mount inside the tree, and beyond the host's budget of watches. That budget is half
-of the available memory and three quarters of `fs.inotify.max_user_watches`.
+Only another walk can tell after lost events or too many changes, on NFS, FUSE, FAT or an overlay,
+with a mount inside the tree, and beyond the host's budget of watches. That budget is half of the
+available memory and three quarters of `fs.inotify.max_user_watches`.
 
 Source: inotify(7).
 """
@@ -16,11 +16,13 @@ from __future__ import annotations
 import errno
 import os
 import socket
+import stat
 import threading
 import time
 from array import array
 from bisect import bisect_left
-from collections.abc import Collection, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from itertools import compress, islice
 from pathlib import Path
@@ -42,7 +44,67 @@ _LOCAL = ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs", "
 _CONTENT = inotify.IN_MODIFY | inotify.IN_ATTRIB | inotify.IN_CLOSE_WRITE
 _NAMES = inotify.IN_CREATE | inotify.IN_DELETE | inotify.IN_MOVED_FROM | inotify.IN_MOVED_TO
 _SELF = inotify.IN_DELETE_SELF | inotify.IN_MOVE_SELF
-_MASK = _CONTENT | _NAMES | _SELF | inotify.IN_DONT_FOLLOW
+# Without IN_MASK_ADD, watching an inode again clears its mask for a moment.
+_MASK = _CONTENT | _NAMES | _SELF | inotify.IN_DONT_FOLLOW | inotify.IN_MASK_ADD
+_NO_WATCH = 0  # The kernel counts watch descriptors from 1.
+
+
+class _Listed:
+    """The paths of a listing in its order, each with its inode and its watch descriptor."""
+
+    def __init__(self) -> None:
+        self.paths = list[bytes]()
+        self.inodes = array("Q")
+        self.watches = array("i")
+
+    def append(self, entry: Entry, watch: int) -> None:
+        self.paths.append(entry.path)
+        self.inodes.append(entry.inode)
+        self.watches.append(watch)
+
+    def has_inode_of(self, entry: Entry) -> bool:
+        """Return whether the entry's inode is the one that was listed at its path."""
+        at = self._index(path_key(entry.path))
+        if self.paths[at : at + 1] != [entry.path] or self.inodes[at] != entry.inode:
+            return False
+        # A file may have got the inode number of a deleted directory.
+        following = self.paths[at + 1] if at + 1 < len(self.paths) else b""
+        return stat.S_ISDIR(entry.mode) or not following.startswith(entry.path + b"/")
+
+    def tree(self, top: bytes) -> list[bytes]:
+        """Return the paths at and below `top`."""
+        key = path_key(top)
+        return self.paths[self._index(key) : self._index(key + b"\1")]
+
+    def with_inodes(self, inodes: Collection[int]) -> Iterator[bytes]:
+        return compress(self.paths, map(inodes.__contains__, self.inodes))
+
+    def with_watches(self, watches: Collection[int]) -> Iterator[tuple[bytes, int]]:
+        pairs = zip(self.paths, self.watches, strict=True)
+        return compress(pairs, map(watches.__contains__, self.watches))
+
+    def updated(self, changes: Changes, watches: Mapping[bytes, int]) -> _Listed:
+        """Return the listing after the changes. A path that is not in `watches` keeps its watch."""
+        result = _Listed()
+        done = 0
+        for path, entry in changes.items():
+            at = self._index(path_key(path))
+            result._extend(self, slice(done, at))
+            was_listed = self.paths[at : at + 1] == [path]
+            done = at + 1 if was_listed else at
+            if entry:
+                former = self.watches[at] if was_listed else _NO_WATCH
+                result.append(entry, watches.get(path, former))
+        result._extend(self, slice(done, None))
+        return result
+
+    def _extend(self, other: _Listed, part: slice) -> None:
+        self.paths += other.paths[part]
+        self.inodes += other.inodes[part]
+        self.watches += other.watches[part]
+
+    def _index(self, key: bytes) -> int:
+        return bisect_left(self.paths, key, key=path_key)
 
 
 class Watch:
@@ -59,12 +121,10 @@ class Watch:
         self._is_walked = False
         self._watches_max = 0
         self._shares = list[socket.socket]()
-        self._paths = list[bytes]()  # in the order of the walk
-        self._inodes = array("Q")  # of those paths
+        self._listed = _Listed()
         self._unstable = list[bytes]()
-        self._unwatched = list[bytes]()
-        self._first_names = [b""]  # by watch descriptor, which the kernel counts from 1
-        self._other_names = dict[int, list[bytes]]()
+        self._denied = list[bytes]()  # the paths that may not be watched
+        self._added = dict[bytes, int]()  # the watches of the paths that are being read
         self._lock = threading.Lock()  # for the following
         self._inotify: inotify.BlockingInotify | None = None
         self._touched = set[int]()
@@ -100,63 +160,97 @@ class Watch:
                 threading.Thread(target=self._keep_draining, daemon=True).start()
         except OSError:  # The user may also have no inotify instance left.
             self._give_up()
+            self.close()
         for entry in Walker(self._root, self._only, self._left_out).walk(self._root, self._add):
             if self._is_sure:
-                self._paths.append(entry.path)
-                self._inodes.append(entry.inode)
+                self._listed.append(entry, self._added.pop(entry.path, _NO_WATCH))
                 if entry.unstable:
                     self._unstable.append(entry.path)
+            elif self._inotify:
+                self.close()  # Its watches would only take memory.
             yield entry
+        self._end_listing()
         self._is_walked = True
 
+    @property
+    def has_lost_track(self) -> bool:
+        """Whether this watch cannot tell the changes, although a new one probably could."""
+        return not (self._is_sure or self.obstacle or self._only)
+
     def changes(self, inodes: Collection[int] = ()) -> Changes | None:
-        """Return every path that a new walk might list differently than the first one did, and
+        """Return every path that a new walk might list differently than the latest listing did, and
         every unstable one. Return None if only a walk can tell.
 
         Setting only an access time gives a file a new ctime unheard. All names of the `inodes`
         are therefore listed again in any case."""
+        return self._changes(inodes, advances=False)
+
+    def advance(self) -> Changes | None:
+        """Return the `changes`, and make their result the latest listing, with watches on its new
+        files. Once this has returned None, it always does."""
+        changes = self._changes((), advances=True)
+        if changes is None:
+            self._distrust()
+            return None
+        self._listed = self._listed.updated(changes, self._added)
+        self._unstable = [path for path, entry in changes.items() if entry and entry.unstable]
+        self._end_listing()
+        return changes
+
+    def _changes(self, inodes: Collection[int], *, advances: bool) -> Changes | None:
         if not (self._is_walked and self._inotify) or _obstacle(self._root):
             return None
         # The open files come first, because one that is closed meanwhile then has its event.
         walker = Walker(self._root, self._only, self._left_out)
-        touched, replaced = self._reported()
-        wanted = walker.writers.inodes.union(inodes)
-        touched.update(compress(self._paths, map(wanted.__contains__, self._inodes)))
+        touched, replaced = self._reported(forgets=advances)
+        touched.update(self._listed.with_inodes(walker.writers.inodes.union(inodes)))
         if not self._is_sure:
             return None
+        return self._list_again(walker, touched, replaced, self._add if advances else None)
+
+    def _list_again(
+        self,
+        walker: Walker,
+        touched: set[bytes],
+        replaced: set[bytes],
+        visit: Callable[[bytes], None] | None,
+    ) -> Changes | None:
+        """Look at the touched paths and walk the replaced ones. Return None if that is too much."""
         changes: Changes = {}
         for path in touched - replaced:
             entry = walker.look(path)
-            if entry and self._was_listed(entry):
+            if entry and self._listed.has_inode_of(entry):
                 changes[path] = entry
             else:
                 replaced.add(path)
         if self._root in replaced:
             return None
         for top in _topmost(replaced):
-            changes |= dict.fromkeys(self._listed_from(top))
-            changes |= {entry.path: entry for entry in islice(walker.walk(top), CHANGES_MAX)}
+            changes |= dict.fromkeys(self._listed.tree(top))
+            changes |= {entry.path: entry for entry in islice(walker.walk(top, visit), CHANGES_MAX)}
             if len(changes) >= CHANGES_MAX:
                 return None
         return {path: changes[path] for path in sorted(changes, key=path_key)}
 
+    def _end_listing(self) -> None:
+        """A mount that has appeared during a listing may be in it, and can vanish unheard."""
+        self._added.clear()
+        if self._is_sure and _obstacle(self._root):
+            self._distrust()
+
     def _add(self, path: bytes) -> None:
         """Watch a path that is about to be read."""
-        if self._inotify is None:
+        if not (self._is_sure and self._inotify):
             return
         try:
-            number = self._inotify.add(path, _MASK)
-            self._reserve(number)
+            self._added[path] = self._inotify.add(path, _MASK)
+            self._reserve(self._added[path])
         except OSError as error:
-            if listing.is_gone(error) or error.errno == errno.EACCES:
-                self._unwatched.append(path)
-            else:
+            self._added[path] = _NO_WATCH
+            if error.errno == errno.EACCES:
+                self._denied.append(path)
+            elif not listing.is_gone(error):
                 self._give_up()
-            return
-        if number == len(self._first_names):
-            self._first_names.append(path)
-        else:
-            self._other_names.setdefault(number, []).append(path)
 
     def _reserve(self, watches: int) -> None:
         """Take enough of the host's budget for so many watches, or raise OSError."""
@@ -165,7 +259,12 @@ class Watch:
 
     def _give_up(self) -> None:
         self.obstacle = "the host has too little free memory or too few inotify watches for them"
-        self.close()
+        self._distrust()
+
+    def _distrust(self) -> None:
+        """Answer None from now on. Unlike `close`, this takes no time."""
+        with self._lock:
+            self._is_sure = False
 
     def _keep_draining(self) -> None:
         """Read events as they come, because a busy database would soon fill the kernel's queue."""
@@ -197,32 +296,27 @@ class Watch:
                 return len(self._touched) + len(self._replaced) < CHANGES_MAX
         return False
 
-    def _reported(self) -> tuple[set[bytes], set[bytes]]:
-        """Return the paths whose inodes may have changed, and those that may lead to others."""
+    def _reported(self, *, forgets: bool) -> tuple[set[bytes], set[bytes]]:
+        """Return the paths whose inodes may have changed, and those that may lead to others.
+
+        If it `forgets` the events, the caller must watch and read all of these paths afterwards."""
         touched = {self._root, *self._unstable}
-        replaced = set(self._unwatched)
+        replaced = set(self._denied)
+        names = defaultdict[int, list[str]](list, {_NO_WATCH: [""]})
         with self._lock:
             self._drain()
-            for number in self._touched:
-                touched.update(self._names(number))
+            watches = {_NO_WATCH, *self._touched}
             for number, name in self._replaced:
-                suffix = os.fsencode(f"/{name}") if name else b""
-                replaced.update(path + suffix for path in self._names(number))
+                names[number].append(name)
+            if forgets:
+                self._touched.clear()
+                self._replaced.clear()
+                self._denied.clear()
+        for path, number in self._listed.with_watches(watches):
+            touched.add(path)
+            for name in names[number]:
+                replaced.add(path + os.fsencode(f"/{name}") if name else path)
         return touched, replaced
-
-    def _names(self, number: int) -> list[bytes]:
-        return self._first_names[number : number + 1] + self._other_names.get(number, [])
-
-    def _was_listed(self, entry: Entry) -> bool:
-        """Return whether the walk found this inode at this path."""
-        at = bisect_left(self._paths, path_key(entry.path), key=path_key)
-        return self._paths[at : at + 1] == [entry.path] and self._inodes[at] == entry.inode
-
-    def _listed_from(self, top: bytes) -> list[bytes]:
-        """Return the paths that the walk found at and below `top`."""
-        start = bisect_left(self._paths, path_key(top), key=path_key)
-        end = bisect_left(self._paths, path_key(top) + b"\1", key=path_key)
-        return self._paths[start:end]
 
 
 def _topmost(paths: Collection[bytes]) -> Iterator[bytes]:

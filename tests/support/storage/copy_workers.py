@@ -1,5 +1,6 @@
 """The two real workers of a transfer, joined without agents. They need root."""
 
+import io
 import json
 import subprocess
 import threading
@@ -29,6 +30,11 @@ class Replica:
 
     def data(self):
         return self.place / str(on_disk.read_copy(str(self.place))["generation"]) / "data"
+
+    def walks(self):
+        """Return how often the last pass has walked the source."""
+        sent = frames(io.BytesIO(self.stream))
+        return sum(message.get("do") == "pages" for message, _ in sent)
 
     def receiver(self, pauses=True):
         record = {"name": NAME, "claim_uid": "u", "epoch": 1, "node": "b", "sender": "a"}

@@ -78,6 +78,72 @@ def test_the_changes_give_the_listing_of_a_new_walk(change, walked_first):
     assert b"data/still/file" not in changes
 
 
+def advanced(watched, entries):
+    """Return the next listing, after checking it against a walk."""
+    settle()
+    entries = list(listing.updated(entries, watched.advance()))
+    assert entries == list(listing.walk(left_out=LEFT_OUT))
+    return entries
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_later_listing_has_a_change_of_files_that_were_new_in_the_one_before(change):
+    os.rename("data/a", "outside")
+    with watch.Watch(left_out=LEFT_OUT) as watched:
+        entries = list(watched.walk())
+        os.rename("outside", "data/a")
+        entries = advanced(watched, entries)
+        _kept_open = CHANGES[change]()
+        advanced(watched, entries)
+
+
+def test_a_change_is_reported_once_and_a_former_name_never_again():
+    with watch.Watch() as watched:
+        entries = list(watched.walk())
+        os.rename("data/a", "data/c")
+        os.symlink("c", "data/a")
+        entries = advanced(watched, entries)
+        assert list(watched.advance()) == [b"data"]
+        Path("data/c/new").touch()
+        assert list(watched.advance()) == [b"data", b"data/c", b"data/c/new"]
+
+
+def test_a_mapped_file_is_in_every_listing():
+    with watch.Watch() as watched:
+        list(watched.walk())
+        with mapped():
+            assert all(watched.advance()[b"data/a/file"].unstable for _ in range(3))
+        assert b"data/a/file" in watched.advance()
+
+
+def test_the_limit_of_changes_holds_for_each_listing(monkeypatch):
+    monkeypatch.setattr(watch, "CHANGES_MAX", 12)
+    with watch.Watch() as watched:
+        entries = list(watched.walk())
+        for number in range(4):
+            shutil.copytree("data/a", f"data/new{number}")
+            entries = advanced(watched, entries)
+
+
+def test_a_listing_whose_new_files_exceed_the_budget_is_right_and_the_last(monkeypatch):
+    monkeypatch.setattr(watch, "_watches_max", lambda: 12)  # The tree takes ten.
+    with watch.Watch() as watched:
+        entries = list(watched.walk())
+        shutil.copytree("data/a", "data/new")
+        advanced(watched, entries)
+        assert (watched.advance(), "watches" in watched.obstacle) == (None, True)
+
+
+@pytest.mark.parametrize("is_in_walk", [True, False], ids=["walk", "later listing"])
+def test_it_is_not_sure_after_a_mount_that_a_listing_may_have_entered(monkeypatch, is_in_walk):
+    answers = ["", "mounted"] if is_in_walk else ["", "", "", "mounted"]
+    monkeypatch.setattr(watch, "_obstacle", lambda _: answers.pop(0) if answers else "")
+    with watch.Watch() as watched:
+        list(watched.walk())
+        assert is_in_walk or watched.advance() is not None
+        assert (watched.advance(), watched.has_lost_track) == (None, True)
+
+
 def test_it_is_not_sure_after_an_overflow():
     queued_max = int(Path("/proc/sys/fs/inotify/max_queued_events").read_text())
     with watch.Watch() as watched:
@@ -86,7 +152,8 @@ def test_it_is_not_sure_after_an_overflow():
             for _ in range(queued_max):
                 os.utime("data/a.b")
         assert watched.changes() is None
-        assert watched.changes() is None
+        assert watched.advance() is None
+        assert watched.advance() is None
 
 
 @pytest.mark.parametrize(

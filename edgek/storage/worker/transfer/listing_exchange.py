@@ -31,7 +31,7 @@ def ask(wire: Wire, before: Sequence[Page], *, last: bool) -> list[Page]:
 
 
 class Lister:
-    """The sender's end. It watches from each listing ahead, so that the last one needs no walk."""
+    """The sender's end. It walks and watches the volume once, and then sends only the changes."""
 
     def __init__(self, wire: Wire, only: bytes, left_out: Collection[bytes]) -> None:
         self._wire = wire
@@ -42,17 +42,18 @@ class Lister:
     def answer(self, request: Message) -> None:
         wire = self._wire
         digests = b"".join(wire.chunks())
-        if not request["last"]:
+        changes = self._watch.advance()
+        if changes is not None:
+            changed = (entry or GONE._replace(path=path) for path, entry in changes.items())
+            wire.send("changes")
+            wire.write_run(b"".join(map(listing.pack, changed)))
+        elif request["last"]:  # New watches would make the pause longer.
+            self._send_pages(listing.walk(only=self._only, left_out=self._left_out), digests)
+        else:
             self._watch.close()
             self._watch = Watch(only=self._only, left_out=self._left_out)
             expected = len(digests) // DIGEST_BYTES * pages.ENTRIES
             self._send_pages(self._watch.walk(expected), digests)
-        elif (changes := self._watch.changes()) is None:
-            self._send_pages(listing.walk(only=self._only, left_out=self._left_out), digests)
-        else:
-            changed = (entry or GONE._replace(path=path) for path, entry in changes.items())
-            wire.send("changes")
-            wire.write_run(b"".join(map(listing.pack, changed)))
 
     @property
     def obstacle(self) -> str:

@@ -7,6 +7,8 @@ from random import Random
 
 import pytest
 
+from edgek.storage.worker import listing
+from edgek.storage.worker.watch import Watch
 from tests.integration.storage.copies.copying import tree
 from tests.simulation.seeds import seeds
 from tests.support import privileges
@@ -48,6 +50,31 @@ def copy_while_changing(copy, source, kind):
 @pytest.fixture(params=seeds(20))
 def source(request, tmp_path):
     return ChangingTree(tmp_path / "source", tmp_path / "outside", Random(request.param))
+
+
+def test_a_watch_that_advances_while_files_change_gives_the_listing_of_a_walk(source, monkeypatch):
+    monkeypatch.chdir(source.top.parent)
+    root = source.top.name.encode()
+    add = Watch._add
+    is_busy = True
+
+    def add_between_changes(watch, path):
+        source.change(int(is_busy and source.rng.random() < 0.05))
+        add(watch, path)
+        source.change(int(is_busy and source.rng.random() < 0.05))
+
+    monkeypatch.setattr(Watch, "_add", add_between_changes)
+    with Watch(root) as watch:
+        entries = list(watch.walk())
+        for _ in range(15):
+            is_busy = True
+            for _ in range(source.rng.randrange(4)):
+                source.change(source.rng.randrange(8))
+                entries = list(listing.updated(entries, watch.advance()))
+            is_busy = False
+            time.sleep(0.07)  # A file that has just changed is unstable, and so always listed.
+            entries = list(listing.updated(entries, watch.advance()))
+            assert entries == list(listing.walk(root))
 
 
 def test_a_replica(source, tmp_path):

@@ -37,6 +37,15 @@ def test_neither_the_listing_nor_the_spare_is_handled_whole(replica):
     assert tree(replica.place / "spare/data") == tree(replica.source)
 
 
+def test_several_passes_ahead_walk_the_volume_once(replica):
+    always_slow = "from edgek.storage.worker.transfer import receiver as r; "
+    always_slow += "r.SHORT_PASS_S = r.LITTLE_BYTES = -1"
+    shutil.rmtree(replica.directory)
+    renew(replica, 0, first=always_slow)
+    assert replica.asked.count(b'"last": false') > 1
+    assert replica.walks() == 1
+
+
 def test_a_pass_without_a_change_writes_nothing(replica):
     def times():
         return {path: path.lstat().st_ctime_ns for path in replica.directory.rglob("*")}
