@@ -50,7 +50,7 @@ def ask(client: Client, reader: Reader, namespace: str, **how: bool) -> dict[str
         answers = with_manifests.ask(client, reader, request.docs, first)
         request.docs = [doc for doc in request.docs if answers.allows(doc)]
         leftovers = [it for it in leftovers if answers.allows(it.doc)]
-    response = request.send(**how)
+    response = request.send(answers.measured if answers else "", **how)
     if not how.get("dryRun"):
         reader.trust.remember()
         if answers:

@@ -1,7 +1,7 @@
 """The question about a restore point that would lack data or room. It is asked before any change.
 
 The agent holds such an update until the answer is stored, so the question only makes that known in
-time.
+time. The nodes keep what they measure under the command's `request_id`, for the point itself.
 """
 
 from __future__ import annotations
@@ -37,13 +37,19 @@ class Room(NamedTuple):
     once: list[str]  # the claims without which it fits
 
 
-def of_point(client: Client, point: NextPoint, console: Console) -> Pending | None:
+def of_point(client: Client, point: NextPoint, console: Console, request_id: str) -> Pending | None:
     """Return the question about a project's next point, or None if that will be whole."""
-    return _pending(client, point, _measure(client, point, console), console)
+    return _pending(client, point, _measure(client, point, console, request_id), console)
 
 
 def before_update(
-    client: Client, project: str, workloads: Sequence[str], console: Console, *, dry_run: bool
+    client: Client,
+    project: str,
+    workloads: Sequence[str],
+    console: Console,
+    request_id: str,
+    *,
+    dry_run: bool,
 ) -> None:
     """Ask about the point of `edgek update`, and store the answer. Raises Undecided."""
     point = None
@@ -51,16 +57,18 @@ def before_update(
     with tolerating("Conflict", "NotFound", "Forbidden"):
         point = projects.next_point(client, project, take="true", workload=workloads)
     if point and point["hasHistory"]:
-        _ask(of_point(client, point, console), console, dry_run=dry_run)
+        _ask(of_point(client, point, console, request_id), console, dry_run=dry_run)
 
 
-def before_snapshot(client: Client, project: str, console: Console, *, dry_run: bool) -> None:
+def before_snapshot(
+    client: Client, project: str, console: Console, request_id: str, *, dry_run: bool
+) -> None:
     """Ask about the point of `edgek project snapshot`, and store the answer. Raises Undecided."""
     point = None
     with tolerating("Forbidden"):  # The user may not see the data.
         point = projects.next_point(client, project)
     if point:
-        room = _measure(client, point, console)
+        room = _measure(client, point, console, request_id)
         if len(room.once) == len(point["claims"]):  # That point would have no data at all.
             room = room._replace(once=[])
         _ask(_pending(client, point, room, console), console, dry_run=dry_run)
@@ -71,14 +79,14 @@ def _ask(pending: Pending | None, console: Console, *, dry_run: bool) -> None:
         pending.store(decide(console, pending.question, yes=False, dry_run=dry_run))
 
 
-def _measure(client: Client, point: NextPoint, console: Console) -> Room:
+def _measure(client: Client, point: NextPoint, console: Console, request_id: str) -> Room:
     """Have each node measure its part of the point, and tell the size if it is large."""
     project = point["project"]
     sizes = []
     for node in sorted({claim["node"] for claim in point["claims"]}):
         claims = [claim["name"] for claim in point["claims"] if claim["node"] == node]
         try:
-            sizes.append((node, projects.point_size(client, project, node, claims)))
+            sizes.append((node, projects.point_size(client, project, node, claims, request_id)))
         except Failure as failure:
             if failure.reason != "Forbidden":
                 awaited = f"{', '.join(claims)}: {failure.message}"

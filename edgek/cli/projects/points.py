@@ -35,13 +35,14 @@ def snapshot(
     project = naming.project(client, name, namespace)
     plan = projects.snapshot(client, project, dry_run=True)
     console = common.console_for(form)
-    point_question.before_snapshot(client, project, console, dry_run=dry_run)
+    request_id = projects.new_request_id()
+    point_question.before_snapshot(client, project, console, request_id, dry_run=dry_run)
     if dry_run:
         lines = [f"A restore point of {project} would have {', '.join(plan['claims'])}."]
         lines += (f"It would lack {place}." for place in plan["lacks"])
         common.show_result(lines, plan, form)
         return
-    request = projects.snapshot(client, project)["request"]
+    request = projects.snapshot(client, project, request_id=request_id)["request"]
     hint = f"`edgek project history {project}` lists the point when it is whole"
     state = projects.follow_request(client, project, request, console, hint, Deadline(timeout_s))
     point = points.find_point(projects.history(client, project), state["point"])

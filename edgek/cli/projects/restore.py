@@ -14,6 +14,7 @@ from edgek.cli.projects import common, listing, move
 from edgek.client.console import Console, say_lines
 from edgek.client.failure import Failure
 from edgek.client.http import Client
+from edgek.client.routes import projects
 from edgek.procedures.move import planning as move_planning
 from edgek.procedures.move import running as moving
 from edgek.procedures.restore import missing_images, planning, rewind
@@ -115,7 +116,17 @@ def restore(
         return
     point = names[0] if names else ""
     wanted = RestoreOptions(
-        project, point, at, to, force, discard_present, ignores_images, yes, dry_run, surviving
+        project,
+        point,
+        at,
+        to,
+        force,
+        discard_present,
+        ignores_images,
+        yes,
+        dry_run,
+        surviving,
+        projects.new_request_id(),
     )
     if path is None:
         _whole_project(client, wanted, console, timeout_s, form)

@@ -5,6 +5,7 @@ Every function raises Failure.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
@@ -46,6 +47,11 @@ def call(client: Client, method: str, *segments: str, **query: str | bool) -> An
     return client.request(method, url(*segments, **query)).json()
 
 
+def new_request_id() -> str:
+    """Return the id with which a command lets its request use what its plan has found out."""
+    return os.urandom(6).hex()
+
+
 def listed(client: Client) -> list[answers.ListedProject]:
     return list(call(client, "GET")["items"])
 
@@ -83,8 +89,10 @@ def point_contents(client: Client, project: str, point: str) -> answers.PointCon
     return cast("answers.PointContents", call(client, "GET", project, "points", point))
 
 
-def snapshot(client: Client, project: str, *, dry_run: bool = False) -> answers.SnapshotPlan:
-    answer = call(client, "POST", project, "snapshot", dryRun=dry_run and "All")
+def snapshot(
+    client: Client, project: str, *, dry_run: bool = False, request_id: str = ""
+) -> answers.SnapshotPlan:
+    answer = call(client, "POST", project, "snapshot", dryRun=dry_run and "All", id=request_id)
     return cast("answers.SnapshotPlan", answer)
 
 
@@ -96,20 +104,32 @@ def plan_restore(
     node: str = "",
     discard: bool = False,
     files: bool = False,
+    request_id: str = "",
 ) -> answers.RestorePlan:
     """Say what a restore would do. If the project's host is lost, it would come back on `node`.
     With `files`, the agent compares the present files with those of a local point."""
-    query: dict[str, str | bool] = {"point": point, "node": node, "dryRun": "All", "files": files}
+    query: dict[str, str | bool] = {
+        "point": point,
+        "node": node,
+        "dryRun": "All",
+        "files": files,
+        "id": request_id,
+    }
     return cast(
         "answers.RestorePlan", call(client, "POST", project, "restore", discard=discard, **query)
     )
 
 
 def require_whole(
-    client: Client, plan: answers.RewindPlan, console: Console, *, discard: bool
+    client: Client, plan: answers.RewindPlan, console: Console, *, discard: bool, request_id: str
 ) -> None:
     """Raise Undecided in a dry run if the restore would ask about a damaged copy."""
-    query: dict[str, str | bool] = {"point": plan["point"]["name"], "dryRun": "All", "damage": True}
+    query: dict[str, str | bool] = {
+        "point": plan["point"]["name"],
+        "dryRun": "All",
+        "damage": True,
+        "id": request_id,
+    }
     ask = partial(call, client, "POST", plan["project"], "restore", discard=discard, **query)
     damage.asking(client, console, ask, dry_run=True)
 
@@ -123,6 +143,7 @@ def begin_restore(
     is_confirmed: bool = False,
     path: str = "",
     files: bool = False,
+    request_id: str = "",
 ) -> answers.RewindPlan:
     """Ask for a planned restore, wait while its point is fetched, and return it with its request.
 
@@ -135,6 +156,7 @@ def begin_restore(
         "discard": discard,
         "confirmed": is_confirmed,
         "files": files,
+        "id": request_id,
     }
     if "lostNodes" in plan:
         query.update(node=plan["node"], path=path, force=True)
@@ -198,9 +220,13 @@ def next_point(client: Client, project: str, **more: Sequence[str]) -> answers.N
     return cast("answers.NextPoint", client.get(f"{_BASE}/data/next-point?{query}"))
 
 
-def point_size(client: Client, project: str, node: str, claims: Sequence[str]) -> answers.PointSize:
+def point_size(
+    client: Client, project: str, node: str, claims: Sequence[str], request_id: str = ""
+) -> answers.PointSize:
     """Have a node measure its part of the next point."""
-    query = urlencode({"namespace": project, "node": node, "claim": claims}, doseq=True)
+    query = urlencode(
+        {"namespace": project, "node": node, "claim": claims, "request": request_id}, doseq=True
+    )
     answer = client.get(f"{_BASE}/data/point-size?{query}")
     if "problem" in answer:
         raise Failure(answer["problem"])

@@ -52,10 +52,14 @@ class ApplyRequest:
 
         return survey.with_grants(lacks, self._reader.ungranted)
 
-    def send(self, **how: bool) -> dict[str, Any]:
-        """Return the agent's response. Raises Failure, with places if there are any."""
+    def send(self, measured: str = "", /, **how: bool) -> dict[str, Any]:
+        """Return the agent's response. Raises Failure, with places if there are any.
+
+        `measured` is the id under which this command has measured the next restore points."""
         source = ", ".join(dict.fromkeys(it.file for it in self._loaded))
         body: dict[str, Any] = {"items": self.docs, **self.flags, **how, "source": source[:1000]}
+        if measured:
+            body["measured"] = measured
         if not how.get("dryRun") and self._has_project:
             body["projectFiles"] = list(self._reader.records.values())
         data = json.dumps(body, separators=(",", ":"), ensure_ascii=False).encode(errors="replace")

@@ -21,6 +21,7 @@ class RestoreOptions(NamedTuple):
     yes: bool = False
     dry_run: bool = False
     surviving: str | None = None  # "keep" or "replace" what a deleted project has left
+    request_id: str = ""  # see `projects.new_request_id`
 
     def decide(self, console: Console, question: Question) -> Choice:
         return decide(console, question, yes=self.yes, dry_run=self.dry_run)

@@ -98,7 +98,12 @@ def _plan_to(client: Client, options: RestoreOptions, point: str) -> RestorePlan
     """The files that would change are counted only for a plan that a person reads."""
     files = options.dry_run or not options.yes
     return projects.plan_restore(
-        client, options.project, point, discard=options.discards, files=files
+        client,
+        options.project,
+        point,
+        discard=options.discards,
+        files=files,
+        request_id=options.request_id,
     )
 
 

@@ -64,7 +64,7 @@ class RewindResult(TypedDict):
     notes: list[str]
     differences: list[str]
     missingFiles: list[str]
-    files: NotRequired[FileChanges]  # as counted just before the project stopped
+    files: NotRequired[FileChanges]  # as counted for the plan
     changesVersions: NotRequired[bool]
 
 
@@ -118,7 +118,13 @@ def run(client: Client, plan: PlannedRewind, console: Console, timeout_s: float)
 def rehearse(client: Client, plan: PlannedRewind, console: Console) -> None:
     """Raise Undecided in a dry run if `run` would ask about the data."""
     if not (plan.is_repeated or plan.answer["request"]):
-        projects.require_whole(client, plan.answer, console, discard=plan.options.discards)
+        projects.require_whole(
+            client,
+            plan.answer,
+            console,
+            discard=plan.options.discards,
+            request_id=plan.options.request_id,
+        )
 
 
 def _begin(client: Client, plan: PlannedRewind, console: Console) -> RewindPlan:
@@ -130,7 +136,13 @@ def _begin(client: Client, plan: PlannedRewind, console: Console) -> RewindPlan:
     # The question's promise holds even if the restore that this one replaces has ended.
     discard = options.discards and not answer["replaces"]
     return projects.begin_restore(
-        client, answer, console, discard=discard, is_confirmed=not options.yes, files=True
+        client,
+        answer,
+        console,
+        discard=discard,
+        is_confirmed=not options.yes,
+        files=True,
+        request_id=options.request_id,
     )
 
 

@@ -7,6 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from edgek.client.console import Choice, Question, refusal
+from edgek.client.routes.projects import new_request_id
 from edgek.procedures.docker import left_data
 from edgek.procedures.manifests import compose, projects, survey
 from edgek.procedures.manifests.loaded import Loaded
@@ -22,6 +23,7 @@ class Agreed(NamedTuple):
     mounts: MountPlan
     shown_grants: Collection[str]  # their commands, so that none is printed twice
     kept_earlier: Sequence[str]  # the containers whose earlier image was chosen
+    measured: str  # the id under which the next restore point was measured, or ""
 
 
 class _Answers(NamedTuple):
@@ -62,7 +64,8 @@ def agree(up: Command, planner: Planner, stated: Sequence[Loaded]) -> Agreed:
     for_links = links.check(up, mounts)
     lacking = grants.show(up, [it.doc for it in planner.choose(stated)], for_links)
     others = [question] if question else []
-    answers = _ask(up, planner, plan, others, lacks_grants=bool(lacking.needed))
+    request_id = new_request_id()
+    answers = _ask(up, planner, plan, others, request_id, lacks_grants=bool(lacking.needed))
     plan = answers.plan
     if not up.dry_run:
         gives = answers.was_asked or grants.agree(up, lacking, required=bool(for_links))
@@ -71,18 +74,26 @@ def agree(up: Command, planner: Planner, stated: Sequence[Loaded]) -> Agreed:
             pending.store(choice)
         if is_outdated or answers.to_store:
             plan = planner.plan(planner.translate(), retry=bool(plan.request.flags["retry"]))
-    return Agreed(plan, mounts, {*lacking.needed, *lacking.optional}, answers.kept_earlier)
+    measured = request_id if plan.preview.get("nextPoints") else ""
+    shown = {*lacking.needed, *lacking.optional}
+    return Agreed(plan, mounts, shown, answers.kept_earlier, measured)
 
 
 def _ask(
-    up: Command, planner: Planner, plan: UpPlan, others: Sequence[Question], *, lacks_grants: bool
+    up: Command,
+    planner: Planner,
+    plan: UpPlan,
+    others: Sequence[Question],
+    request_id: str,
+    *,
+    lacks_grants: bool,
 ) -> _Answers:
     """Ask about the versions together with the `others`. It changes nothing. Raises Undecided.
 
     Only what depends on the answer about undone images is left to a second question."""
     ask = partial(asking.decide_all, up.console, yes=up.flags.yes, dry_run=up.dry_run)
     undone = _undone_question(up, planner, plan)
-    pending = [] if undone else versions.questions(up.client, plan.preview, up.console)
+    pending = [] if undone else versions.questions(up.client, plan.preview, up.console, request_id)
     questions = [undone] if undone else [it.question for it in pending]
     questions += others
     if questions and lacks_grants and not up.flags.yes:
@@ -94,7 +105,7 @@ def _ask(
     elif undone or up.flags.no_retry:
         kept_earlier = [it["container"] for it in plan.preview.get("undoneImages", [])]
     if undone:
-        pending = versions.questions(up.client, plan.preview, up.console)
+        pending = versions.questions(up.client, plan.preview, up.console, request_id)
         choices = ask([it.question for it in pending])
     return _Answers(plan, bool(questions), list(zip(pending, choices, strict=False)), kept_earlier)
 

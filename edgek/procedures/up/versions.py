@@ -58,7 +58,7 @@ def undone_question(
     return Question(facts, choices)
 
 
-def questions(client: Client, preview: Doc, console: Console) -> list[Pending]:
+def questions(client: Client, preview: Doc, console: Console, request_id: str) -> list[Pending]:
     """Return the questions about the data that the previewed versions would get, and about the
     restore points before them."""
     if preview.get("rewinds"):  # The agent is of 2026.12.6, and would rewind without an answer.
@@ -67,7 +67,10 @@ def questions(client: Client, preview: Doc, console: Console) -> list[Pending]:
         )
         raise Failure("nothing was changed: the old tag is back during a probation", hint)
     withdrawals = (_of_withdrawal(client, it, console) for it in preview.get("withdrawals", ()))
-    points = (point_question.of_point(client, it, console) for it in preview.get("nextPoints", ()))
+    points = (
+        point_question.of_point(client, it, console, request_id)
+        for it in preview.get("nextPoints", ())
+    )
     return [*withdrawals, *filter(None, points)]
 
 

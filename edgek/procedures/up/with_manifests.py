@@ -9,6 +9,7 @@ from edgek.api.document import Doc
 from edgek.client.console import Choice, Undecided
 from edgek.client.failure import one_line
 from edgek.client.http import Client
+from edgek.client.routes.projects import new_request_id
 from edgek.procedures.docker import left_data
 from edgek.procedures.manifests import compose, survey
 from edgek.procedures.manifests.reader import Reader
@@ -21,6 +22,7 @@ from edgek.projects.compose.host import Host
 class Answers(NamedTuple):
     agreed: Sequence[MountPlan]
     refusals: Mapping[str, Undecided]  # by the namespace of each project that must stay as it is
+    measured: str  # the id under which the next restore points were measured, or ""
 
     def allows(self, doc: Doc) -> bool:
         """Return whether an object may be applied or pruned."""
@@ -38,7 +40,8 @@ def ask(client: Client, reader: Reader, docs: Sequence[Doc], preview: Doc) -> An
     `plan` and `diff` only warn. Raises Undecided if nothing is left to apply."""
     options, console = reader.options, reader.console
     agreed, refusals = [], {}
-    pending = versions.questions(client, preview, console)
+    measured = new_request_id() if preview.get("nextPoints") else ""
+    pending = versions.questions(client, preview, console, measured)
     answered = list[tuple[Pending, Choice]]()
     for name in reader.namespaces:
         own = [doc for doc in docs if _project_of(doc) == name]
@@ -63,7 +66,7 @@ def ask(client: Client, reader: Reader, docs: Sequence[Doc], preview: Doc) -> An
         else:
             agreed.append(mounts)
             answered += zip(of_project, choices, strict=False)
-    answers = Answers(agreed, refusals)
+    answers = Answers(agreed, refusals, measured)
     if len(refusals) == 1 and not any(map(answers.allows, docs)):
         raise next(iter(refusals.values()))
     for mounts in agreed:

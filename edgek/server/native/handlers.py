@@ -140,6 +140,11 @@ async def _apply(context: Context, request: Request) -> Reply:
         )
     written = await commit_admitted(context, [*first, *writes]) if writes else []
     written = written[len(first) :]
+    if isinstance(request_id := body.get("measured"), str):
+        from edgek.server.native.recovery import measured
+
+        projects = {item.key.namespace for item in items if item.key.kind in WORKLOADS}
+        await measured.hand_over(context, request_id, sorted(projects))
     await all_addressed(context, [item.key for item in items if item.key.kind == "Service"])
     outcomes: list[dict[str, Any]] = [{}] * len(items)
     for n, done in zip(ordered, written[: len(ordered)], strict=True):

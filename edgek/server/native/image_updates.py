@@ -4,6 +4,7 @@ GET                       lists what the last checks have found
 POST .../check            first asks the registries, for the workloads that the client may change
 POST .../versions         asks the registries for newer versions of those workloads' tags
 POST .../take[?dryRun=]   takes the offers of one namespace, and then lists
+     [&measured=ID]       names the request under which the client has measured its restore point
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from edgek.projects.updates import probation
 from edgek.projects.updates.triggers import start_update
 from edgek.server.context import Context, caught_up, commit_edit, dry_run
 from edgek.server.http.messages import Reply, Request
+from edgek.server.native.recovery import measured
 from edgek.server.retries import with_retries
 from edgek.server.routes import ApiRoute
 from edgek.status.reports.newer_images import Problems, item
@@ -118,6 +120,8 @@ async def _take(context: Context, request: Request) -> None:
         events = (event_document(*s, component="update", host=node, now=now) for s in said)
         await commit_edit(context, [*result.writes, *map(put_event, events)])
         await caught_up(context)
+        query = request.query
+        await measured.hand_over(context, query.get("measured"), [query.get("namespace")])
 
 
 def require_rollback_rights(context: Context, members: Iterable[Workload]) -> None:

@@ -27,7 +27,7 @@ ANSWER_BYTES_MAX = 1 << 20
 
 
 async def count(
-    context: Context, point: RestorePoint, claims: Collection[str]
+    context: Context, point: RestorePoint, claims: Collection[str], request_id: str
 ) -> FileChanges | None:
     """Return the sum for these claims of a local point, or None if a node cannot tell. That
     hinders no restore, which explains any real problem itself."""
@@ -38,9 +38,9 @@ async def count(
         try:
             with progress.step("Comparing the files"):
                 if claim.node == context.config.node_name:
-                    part = await count_here(context, project, claim.name, name)
+                    part = await count_here(context, project, claim.name, name, request_id)
                 else:
-                    call = Call("GET", path, Query((("point", name),)))
+                    call = Call("GET", path, Query((("point", name), ("request", request_id))))
                     body = await forward.fetch(context, call, claim.node, ANSWER_BYTES_MAX)
                     part = orjson.loads(body)
         except (EdgekError, OSError) as error:
@@ -54,13 +54,16 @@ async def count(
     return total
 
 
-async def count_here(context: Context, project: str, claim: str, point: str) -> FileChanges:
+async def count_here(
+    context: Context, project: str, claim: str, point: str, request_id: str
+) -> FileChanges:
     """Compare a claim on this node. Only a client that may read its files gets any names."""
     snapshot = context.cache.snapshot
     volume = lookup.volume(snapshot, ObjectKey(PersistentVolumeClaim.KIND, project, claim))
     left_out = coverage.sub_folders(claim, coverage.left_out(project, snapshot))
     local = await node_volumes(context)
-    found = await local.points.changes(volume, point, left_out)
+    survey = await local.rewinds.survey(volume, point, left_out, local.findings.of(request_id))
+    found = survey["changes"]
     try:
         if context.rights is not None:
             project_rights.require_claim("get", project, claim, context.rights)

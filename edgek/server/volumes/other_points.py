@@ -7,6 +7,8 @@ GET  /replica/CLAIM?time=           a tar archive of one, unless it has been ren
 GET  /replica/CLAIM/damage?time=|point=  compares that, or the claim's snapshot, with its listing
 GET  /replica/CLAIM/changes?point=  counts the files that a restore of that snapshot would change
 POST /fetch?source=&name=[&stage=]  makes this node's snapshots `name`, or only stages their files
+
+The last three take the id of the restore as `request`, under which the node keeps its findings.
 """
 
 from __future__ import annotations
@@ -27,6 +29,7 @@ from edgek.cluster.store.api import Document
 from edgek.controllers.access import project_rights
 from edgek.errors import Forbidden, NotFound, Unavailable, UnknownRoute
 from edgek.projects.recovery.fetched_points import BACKUP, Contents, FetchedClaim, OtherPoint
+from edgek.projects.updates.attempts import coverage
 from edgek.projects.updates.points import timeline
 from edgek.server.context import Context
 from edgek.server.http.messages import Answer, Call, Query, Reply, Request, Send, Stream
@@ -34,7 +37,6 @@ from edgek.server.http.slow_answer import slow_answer
 from edgek.server.streams import forward
 from edgek.server.volumes import answers, file_changes
 from edgek.storage import programs
-from edgek.storage.copies.interface import copy_name
 from edgek.storage.operations import former_replicas, lookup, other_points
 from edgek.storage.operations.context import is_administrator, node_volumes
 from edgek.storage.operations.fetch_point import Fetch
@@ -79,17 +81,17 @@ async def read(context: Context, other: OtherPoint) -> tuple[OtherPoint, Content
     return on_disk, Contents(context.cache.snapshot, ran.spec.workloads, on_disk.lacks)
 
 
-async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> None:
+async def fetch(context: Context, other: OtherPoint, point: RestorePoint, request_id: str) -> None:
     """Have each node make its snapshots of the planned point. Raises EdgekError."""
     nodes = sorted({claim.node for claim in point.spec.claims if claim.node})
     steps = [(node, True) for node in nodes[1:]] + [(node, False) for node in nodes]
     for node, only_stages in steps:
         if node == context.config.node_name:
-            await _fetch_here(context, other, point.key.name, only_stages)
+            await _fetch_here(context, other, point.key.name, only_stages, request_id)
             continue
         answers.require_reachable(context, node, "the project's data", "")
         pairs = {"source": orjson.dumps(asdict(other)).decode(), "name": point.key.name}
-        query = Query((*pairs.items(), ("stage", str(only_stages))))
+        query = Query((*pairs.items(), ("stage", str(only_stages)), ("request", request_id)))
         call = Call("POST", f"{PATH}/{other.project}/fetch", query)
         answer = orjson.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX))
         if "problem" in answer:
@@ -99,32 +101,44 @@ async def fetch(context: Context, other: OtherPoint, point: RestorePoint) -> Non
 
 
 async def damaged_paths(
-    context: Context, project: str, claim: str, node: str, point: str = "", time: int = 0
+    context: Context,
+    project: str,
+    claim: str,
+    node: str,
+    request_id: str,
+    *,
+    point: str = "",
+    time: int = 0,
 ) -> list[str]:
     """Have a node compare a claim's snapshot in the `point`, or else its replica of that `time`.
     Return the damaged paths that a person has accepted. Raises Conflict for any other damage."""
     if node != context.config.node_name:
-        query = Query((("point", point), ("time", str(time))))
+        query = Query((("point", point), ("time", str(time)), ("request", request_id)))
         call = Call("GET", f"{PATH}/{project}/replica/{claim}/damage", query)
         with progress.step("Checking the copy"):
             return list(json.loads(await forward.fetch(context, call, node, ANSWER_BYTES_MAX)))
     local = await node_volumes(context)
+    findings = local.findings.of(request_id)
     if point:
-        key = ObjectKey(PersistentVolumeClaim.KIND, project, claim)
+        snapshot = context.cache.snapshot
+        left_out = coverage.sub_folders(claim, coverage.left_out(project, snapshot))
         with suppress(NotFound):  # The restore itself explains that.
-            uid = lookup.claim(context.cache.snapshot, key).metadata.uid or ""
-            data = await local.copies.path(copy_name(uid, point))
-            live = await local.points.live_folder(uid)
-            return await local.damage.check(data, f"the point {point}", replaces=True, live=live)
+            volume = lookup.volume(snapshot, ObjectKey(PersistentVolumeClaim.KIND, project, claim))
+            return await local.rewinds.damaged_paths(
+                volume, point, left_out, findings, is_asked_by_client=True
+            )
         return []
     async with other_points.replica_files(context, project, claim, time) as data:
-        return await local.damage.check(data, f"the replica of {claim}", replaces=True)
+        what = f"the replica of {claim}"
+        return await local.damage.check(data, what, replaces=True, findings=findings)
 
 
-async def replica_damage(context: Context, other: OtherPoint, claim: str) -> list[str]:
+async def replica_damage(
+    context: Context, other: OtherPoint, request_id: str, claim: str
+) -> list[str]:
     """Do as `damaged_paths` for one claim of a replica's point."""
     time = int(other.parts[claim].time)
-    return await damaged_paths(context, other.project, claim, other.node, time=time)
+    return await damaged_paths(context, other.project, claim, other.node, request_id, time=time)
 
 
 async def serve_member(
@@ -134,18 +148,27 @@ async def serve_member(
     if not request.peer.node:
         raise UnknownRoute()
     query = request.query
+    request_id = query.get("request")
     match request.method, *rest:
         case ("GET", "replica"):
             return Reply.json(await _own_replica(context, project, query.get("former")))
         case ("GET", "replica", claim, "damage"):
             project_rights.require_snapshot(project, context.rights)
-            where = context.config.node_name, query.get("point"), query.integer("time") or 0
-            paths = await damaged_paths(context, project, claim, *where)
+            paths = await damaged_paths(
+                context,
+                project,
+                claim,
+                context.config.node_name,
+                request_id,
+                point=query.get("point"),
+                time=query.integer("time") or 0,
+            )
             return Reply(body=json.dumps(paths).encode())  # A path may not be UTF-8.
         case ("GET", "replica", claim, "changes"):
             project_rights.require_snapshot(project, context.rights)
             point = query.get("point")
-            return Reply.json(await file_changes.count_here(context, project, claim, point))
+            changes = await file_changes.count_here(context, project, claim, point, request_id)
+            return Reply.json(changes)
         case ("GET", "replica", claim):
             project_rights.require_snapshot(project, context.rights)
             pace = answers.pacer_of(context, request).pace
@@ -164,7 +187,7 @@ async def serve_member(
             if other.store == BACKUP:
                 require_administrator(context, "an off-site backup")
             name = query.get("name")
-            work = partial(_fetch_here, context, other, name, query.flag("stage"))
+            work = partial(_fetch_here, context, other, name, query.flag("stage"), request_id)
             return await slow_answer(work)
     raise UnknownRoute()
 
@@ -182,7 +205,7 @@ def decode(doc: Mapping[str, Any]) -> OtherPoint:
     return OtherPoint(**{**doc, **converted})
 
 
-async def own_share(context: Context, other: OtherPoint) -> Fetch:
+async def own_share(context: Context, other: OtherPoint, request_id: str = "") -> Fetch:
     """Return what fetches the point onto this node."""
     local = await node_volumes(context)
     return Fetch(
@@ -190,14 +213,15 @@ async def own_share(context: Context, other: OtherPoint) -> Fetch:
         local,
         other,
         partial(_read_replica, context, other),
-        partial(replica_damage, context, other),
+        partial(replica_damage, context, other, request_id),
+        local.findings.of(request_id),
     )
 
 
 async def _fetch_here(
-    context: Context, other: OtherPoint, name: str, only_stages: bool
+    context: Context, other: OtherPoint, name: str, only_stages: bool, request_id: str
 ) -> Document:
-    work = await own_share(context, other)
+    work = await own_share(context, other, request_id)
     await work.as_snapshots(name, only_stages=only_stages)
     return {}
 

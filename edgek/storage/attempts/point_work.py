@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -12,6 +13,7 @@ from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.pod import Pod
 from edgek.api.stored.group_record import FETCHING, RESTORE, STOPPING, UPDATE
 from edgek.api.stored.point_requests import PROGRESS_PREFIX, open_requests
+from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.cache.update_marks import Taken
 from edgek.cluster.store.api import Write
 from edgek.controllers.runtime.naming import short_hash
@@ -51,6 +53,8 @@ class PointWork:
         self._is_due = is_due
         self._present = dict(volumes)  # without the folders that a restore finds removed
         self._copied_bytes = 0
+        self._findings_id = _findings_id(attempt, context.snapshot)
+        self._findings = local.findings.of(self._findings_id)
         answers = partial_points.left_out(attempt, context.snapshot)
         self._left_out = {
             volume.claim_uid(): coverage.sub_folders(claim, answers)
@@ -62,17 +66,29 @@ class PointWork:
     async def run(self) -> None:
         """Snapshot the claims in Stopping, or begin to restore them in Reverting."""
         group = self._group
-        if group.phase == FETCHING:
-            await self._check_room_again()
+        forget_findings = partial(self._local.findings.forget, self._findings_id)
+        if group.phase not in (FETCHING, STOPPING):
+            await self._rewind()  # The pods are stopped, so another try keeps the findings.
+            forget_findings()
             return
-        if group.phase != STOPPING:
-            await self._rewind()
-            return
+        try:
+            if group.phase == FETCHING:
+                await self._check_room_again()
+            else:
+                await self._stop_and_save()
+        except BaseException:
+            forget_findings()  # The next try may follow a remedy.
+            raise
+        if group.phase == STOPPING and group.purpose != RESTORE:
+            forget_findings()
+
+    async def _stop_and_save(self) -> None:
+        group = self._group
         await self._require_room()
         present = {} if group.discards else self._present
         unsaved = [volume for claim, volume in self._volumes.items() if claim not in present]
         # Other claims are rewound once these count as saved, so their pods must have ended too.
-        async with self._local.points.holding(unsaved) as stop:
+        async with self._local.rewinds.holding(unsaved) as stop:
             self._check_due()
             await stop()
             await self._save(present)
@@ -100,7 +116,7 @@ class PointWork:
         covered = coverage.of(self._attempt.namespace, snapshot).claims
         claims = [claim for claim in covered if claim.name in self._volumes]
         try:
-            size = await point_size.measure(self._local, claims, snapshot)
+            size = await point_size.measure(self._local, claims, snapshot, self._findings)
         except EdgekError, OSError:
             return None
         offers = size["leaveOut"]
@@ -110,7 +126,8 @@ class PointWork:
 
     async def _check_room_again(self) -> None:
         """End the wait for disk space. Raises Unavailable while the point still does not fit."""
-        for shortage in await self._local.room.shortages([*self._volumes.values()], self._left_out):
+        volumes = [*self._volumes.values()]
+        for shortage in await self._local.room.shortages(volumes, self._left_out, self._findings):
             raise Unavailable(shortage.describe())
 
         def without_problem() -> Sequence[Write]:
@@ -135,8 +152,9 @@ class PointWork:
             stops=self._is_replaced if group.freezes else None,
             left_out=self._left_out,
             progress=self._note_progress,
-            precedes_rewind=group.purpose == RESTORE,
         )
+        if group.purpose == RESTORE:
+            self._findings.saved.add(group.snapshot)
         for part in self._attempt.changed()[:1]:
             message = f"Took the snapshot {group.snapshot} of {', '.join(self._volumes)}"
             self._context.emit(part.workload, "Normal", "SnapshotTaken", message)
@@ -153,15 +171,18 @@ class PointWork:
         claim here. Nothing has been copied or stopped yet."""
         group = self._group
         room = self._local.room
+        findings = self._findings
         if group.purpose != RESTORE:
-            await room.require_for_point([*self._volumes.values()], self._left_out)
+            await room.require_for_point([*self._volumes.values()], self._left_out, findings)
             return
         rewound = [volume for claim, volume in self._volumes.items() if claim in group.rewound]
-        growth = await room.require_for_restore(rewound, group.target, self._left_out)
+        growth = await room.require_for_restore(rewound, group.target, self._left_out, findings)
         if not group.discards:
             await self._skip_removed()
             self.is_saving_present = True
-            await room.require_for_present([*self._present.values()], self._left_out, growth)
+            await room.require_for_present(
+                [*self._present.values()], self._left_out, growth, findings
+            )
 
     async def _skip_removed(self) -> None:
         """Exclude the folders that were removed from the snapshot. Raises Unavailable."""
@@ -184,11 +205,12 @@ class PointWork:
             # the rewind stops at any file that it would lose.
             is_removed = claim in group.without
             saved[volume.claim_uid()] = group.target if is_removed else group.point_with(claim)
-        await self._local.points.restore(
+        await self._local.rewinds.restore(
             [*self._volumes.values()],
             group.target,
             switched,
             saved=saved,
+            findings=self._findings,
             left_out=self._left_out,
         )
 
@@ -245,3 +267,13 @@ class PointWork:
         return edit(
             own, with_annotations(own, {key: f"{self._attempt.number} {self._copied_bytes}"})
         )
+
+
+def _findings_id(attempt: Attempt, snapshot: Snapshot) -> str:
+    """Return the id of the attempt's findings. A rollback has no request, and begins with none."""
+    if attempt.group.purpose == UPDATE:
+        return point_size.update_id(attempt.namespace, snapshot)
+    return (
+        attempt.group.request
+        or f"{attempt.namespace} rollback {attempt.number} {attempt.group.snapshot}"
+    )

@@ -8,6 +8,7 @@ covers only the damage that was shown.
 from __future__ import annotations
 
 import secrets
+from collections.abc import Awaitable, Callable
 from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -21,6 +22,7 @@ from edgek.controllers.storage import retention
 from edgek.errors import Conflict
 from edgek.storage.context import Context
 from edgek.storage.copies.checks import damage_summary
+from edgek.storage.copies.findings import Checked, Findings
 from edgek.storage.copies.node import NodeCopies
 from edgek.storage.worker import jobs
 from edgek.util import progress
@@ -29,7 +31,6 @@ if TYPE_CHECKING:
     from edgek.storage.worker.transfer.damage import Answer
 
 AGREED_S = 3600.0  # for which an agreement that was not used lasts
-RECENT_S = 60.0  # for which the later steps of one restore rely on its first comparison
 
 
 class Damaged(Conflict):
@@ -53,8 +54,7 @@ class DamageGate:
     def __init__(self, context: Context, copies: NodeCopies) -> None:
         self._context = context
         self._copies = copies
-        self._refusals = dict[tuple[Path, str, bool], _Refusal]()  # by directory and use
-        self._whole_until = dict[Path, float]()
+        self._refusals = dict[Checked, _Refusal]()
 
     async def check(
         self,
@@ -64,23 +64,23 @@ class DamageGate:
         replaces: bool = False,
         within: str = ".",
         command: str = "",
-        is_later_step: bool = False,
-        live: str = "",
-        reads_contents: bool = True,
+        findings: Findings | None = None,
+        check_contents: Callable[[], Awaitable[None]] | None = None,
     ) -> list[str]:
         """Compare the files at or below `within` of a copy or a trash entry with their listing.
         Raises Damaged unless they are whole, or a person has agreed, as `command` asks them to.
 
-        A snapshot's contents are compared with its digests too, except those of the files that look
-        the same in the volume at `live`. A caller that `replaces` live files must leave those at
-        the returned paths as they are."""
+        All of a snapshot's contents are compared with its digests first, unless the caller has its
+        own `check_contents`, which marks the rotten files. A caller that `replaces` live files must
+        leave those at the returned paths as they are.
+
+        A copy that has passed is noted in the request's `findings`, and not compared again."""
+        key = Checked(data, within, replaces)
+        passed = findings.damaged if findings else {}
+        if key in passed:
+            return list(passed[key])
         now = trio.current_time()
-        self._whole_until = {path: at for path, at in self._whole_until.items() if at > now}
-        if is_later_step and data in self._whole_until:
-            return []
-        self._whole_until.pop(data, None)
         place = str(data.parents[1] if data.name == "data" else data.with_name(f".{data.name}"))
-        key = (data, within, replaces)
         where = f"{what} on node {self._context.config.node_name}"
 
         async def compare(*, mends: bool) -> Answer:
@@ -91,14 +91,15 @@ class DamageGate:
                 raise Damaged(where, found, "it is too damaged to replace live files; use another")
             return found
 
-        if reads_contents and not Path(place).name.startswith(replicas.PREFIX):
-            with progress.step("Checking the copy"):
-                contents = jobs.CHECK_TO_RESTORE(place=place, within=within, live=live)
+        with progress.step("Checking the copy"):
+            if check_contents:
+                await check_contents()
+            elif not Path(place).name.startswith(replicas.PREFIX):
+                contents = jobs.CHECK_TO_RESTORE(place=place, within=within)
                 await self._copies.workers.query(f"check {what}", contents)
         found = await compare(mends=False)
         if not found["count"]:
-            if within == ".":
-                self._whole_until[data] = trio.current_time() + RECENT_S
+            passed[key] = []
             return []
         refusal = self._refusals.get(key)
         if refusal is None or refusal.digest != found["digest"]:
@@ -115,7 +116,8 @@ class DamageGate:
         # A directory's wrong owner or mode must neither be restored nor keep its files back.
         found = await compare(mends=True)
         self._refusals[key] = refusal._replace(digest=found["digest"])
-        return found["topmost"] or []
+        passed[key] = found["topmost"] or []
+        return list(passed[key])
 
     def agree(self, token: str, claim: ObjectKey | None) -> None:
         """Note a person's agreement, if the copy is of that `claim`. An administrator names none.
@@ -135,6 +137,5 @@ class DamageGate:
         """End the agreements for a claim or a path that has been restored, so that the next
         restore asks again."""
         for key, refusal in list(self._refusals.items()):
-            if key[1] == within or (refusal.claim_uid == claim_uid and not within):
+            if key.within == within or (refusal.claim_uid == claim_uid and not within):
                 del self._refusals[key]
-        self._whole_until.clear()

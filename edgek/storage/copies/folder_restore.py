@@ -37,7 +37,7 @@ from edgek.storage.layout.on_disk import TRASH
 from edgek.storage.local import disks, room
 from edgek.storage.local.directories import Directories, directory_of
 from edgek.storage.worker import jobs
-from edgek.storage.worker.folders.differences import listed, shortened
+from edgek.storage.worker.folders.differences import listed, lost_metadata_note, shortened
 from edgek.storage.worker.folders.late_edits import DRAFT
 from edgek.util.classes import asdict, frozen
 
@@ -160,21 +160,12 @@ class FolderRestore:
         note = f"The project's own files in {path} were not restored, and these differ: {names}."
         return note if names else ""
 
-    async def metadata_note(
-        self,
-        path: str,
-        folder: str,
-        source: str,
-        scope: Scope,
-        left_out: Sequence[str] | None = None,
-    ) -> str:
+    async def metadata_note(self, path: str, folder: str, source: str, scope: Scope) -> str:
         """Return a note on the files that lose metadata because they are replaced, or ""."""
         job = jobs.LOSING_METADATA(
-            folder=folder, source=source, parts=scope.parts, spared=scope.spared, left_out=left_out
+            folder=folder, source=source, parts=scope.parts, spared=scope.spared
         )
-        found = await self._workers.query(f"compare {path}", job)
-        note = f"These were replaced, and have lost an ACL or attributes: {listed(found)}."
-        return note if found["count"] else ""
+        return lost_metadata_note(await self._workers.query(f"compare {path}", job))
 
     async def writable_disk(self, volume: PersistentVolume) -> checks.Inspection:
         """Inspect a volume's disk. Raises Unavailable if that is unusable or not mounted."""

@@ -18,6 +18,7 @@ from edgek.errors import Conflict, Unavailable
 from edgek.projects.recovery import fetched_points
 from edgek.projects.recovery.fetched_points import BACKUP, OtherPoint
 from edgek.storage import programs
+from edgek.storage.copies.findings import Checked, Findings
 from edgek.storage.copies.interface import Copy, copy_name
 from edgek.storage.local import room
 from edgek.storage.offsite import reader, restoring
@@ -42,6 +43,7 @@ class Fetch:
     other: OtherPoint
     read_replica: ReadReplica
     damaged_paths: Callable[[str], Awaitable[list[str]]]  # of the named claim's replica
+    findings: Findings
 
     async def as_snapshots(self, name: str, *, only_stages: bool) -> None:
         """Fetch the restore point as snapshot `name` of this node's claims, or only stage it."""
@@ -144,6 +146,7 @@ class Fetch:
             left_out=left_out,
         )
         await self.local.ledger.note(key, "")
+        is_new = key not in await self.local.copies.located(directory)
         self.local.room.leftovers.expect_point([volume], name)
         async with restoring.taken(self.local, directory, self.staged_name(claim)) as data:
             job = jobs.KEEP(
@@ -154,4 +157,6 @@ class Fetch:
                 record=asdict(copy),
             )
             await self.local.copies.workers.run(f"keep the fetched files of the claim {claim}", job)
+        if is_new:  # Its listing was just made from its files.
+            self.findings.damaged[Checked(await self.local.copies.path(key))] = []
         await self.local.ledger.note(key, uid)

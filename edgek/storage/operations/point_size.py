@@ -9,6 +9,7 @@ from edgek.api.answers.projects import LargeFolder, PointSize
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.projects.updates.attempts import coverage, data_kinds
 from edgek.projects.updates.attempts.coverage import Covered
+from edgek.storage.copies.findings import Findings
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import frozen
 
@@ -25,16 +26,23 @@ class Candidate:
     has_database: bool
 
 
-async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Snapshot) -> PointSize:
+def update_id(project: str, snapshot: Snapshot) -> str:
+    """Return the id of the findings for the point before the update that the project asks for."""
+    return f"{project} update {coverage.next_point_id(project, snapshot)}"
+
+
+async def measure(
+    volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Snapshot, findings: Findings
+) -> PointSize:
     """Return the bytes that a point of the claims would write, and any shortage of space."""
     written = dict[str, int]()
     empty = []
     for claim in claims:
-        estimate = await volumes.points.bytes_to_take(claim.volume, claim.left_out)
+        estimate = await volumes.points.bytes_to_take(claim.volume, claim.left_out, findings)
         written[claim.name] = estimate.written_bytes
         if not (estimate.size_bytes or claim.left_out):
             empty.append(claim.name)
-    shortages = await _shortages(volumes, claims, ())
+    shortages = await _shortages(volumes, claims, (), findings)
     answer = PointSize(
         writtenBytes=sum(written.values()),
         shortages=list(shortages.values()),
@@ -53,7 +61,7 @@ async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Sna
             candidates += await _candidates(volumes, claim, snapshot)
     names = list[str]()
     for choice in choices(candidates):
-        names = names or await _fewest(volumes, claims, choice)
+        names = names or await _fewest(volumes, claims, choice, findings)
     offers: list[LargeFolder] = [
         {"name": c.name, "title": c.title, "sizeBytes": c.size_bytes, "isDatabase": c.has_database}
         for c in candidates
@@ -62,7 +70,7 @@ async def measure(volumes: NodeVolumes, claims: Sequence[Covered], snapshot: Sna
     return {
         **answer,
         "leaveOut": offers,
-        "once": await _fewest(volumes, claims, on_short_disks),
+        "once": await _fewest(volumes, claims, on_short_disks, findings),
     }
 
 
@@ -102,16 +110,18 @@ async def _candidates(volumes: NodeVolumes, claim: Covered, snapshot: Snapshot) 
     return candidates
 
 
-async def _fewest(volumes: NodeVolumes, claims: Sequence[Covered], names: list[str]) -> list[str]:
+async def _fewest(
+    volumes: NodeVolumes, claims: Sequence[Covered], names: list[str], findings: Findings
+) -> list[str]:
     """Return the shortest prefix of `names` without which the point fits, or else []."""
     for count in range(1, len(names) + 1):
-        if not await _shortages(volumes, claims, names[:count]):
+        if not await _shortages(volumes, claims, names[:count], findings):
             return names[:count]
     return []
 
 
 async def _shortages(
-    volumes: NodeVolumes, claims: Sequence[Covered], without: Sequence[str]
+    volumes: NodeVolumes, claims: Sequence[Covered], without: Sequence[str], findings: Findings
 ) -> dict[str, str]:
     """Describe, by device, the lack of space for a point without these claims and folders."""
     kept = [claim for claim in claims if claim.name not in without]
@@ -119,5 +129,5 @@ async def _shortages(
         claim.volume.claim_uid(): (*claim.left_out, *coverage.sub_folders(claim.name, without))
         for claim in kept
     }
-    shortages = await volumes.room.shortages([claim.volume for claim in kept], left_out)
+    shortages = await volumes.room.shortages([claim.volume for claim in kept], left_out, findings)
     return {shortage.device: shortage.describe() for shortage in shortages}

@@ -68,7 +68,7 @@ class Failovers:
 
     @asynccontextmanager
     async def found(
-        self, project: str, lost: str, names: Collection[str], *, is_later_step: bool = False
+        self, project: str, lost: str, names: Collection[str], *, request: str = ""
     ) -> AsyncIterator[Found]:
         """Yield the copies of these claims, locked against refreshes. Raises EdgekError if one is
         missing or damaged, or lacks the disk space to become a volume."""
@@ -79,19 +79,21 @@ class Failovers:
             if kept is None or missing:
                 raise Conflict(f"node {self._me} has no complete copy of {', '.join(missing)}")
             for part in parts:
-                await self.require_whole(part.replica, is_later_step=is_later_step)
+                await self.require_whole(part.replica, request=request)
             await self._require_room(parts, lost)
             is_final = all(promotion.is_final(p.replica, p.copy, snapshot) for p in parts)
             yield Found(parts, kept.workloads, min(part.time for part in parts), is_final)
 
-    async def require_whole(self, replica: VolumeReplica, *, is_later_step: bool = False) -> None:
+    async def require_whole(self, replica: VolumeReplica, *, request: str = "") -> None:
         """Raise Damaged unless the replica's copy is as listed, or a person has accepted it. The
         damage goes into the status, as that of a weekly check does."""
         name = replicas.copy_name(replica, self._context.snapshot)
         data = await self._volumes.copies.path(name)
         what = f"the replica of {replica.spec.claim_name}"
         try:
-            await self._volumes.damage.check(data, what, is_later_step=is_later_step)
+            await self._volumes.damage.check(
+                data, what, findings=self._volumes.findings.of(request)
+            )
         except Damaged as error:
             if check := replica_checks.current(replica):
                 found = evolve(check, damage=error.files)
@@ -128,7 +130,7 @@ class Failovers:
         try:
             if names:
                 async with self.found(
-                    order.project, order.lost, names, is_later_step=True
+                    order.project, order.lost, names, request=f"{order.key} {order.at}"
                 ) as found:
                     done = evolve(
                         order,

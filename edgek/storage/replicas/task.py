@@ -131,7 +131,9 @@ class Replicas:
         await self._started.wait()
         async with (
             self._lock,
-            self._failovers.found(order.project, order.lost, order.volumes) as found,
+            self._failovers.found(
+                order.project, order.lost, order.volumes, request=f"{order.key} {order.at}"
+            ) as found,
         ):
             return found
 

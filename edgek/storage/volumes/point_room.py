@@ -22,7 +22,9 @@ from edgek.host.facts.disk import Room, short_of
 from edgek.projects.updates.points import new_points, retention
 from edgek.storage.commits import commit
 from edgek.storage.context import Context
+from edgek.storage.copies.findings import Findings
 from edgek.storage.copies.interface import copy_name
+from edgek.storage.copies.point_rewinds import Rewinds
 from edgek.storage.copies.point_snapshots import Points
 from edgek.storage.copies.snapshots import Snapshots
 from edgek.storage.layout.on_disk import COPIES, FREE_SPACE
@@ -57,50 +59,60 @@ class PointRoom:
     """The `require` methods raise NoRoom. Call them before anything is copied or stopped."""
 
     def __init__(
-        self, context: Context, volumes: Directories, snapshots: Snapshots, points: Points
+        self,
+        context: Context,
+        volumes: Directories,
+        snapshots: Snapshots,
+        points: Points,
+        rewinds: Rewinds,
     ) -> None:
         self._context = context
         self._volumes = volumes
         self._snapshots = snapshots
         self._points = points
+        self._rewinds = rewinds
         self.leftovers = Leftovers(context, volumes.state, snapshots)
 
     async def shortages(
-        self, volumes: Sequence[PersistentVolume], left_out: LeftOut
+        self, volumes: Sequence[PersistentVolume], left_out: LeftOut, findings: Findings
     ) -> list[Shortage]:
         """Return the disks that would lack space for a point even after removing older ones."""
-        needs = await self._needs_of_point(volumes, left_out)
+        needs = await self._needs_of_point(volumes, left_out, findings)
         remaining = await self._remaining(needs, self._removable())
         return [await self._with_notes(shortage, volumes) for shortage in remaining]
 
     async def require_for_point(
-        self, volumes: Sequence[PersistentVolume], left_out: LeftOut
+        self, volumes: Sequence[PersistentVolume], left_out: LeftOut, findings: Findings
     ) -> None:
         """Make room for a restore point of the volumes, and for a rollback to it."""
-        needs = await self._needs_of_point(volumes, left_out)
+        needs = await self._needs_of_point(volumes, left_out, findings)
         await self._require(needs, volumes, "take a restore point")
         await self._warn_of_other_disks(volumes)
 
     async def require_for_restore(
-        self, volumes: Sequence[PersistentVolume], name: str, left_out: LeftOut
+        self, volumes: Sequence[PersistentVolume], name: str, left_out: LeftOut, findings: Findings
     ) -> list[Need]:
         """Make room for the volumes to grow back to the point `name`, and return that need. It also
         raises an error if a volume cannot be restored."""
         growth = []
         for volume in volumes:
             skipped = left_out.get(volume.claim_uid(), ())
-            estimate = await self._points.bytes_to_restore(volume, name, skipped)
-            if estimate.growth_bytes:
+            survey = await self._rewinds.survey(volume, name, skipped, findings)
+            if size := survey["rewind"]["growth_bytes"]:
                 path = self._volumes.beside(volume.path()) or self._volumes.reach(volume.path())
-                growth.append(Need(directory=path, way_back=estimate.growth_bytes))
+                growth.append(Need(directory=path, way_back=size))
         await self._require(growth, volumes, "restore the point")
         return growth
 
     async def require_for_present(
-        self, volumes: Sequence[PersistentVolume], left_out: LeftOut, growth: Sequence[Need]
+        self,
+        volumes: Sequence[PersistentVolume],
+        left_out: LeftOut,
+        growth: Sequence[Need],
+        findings: Findings,
     ) -> None:
         """Make room for the point that a restore takes first, in addition to its `growth`."""
-        needs = await self._needs_of_point(volumes, left_out)
+        needs = await self._needs_of_point(volumes, left_out, findings)
         present = [Need(directory=need.directory, way_back=need.size) for need in needs]
         await self._require([*growth, *present], volumes, "save the present data")
 
@@ -149,7 +161,7 @@ class PointRoom:
     # --- what is needed ------------------------------------------------------------------------
 
     async def _needs_of_point(
-        self, volumes: Sequence[PersistentVolume], left_out: LeftOut
+        self, volumes: Sequence[PersistentVolume], left_out: LeftOut, findings: Findings
     ) -> list[Need]:
         """Return what a point of each volume will write, and the room to keep for a rollback."""
         needs = []
@@ -159,7 +171,7 @@ class PointRoom:
                 needs.append(Need(directory=directory))
                 continue
             skipped = left_out.get(volume.claim_uid(), ())
-            estimate = await self._points.bytes_to_take(volume, skipped)
+            estimate = await self._points.bytes_to_take(volume, skipped, findings)
             changed = max(estimate.open_bytes, int(CHANGED_SHARE * estimate.size_bytes))
             needs.append(Need(directory=directory, size=estimate.growth_bytes, way_back=changed))
         return needs

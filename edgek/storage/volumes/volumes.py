@@ -20,10 +20,12 @@ from edgek.storage.local.directories import Directories, directory_of
 
 if TYPE_CHECKING:
     from edgek.storage.copies.damage_gate import DamageGate
+    from edgek.storage.copies.findings import FindingsByRequest
     from edgek.storage.copies.folder_restore import FolderRestore
     from edgek.storage.copies.holding import Holds
     from edgek.storage.copies.ledger import Ledger
     from edgek.storage.copies.node import NodeCopies
+    from edgek.storage.copies.point_rewinds import Rewinds
     from edgek.storage.copies.point_snapshots import Points
     from edgek.storage.copies.replacement import Replacement
     from edgek.storage.copies.results import Results
@@ -47,6 +49,12 @@ class NodeVolumes(Directories):
         from edgek.storage.copies.results import Results
 
         return Results(self._context, self, self.copies)
+
+    @cached_property
+    def findings(self) -> FindingsByRequest:
+        from edgek.storage.copies.findings import FindingsByRequest
+
+        return FindingsByRequest()
 
     @cached_property
     def damage(self) -> DamageGate:
@@ -97,7 +105,13 @@ class NodeVolumes(Directories):
     def points(self) -> Points:
         from edgek.storage.copies.point_snapshots import Points
 
-        return Points(
+        return Points(self._context, self, self.copies, self.snapshots, self.ledger, self.holds)
+
+    @cached_property
+    def rewinds(self) -> Rewinds:
+        from edgek.storage.copies.point_rewinds import Rewinds
+
+        return Rewinds(
             self._context,
             self,
             self.copies,
@@ -106,13 +120,14 @@ class NodeVolumes(Directories):
             self.ledger,
             self.holds,
             self.damage,
+            self.points,
         )
 
     @cached_property
     def room(self) -> PointRoom:
         from edgek.storage.volumes.point_room import PointRoom
 
-        return PointRoom(self._context, self, self.snapshots, self.points)
+        return PointRoom(self._context, self, self.snapshots, self.points, self.rewinds)
 
     def freeze_project(self, namespace: str, limit_s: float) -> AbstractAsyncContextManager[None]:
         """Return a context in which all of a project's containers on this node are frozen."""

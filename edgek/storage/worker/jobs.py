@@ -38,6 +38,7 @@ if TYPE_CHECKING:
         open_files,
         rewind,
         sub_folders,
+        survey,
     )
     from edgek.storage.worker.transfer import (
         damage,
@@ -58,6 +59,7 @@ else:
     open_files = _Unloaded("folders.open_files")
     rewind = _Unloaded("folders.rewind")
     sub_folders = _Unloaded("folders.sub_folders")
+    survey = _Unloaded("folders.survey")
     digests = _Unloaded("transfer.digests")
     damage = _Unloaded("transfer.damage")
     fetched = _Unloaded("transfer.fetched")
@@ -133,7 +135,7 @@ KEEP = _change("keep", fetched.keep)
 
 # Checks and repairs
 DAMAGE = _query("damage", damage.compare)
-CHECK_TO_RESTORE = _query("check_to_restore", content_check.before_restore, confines=True)
+CHECK_TO_RESTORE = _query("check_to_restore", content_check.before_restore)
 CHECK_CONTENTS = _query("check_contents", content_check.check_all, confines=True)
 COMPLETE_DIGESTS = _query("complete_digests", digests.complete_log)
 PRESENT = _query("present", damage.present)
@@ -142,9 +144,8 @@ DIGESTS = _query("digests", contents.digests)
 COMPARE_DIGESTS = _query("compare_digests", contents.compare, confines=True)
 
 # Restore points
-SNAPSHOT_COST = _query("snapshot_cost", rewind.snapshot_cost, confines=True)
-REWIND_COST = _query("rewind_cost", rewind.rewind_cost, confines=True)
-REWIND_CHANGES = _query("rewind_changes", rewind.rewind_changes, confines=True)
+SNAPSHOT_COST = _query("snapshot_cost", survey.snapshot_cost, confines=True)
+SURVEY = _query("survey", survey.survey, confines=True)
 REWIND = _stream("rewind", rewind.rewind)
 SUB_FOLDERS = _query("sub_folders", sub_folders.measure)
 UNPORTABLE = _query("unportable", skipped.unportable, confines=True)

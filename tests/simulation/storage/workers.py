@@ -17,7 +17,7 @@ import trio
 from edgek.host.runtime.exec.nsexec import STDERR, STDOUT
 from edgek.storage.layout import on_disk
 from edgek.storage.worker import host, jobs, wire
-from edgek.storage.worker.folders import differences, rewind
+from edgek.storage.worker.folders import differences, survey
 from edgek.storage.worker.transfer import damage, receiver, stored
 from edgek.storage.worker.transfer.generation import REFETCH, complete
 from edgek.storage.worker.wire import Failed
@@ -73,16 +73,21 @@ def _write_results(folder: str, files: dict[str, str]) -> None:
         Path(folder, path).write_text(text)
 
 
-def _cost(folder: str) -> rewind.Cost:
-    """As the estimates of `rewind.py`, for a volume whose one file always changes."""
+def _cost(folder: str) -> survey.Cost:
+    """As the estimates of `survey.py`, for a volume whose one file always changes."""
     size = len(read(folder)) * WRITE_BYTES
-    return rewind.Cost(written_bytes=size, size_bytes=size, growth_bytes=size, open_bytes=0)
+    return survey.Cost(written_bytes=size, size_bytes=size, growth_bytes=size, open_bytes=0)
 
 
-def _changes(folder: str, target: str) -> dict[str, Any]:
-    """As `rewind.rewind_changes`, for a volume with one file."""
+def _survey(folder: str, target: str, **_: Any) -> survey.Survey:
+    """As `survey.survey`, for a volume with one file."""
     first = {} if read(folder) == read(f"{target}/data") else {"changed": CONTENT}
-    return {"back": 0, "changed": len(first), "gone": 0, "first": first}
+    return survey.Survey(
+        rewind=_cost(folder),
+        present=_cost(folder),
+        changes={"back": 0, "changed": len(first), "gone": 0, "first": first},
+        losing_metadata=differences.shortened([]),
+    )
 
 
 def _keep(directory: str, name: str, source: str, only: str, record: dict[str, Any]) -> None:
@@ -192,12 +197,10 @@ class _Worker:
                 self._say("done")
             elif do == "keep":
                 _keep(**job)
-            elif do in ("snapshot_cost", "rewind_cost"):
+            elif do == "snapshot_cost":
                 self._stdout.send_nowait(json.dumps(_cost(job["folder"])).encode())
-            elif do == "rewind_changes":
-                self._stdout.send_nowait(
-                    json.dumps(_changes(job["folder"], job["target"])).encode()
-                )
+            elif do == "survey":
+                self._stdout.send_nowait(json.dumps(_survey(**job)).encode())
             elif do in _CHECKS:
                 await self._drive.work()
                 self._stdout.send_nowait(json.dumps(_CHECKS[do](**job)).encode())

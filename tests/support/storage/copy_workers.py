@@ -121,6 +121,12 @@ class Point(Replica):
             **whole | scope,
         )
 
+    def survey(self):
+        """Return what a rewind of the whole source to this snapshot would do."""
+        whole = {"only": "", "basis": "", "parts": [""], "spared": [], "left_out": []}
+        target = str(self.data().parent)
+        return json.loads(_run("pass", "survey", folder=str(self.source), target=target, **whole))
+
     def ask(self, do, **job):
         """Return the answer of a query about this snapshot."""
         return json.loads(_run("pass", do, place=str(self.place), **job))

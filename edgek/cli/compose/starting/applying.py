@@ -124,7 +124,7 @@ class ServiceApply:
         if not context.dry_run:
             self._stop_before_apply(plan)
             self._prune(plan.ended_jobs, plan)
-        outcomes = plan.request.send(dryRun=context.dry_run)["items"]
+        outcomes = plan.request.send(agreed.measured, dryRun=context.dry_run)["items"]
         self._prune(plan.leftovers, plan)
         if not context.dry_run:
             context.reader.trust.remember()

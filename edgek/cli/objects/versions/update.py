@@ -23,6 +23,7 @@ from edgek.client.console import Undecided
 from edgek.client.failure import Failure, printable
 from edgek.client.http import Client
 from edgek.client.routes import cluster, problems
+from edgek.client.routes.projects import new_request_id
 from edgek.client.watching import Deadline, timed_out
 from edgek.procedures import point_question
 from edgek.projects.compose.names import dns_name
@@ -45,9 +46,12 @@ class _Request(NamedTuple):
     dry_run: bool
     timeout_s: float  # for each project
     form: str
+    id: str  # under which the restore points are measured
 
     def path(self, verb: str, namespace: str) -> str:
         query = {"namespace": namespace, "workload": self.workloads}
+        if verb == "/take":
+            query["measured"] = self.id
         if self.dry_run:
             query["dryRun"] = "All"
         return f"{cluster.BASE}/updates{verb}?{urlencode(query, doseq=True, errors='replace')}"
@@ -121,6 +125,7 @@ def update(
         dry_run=dry_run,
         timeout_s=timeout_s,
         form=form,
+        id=new_request_id(),
     )
     _check_and_update(request)
 
@@ -222,7 +227,12 @@ def _refusal(request: _Request, project: str, due: Sequence[Doc]) -> Undecided |
         return None
     try:
         point_question.before_update(
-            request.client, project, request.workloads, Terminal(), dry_run=request.dry_run
+            request.client,
+            project,
+            request.workloads,
+            Terminal(),
+            request.id,
+            dry_run=request.dry_run,
         )
     except Undecided as refusal:
         return refusal

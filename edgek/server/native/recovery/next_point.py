@@ -3,6 +3,7 @@
 GET next-point?namespace=                   what the point would cover and lack
     [&take=true&workload=KIND/NAME...]      the same once the newer images are taken
 GET point-size?namespace=&node=&claim=...   what one node would write, and whether that fits
+    [&request=ID]                           keeps the findings for that request: see `measured.py`
 GET unportable?namespace=&node=&claim=      the metadata that a copy or a move of it would drop
 """
 
@@ -80,4 +81,5 @@ async def _measure(context: Context, request: Request, project: str, what: str) 
         return await slow_answer(unportable)
     covered = coverage.of(project, snapshot).claims
     claims = [claim for claim in covered if claim.name in names and claim.volume.node() == node]
-    return await slow_answer(partial(point_size.measure, volumes, claims, snapshot))
+    findings = volumes.findings.of(request.query.get("request"))
+    return await slow_answer(partial(point_size.measure, volumes, claims, snapshot, findings))

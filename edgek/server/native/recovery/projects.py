@@ -11,6 +11,8 @@ DELETE /NAME/restore[?dryRun=]                withdraws the open restore
 GET    /NAME/requests/ID                      how far a request is
 GET    /NAME/starts                           a stream of how far each service has started
 
+With `id`, the client chooses the request's id. It sends that with the dry run too, whose findings
+the nodes then use for the request (`storage/copies/findings.py`).
 With `confirmed`, a person has agreed to the restore at a prompt, so it needs no dismissal.
 With `files`, the answer counts the files that change, except in a dry run before the fetch.
 With `damage`, a dry run reads the copy too, and refuses a damaged one as the restore would.
@@ -25,6 +27,7 @@ project's host is lost, it comes back at once on `node`, by default this one, on
 from __future__ import annotations
 
 import math
+import re
 import secrets
 import time
 from functools import partial
@@ -202,10 +205,17 @@ async def _snapshot(context: Context, project: Project, request: Request) -> ans
         raise Conflict(f"no restore point was taken: {wait.awaited}", hint=wait.remedy)
     if dry_run(request):
         return plan
-    request_id = secrets.token_hex(6)
+    request_id = _new_id(project, request)
     own = await _history(context, project)
     await commit(context, point_requests.ask_snapshot(own, request_id, context.now()))
     return {**plan, "request": request_id}
+
+
+def _new_id(project: Project, request: Request) -> str:
+    """Return the id for a new request: the client's, unless that is malformed or has been used."""
+    chosen = request.query.get("id")
+    is_used = point_requests.state_of(project.name, chosen, project.snapshot) is not None
+    return chosen if re.fullmatch("[0-9a-f]{12}", chosen) and not is_used else secrets.token_hex(6)
 
 
 async def _restore(context: Context, name: str, request: Request) -> Answer:
@@ -225,12 +235,13 @@ async def _restore(context: Context, name: str, request: Request) -> Answer:
     plan = restore_plan.of(point, project.snapshot)
     answer = reports.described_plan(project, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
+    new_id = _new_id(project, request)
     if not request_id and _checks_damage(request):
-        await _require_whole(context, point, plan)
+        await _require_whole(context, point, plan, new_id)
     if dry_run(request):
-        answer = await _for_dry_run(answer, context, project, point, request)
+        answer = await _for_dry_run(answer, context, project, point, request, new_id)
     elif not request_id:
-        return Reply.json(await _count_and_ask(answer, context, project, point, request))
+        return Reply.json(await _count_and_ask(answer, context, project, point, request, new_id))
     return Reply.json({**answer, "request": request_id})
 
 
@@ -259,22 +270,23 @@ async def _restore_other(context: Context, project: Project, request: Request) -
     plan = restore_plan.of(point, snapshot)
     answer = restore_other.fetch_plan(project, other, point, plan)
     request_id = _request_under_way(context, project, point, plan, discards)
+    new_id = _new_id(project, request)
     if not request_id and _checks_damage(request):
         if project.snapshot.find(point.key):  # It was fetched earlier.
-            await _require_whole(context, point, plan)
+            await _require_whole(context, point, plan, new_id)
         elif other.store == REPLICA:
             for claim in plan.claims:
-                await other_points.replica_damage(context, other, claim)
+                await other_points.replica_damage(context, other, new_id, claim)
     if dry_run(request):
-        answer = await _for_dry_run(answer, context, project, point, request)
+        answer = await _for_dry_run(answer, context, project, point, request, new_id)
     if request_id or dry_run(request):
         return Reply.json({**answer, "request": request_id})
 
     async def fetch_and_ask() -> answers.RewindPlan:
         await _history(context, project)
-        await other_points.fetch(context, other, point)
+        await other_points.fetch(context, other, point, new_id)
         await commit(context, fetched_points.create_point(point, contents, snapshot))
-        return await _count_and_ask(answer, context, project, point, request)
+        return await _count_and_ask(answer, context, project, point, request, new_id)
 
     return await slow_answer(fetch_and_ask)
 
@@ -284,7 +296,7 @@ def _checks_damage(request: Request) -> bool:
 
 
 async def _require_whole(
-    context: Context, point: RestorePoint, plan: restore_plan.PointRestorePlan
+    context: Context, point: RestorePoint, plan: restore_plan.PointRestorePlan, new_id: str
 ) -> None:
     """Raise Conflict if the point is damaged, unless a person has accepted that."""
     from edgek.server.volumes import other_points
@@ -292,7 +304,9 @@ async def _require_whole(
     project, name = point.key.namespace, point.key.name
     for claim in point.spec.claims:
         if claim.name in plan.claims:
-            await other_points.damaged_paths(context, project, claim.name, claim.node, name)
+            await other_points.damaged_paths(
+                context, project, claim.name, claim.node, new_id, point=name
+            )
 
 
 async def _for_dry_run(
@@ -301,11 +315,12 @@ async def _for_dry_run(
     project: Project,
     point: RestorePoint,
     request: Request,
+    new_id: str,
 ) -> answers.RewindPlan:
     from edgek.server.native.recovery import missing_images
 
     if project.snapshot.find(point.key) and not reports.open_request(project, group_record.RESTORE):
-        plan = await _with_files(plan, context, point, request)
+        plan = await _with_files(plan, context, point, request, new_id)
     return await missing_images.added_to(plan, context, project, point)
 
 
@@ -315,23 +330,26 @@ async def _count_and_ask(
     project: Project,
     point: RestorePoint,
     request: Request,
+    new_id: str,
 ) -> answers.RewindPlan:
     """Ask for the restore of a local point, unless another client has done so meanwhile."""
-    plan = await _with_files(plan, context, point, request)
+    plan = await _with_files(plan, context, point, request, new_id)
     present = restore_plan.of(point, project.snapshot)
     asked = _request_under_way(context, project, point, present, request.query.flag("discard"))
-    return {**plan, "request": asked or await _ask_restore(context, project, point, request)}
+    if not asked:
+        await _ask_restore(context, project, point, request, new_id)
+    return {**plan, "request": asked or new_id}
 
 
 async def _with_files(
-    plan: answers.RewindPlan, context: Context, point: RestorePoint, request: Request
+    plan: answers.RewindPlan, context: Context, point: RestorePoint, request: Request, new_id: str
 ) -> answers.RewindPlan:
     from edgek.server.volumes import file_changes
 
     if not request.query.flag("files"):
         return plan
     claims = [claim["name"] for claim in plan["claims"]]
-    return {**plan, "files": await file_changes.count(context, point, claims)}
+    return {**plan, "files": await file_changes.count(context, point, claims, new_id)}
 
 
 def _request_under_way(
@@ -357,10 +375,9 @@ def _request_under_way(
 
 
 async def _ask_restore(
-    context: Context, project: Project, point: RestorePoint, request: Request
-) -> str:
-    """Store the request for a restore, and return its id."""
-    request_id = secrets.token_hex(6)
+    context: Context, project: Project, point: RestorePoint, request: Request, request_id: str
+) -> None:
+    """Store the request for a restore."""
     own = await _history(context, project)
     name = point.key.name
     writes = point_requests.ask_restore(
@@ -372,7 +389,6 @@ async def _ask_restore(
         is_confirmed=request.query.flag("confirmed"),
     )
     await commit(context, writes)
-    return request_id
 
 
 async def _cancel(context: Context, project: Project, request: Request) -> answers.CancelledRestore:

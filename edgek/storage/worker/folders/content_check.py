@@ -11,7 +11,7 @@ import glob
 import os
 import signal
 import stat
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import TypedDict
 
@@ -19,7 +19,6 @@ from edgek.storage.layout import on_disk
 from edgek.storage.worker import attributes, host, listing
 from edgek.storage.worker.folders.differences import Names, shortened
 from edgek.storage.worker.folders.open_files import has_writer
-from edgek.storage.worker.folders.rewind_plan import looks_unchanged
 from edgek.storage.worker.listing import ROOT, Entry
 from edgek.storage.worker.transfer import digest_file
 from edgek.storage.worker.transfer.damage import is_within, top_of
@@ -44,24 +43,14 @@ class Answer(TypedDict):
     differing: Names  # the live files that look unchanged, but have other contents
 
 
-def before_restore(place: str, within: str = ".", live: str = "") -> None:
-    """Check the files at or below `within` that a restore will write. Those are all of them, or
-    else those that look different in the volume at `live`."""
+def before_restore(place: str, within: str = ".") -> None:
+    """Check all files at or below `within`, for a restore that writes them all."""
     if on_disk.read_copy(place) is None:
         return  # The comparison with the listing explains that.
     with locked(place):
-        snapshot = _Snapshot(place, live)
+        snapshot = Snapshot(place)
         top = top_of(".", within)
-        differing = snapshot.records.marked(DIFFERING)
-        rotten = set[bytes]()
-        for entry, digest in snapshot.files():
-            if not digest or not is_within(entry.path, top):
-                continue
-            is_in_doubt = not live or entry.unstable or entry.path in differing
-            stays = not is_in_doubt and looks_unchanged(_live(entry), entry)
-            if not stays and snapshot.is_rotten(entry, digest):
-                rotten.add(entry.path)
-        snapshot.mark_rotten(rotten)
+        snapshot.check(lambda path: is_within(path, top))
 
 
 def check_all(place: str, live: str = "", checked: str = "") -> Answer:
@@ -71,7 +60,11 @@ def check_all(place: str, live: str = "", checked: str = "") -> Answer:
     files that the two share are not read again."""
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
     with locked(place):
-        snapshot = _Snapshot(place, live)
+        snapshot = Snapshot(place)
+        if live and os.path.isdir(live):
+            host.confine(data=live)
+        elif live:
+            host.confine()
         other = snapshot.neighbour(checked) if checked else None
         other_rotten = other.records.marked(ROTTEN) if other else set()
         other_differing = other.records.marked(DIFFERING) if other else set()
@@ -113,21 +106,28 @@ class _Neighbour:
         return False
 
 
-class _Snapshot:
-    """Enters a snapshot's generation, and mounts the volume at `live` if that is given."""
+class Snapshot:
+    """Enters a snapshot's generation. The caller holds the snapshot's lock."""
 
-    def __init__(self, place: str, live: str) -> None:
+    def __init__(self, place: str) -> None:
         os.chdir(complete(place))
+        self._generation = os.open(".", os.O_PATH | os.O_DIRECTORY)
         self.records = Records(".")
         directory, name = os.path.split(place)
         self._directory = f"/proc/self/fd/{os.open(directory, os.O_PATH | os.O_DIRECTORY)}"
         self._is_trashed = name.startswith(".")
         self._claim_uid = (on_disk.read_copy(place) or {}).get("claim_uid", "")
         self._unsure = set[bytes]()
-        if live and os.path.isdir(live):
-            host.confine(data=live)
-        elif live:
-            host.confine()
+
+    def check(self, selects: Callable[[bytes], bool]) -> set[bytes]:
+        """Enter the generation again, and mark and return the selected files that are rotten."""
+        os.fchdir(self._generation)
+        selected = (file for file in self.files() if selects(file[0].path))
+        rotten = {
+            entry.path for entry, digest in selected if digest and self.is_rotten(entry, digest)
+        }
+        self.mark_rotten(rotten)
+        return rotten
 
     def files(self) -> Iterator[tuple[Entry, bytes]]:
         """Yield each regular file's entry, and its digest or b""."""

@@ -67,30 +67,22 @@ def differing(folder: str, source: str, names: Sequence[str]) -> list[str]:
     return [name for name in names if lstat(f"{folder}/{name}") and has_changes(name)]
 
 
-def losing_metadata(
-    folder: str,
-    source: str,
-    parts: Sequence[str],
-    spared: Sequence[str],
-    left_out: Sequence[str] | None,
-) -> Names:
-    """Return the files that a restore replaces, and whose metadata no new file can get. `left_out`
-    is that of a rewind, or None for `in_place.put`."""
+def losing_metadata(folder: str, source: str, parts: Sequence[str], spared: Sequence[str]) -> Names:
+    """Return the files that `in_place.put` replaces, and whose metadata no new file can get."""
 
     @cache
     def is_copied_anew(name: str) -> bool:
         """Return whether `put` replaces this path for its hard links, or for those of a parent."""
-        if left_out is not None or (name in parts and os.path.isdir(f"{folder}/{name}")):
+        if name in parts and os.path.isdir(f"{folder}/{name}"):
             return False
         is_parent_copied = name not in (*parts, "") and is_copied_anew(os.path.dirname(name))
         return is_parent_copied or has_links(f"{source}/{name}", f"{folder}/{name}")
 
-    untouched = tuple(f"{name}/" for name in left_out or ())
     names = []
     with suppress(PermissionError):  # The restore itself explains that.
         for name, status in walk(folder, parts, spared):
             old, new = f"{folder}/{name}", f"{source}/{name}"
-            if not stat.S_ISREG(status.st_mode) or f"{name}/".startswith(untouched):
+            if not stat.S_ISREG(status.st_mode):
                 continue
             is_marked = attributes.irreplaceable(os.fsencode(old), status)
             if (
@@ -143,6 +135,12 @@ def shortened(names: Sequence[str]) -> Names:
 def listed(names: Names) -> str:
     """Return the names for a message, or "" if there are none."""
     return first_few([repr(name[:200]) for name in names["first"]], names["count"])
+
+
+def lost_metadata_note(names: Names) -> str:
+    """Return a restore's note on the replaced files that have lost metadata, or ""."""
+    note = f"These were replaced, and have lost an ACL or attributes: {listed(names)}."
+    return note if names["count"] else ""
 
 
 def _has_same_access(one: os.stat_result, other: os.stat_result) -> bool:

@@ -1,4 +1,4 @@
-"""The worker's jobs that rewind a volume in place to a snapshot, and that estimate the cost.
+"""The worker's job that rewinds a volume in place to a snapshot.
 
 A rewind removes the files that differ, and copies their older versions through synced temporary
 files. After a power cut every file is therefore whole or absent, and the job is simply repeated.
@@ -12,129 +12,40 @@ import os
 import signal
 import stat
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import TypedDict
 
 from edgek.storage.worker import attributes, blocks, host, listing
-from edgek.storage.worker.folders import in_place, open_files
+from edgek.storage.worker.folders import open_files
 from edgek.storage.worker.folders.differences import listed, shortened
 from edgek.storage.worker.folders.late_edits import DRAFT
+from edgek.storage.worker.folders.rewind_checks import (
+    check_replaceable,
+    check_stored,
+    on_known_disks,
+)
 from edgek.storage.worker.folders.rewind_plan import (
     ChangedSinceSaved,
     Generation,
     Plan,
     Row,
     Scope,
-    change_of,
+    Total,
     differing_rows,
+    enter,
     has_same_content,
     is_unchanged,
-    looks_unchanged,
+    name_of,
     parent_of,
     rows,
 )
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
 from edgek.storage.worker.transfer.digest_file import Hasher, digest_of
-from edgek.storage.worker.transfer.generation import Records, Unreadable
-from edgek.storage.worker.wire import Denied, Failed, Wire
-from edgek.util.safe_text import shown
+from edgek.storage.worker.wire import Failed, Wire
 
 BATCH_BYTES = 256 << 20  # are synced and renamed together, so that a power cut loses little work
 PROGRESS_S = 1.0
-NAME_CHARS_MAX = 500
 _DRAFT = os.fsencode(f"/{DRAFT}-")
-
-
-class Cost(TypedDict):
-    """The answer of an estimate. See `interface.Estimate`."""
-
-    written_bytes: int
-    size_bytes: int
-    growth_bytes: int
-    open_bytes: int
-
-
-def snapshot_cost(folder: str, only: str, basis: str, left_out: Sequence[str]) -> Cost:
-    """Estimate a new snapshot that shares files with the snapshot at `basis`, which may be ""."""
-
-    def before() -> Iterator[Entry]:
-        with suppress(OSError, Unreadable):  # A damaged basis must block no new snapshot.
-            if basis:
-                Records("basis").skipped()  # Without that record, no file is shared.
-                yield from Generation("basis").entries()
-
-    _enter(folder, basis=basis)
-    present = listing.walk(only=os.fsencode(only), left_out=set(map(path_of, left_out)))
-    size = _Total()
-    written = _Total()
-    active = _Total()
-    for old, live in listing.pairs(before(), present):
-        size.add(live)
-        if not looks_unchanged(live, old):
-            written.add(live)
-        if live and live.unstable:
-            active.add(live)
-    return Cost(
-        written_bytes=written.bytes,
-        size_bytes=size.bytes,
-        growth_bytes=written.bytes + size.directories * blocks.PAGE,
-        open_bytes=active.bytes,
-    )
-
-
-def rewind_cost(
-    folder: str,
-    only: str,
-    target: str,
-    parts: Sequence[str],
-    spared: Sequence[str],
-    left_out: Sequence[str],
-) -> Cost:
-    """Estimate a rewind. Raises Failed if a file may not be replaced, or the target has lost it."""
-    _enter(folder, target=target)
-    scope = Scope(parts, spared, left_out)
-    size = _Total()
-    written = _Total()
-    freed = 0
-    wanted = Generation("target")
-    for row in rows(scope, only, wanted, None):
-        size.add(row.wanted)
-        if row.path in scope.mount_points:
-            _check_disk_was_there(row, wanted)
-        if not looks_unchanged(row.live, row.wanted):
-            _check_replaceable(row, scope)
-            if row.wanted and not wanted.has_skipped(row.path):
-                _check_stored(row.wanted, wanted)
-            written.add(row.wanted)
-            if row.live and not row.live.linked:
-                freed += row.live.used
-    return Cost(
-        written_bytes=written.bytes,
-        size_bytes=size.bytes,
-        growth_bytes=max(0, written.bytes - freed),
-        open_bytes=0,
-    )
-
-
-def rewind_changes(
-    folder: str,
-    only: str,
-    target: str,
-    parts: Sequence[str],
-    spared: Sequence[str],
-    left_out: Sequence[str],
-) -> dict[str, object]:
-    """Count the files that a rewind would change, as `api/answers/projects.py:FileChanges`."""
-    _enter(folder, target=target)
-    wanted = Generation("target")
-    counts = {"back": 0, "changed": 0, "gone": 0}
-    first = dict[str, str]()
-    for row in rows(Scope(parts, spared, left_out), only, wanted, None):
-        if kind := change_of(row, wanted):
-            counts[kind] += 1
-            first.setdefault(kind, shown(_name(row.path))[:NAME_CHARS_MAX])
-    return {**counts, "first": first}
 
 
 def rewind(
@@ -161,22 +72,27 @@ def rewind(
     """
     os.makedirs(folder, exist_ok=True)
     former = {f"abandoned-{number}": path for number, path in enumerate(abandoned)}
-    _enter(folder, target=target, saved=saved, **former)
+    enter(folder, target=target, saved=saved, **former)
     scope = Scope(parts, spared, left_out)
     wanted = Generation("target")
     present = Generation("saved") if saved else None
+
+    def plan_of(compared: Iterable[Row]) -> Plan:
+        return Plan(scope, on_known_disks(compared, scope, wanted), wanted, present)
+
     plan = None
     if present and is_just_saved:
         with suppress(ChangedSinceSaved):
-            plan = Plan(scope, differing_rows(scope, wanted, present), wanted, present)
+            plan = plan_of(differing_rows(scope, wanted, present))
     if plan is None:
-        plan = Plan(scope, rows(scope, only, wanted, present), wanted, present)
+        live = listing.walk(only=os.fsencode(only), left_out=scope.left_out)
+        plan = plan_of(rows(scope, live, wanted, present))
     copies = [present, wanted, *map(Generation, former)] if present else []
     writer = _Writer(wire, plan, wanted, copies)
-    for entry in plan.to_create:
-        _check_stored(entry, wanted)
+    for entry in (*plan.to_create, *plan.with_other_attributes):
+        check_stored(entry, wanted)
     for row in plan.to_remove:
-        _check_replaceable(row, scope)
+        check_replaceable(row, scope)
         writer.check_saved(row.path, row.saved)
     if not is_remote:  # On a file server, every file may look open.
         _check_closed(plan.to_remove)
@@ -198,7 +114,7 @@ class _Writer:
         self._target = target
         self._copies = copies
         self._drafted = list[bytes]()  # the paths whose drafts have yet to be renamed
-        self._total = _Total(plan.to_create).bytes
+        self._total = Total(plan.to_create).bytes
         files = {entry.path for entry in plan.to_create if stat.S_ISREG(entry.mode)}
         self._digests = target.digests_of(files) if files else {}
         self._done = 0
@@ -215,7 +131,7 @@ class _Writer:
             return
         if not any(has_same_content(path, copy.file(path)) for copy in self._copies):
             raise Failed(
-                f"{_name(path)!r} was changed meanwhile, and no restore point has that version",
+                f"{name_of(path)!r} was changed meanwhile, and no restore point has that version",
                 "move that file out of the folder, and edgek goes on",
             )
 
@@ -277,7 +193,7 @@ class _Writer:
                 os.unlink(draft)
                 self._target.mark_rotten(entry.path)
                 raise Failed(
-                    f"{_name(entry.path)!r} has other contents in the point than were copied",
+                    f"{name_of(entry.path)!r} has other contents in the point than were copied",
                     "restore another point, or this one again to leave that file out",
                 )
         elif stat.S_ISLNK(entry.mode):
@@ -325,80 +241,11 @@ class _Writer:
             self._wire.send("progress", done=min(self._done, self._total), total=self._total)
 
 
-class _Total:
-    """The total size of some files, in which hard links count once."""
-
-    def __init__(self, entries: Iterable[Entry] = ()) -> None:
-        self.bytes = 0
-        self.directories = 0
-        self._linked = set[int]()
-        for entry in entries:
-            self.add(entry)
-
-    def add(self, entry: Entry | None) -> None:
-        """Count a file, if there is one."""
-        if entry is None or entry.inode in self._linked:
-            return
-        if entry.linked:
-            self._linked.add(entry.inode)
-        if stat.S_ISDIR(entry.mode):
-            self.directories += 1
-        self.bytes += entry.used
-
-
-def _enter(folder: str, **generations: str) -> None:
-    """Enter a directory that has the volume as ROOT, and each given snapshot under its name. A
-    missing volume looks empty."""
-    trees = {name: path for name, path in generations.items() if path}
-    if os.path.exists(folder):
-        trees[ROOT.decode()] = folder
-    host.confine(**trees)
-    os.chdir(host.SCRATCH)
-    with suppress(FileExistsError):
-        os.mkdir(ROOT)
-
-
-def _check_replaceable(row: Row, scope: Scope) -> None:
-    """Raise Failed unless this process can put the snapshot's version at a path."""
-    name = _name(row.path)
-    if row.path in scope.above_untouched and row.wanted and not stat.S_ISDIR(row.wanted.mode):
-        raise Failed(f"{name!r} was a file, and now has files that are left out", "move it away")
-    status = lstat(row.path)
-    if status and stat.S_ISDIR(status.st_mode) and row.path in scope.parts:
-        return
-    if row.path in scope.mount_points and not (row.wanted and stat.S_ISDIR(row.wanted.mode)):
-        hint = "leave it out with `edgek data --leave-out`, or restore another point"
-        raise Failed(f"{name!r} is a mount point, which the restore would have to remove", hint)
-    parent = lstat(parent_of(row.path))
-    is_closed = (
-        parent and stat.S_ISDIR(parent.st_mode) and not os.access(parent_of(row.path), os.W_OK)
-    )
-    if is_closed or (status and not in_place.may_replace(os.fsdecode(row.path), status)):
-        raise Denied(f"edgek may not replace {name!r}", "")
-
-
-def _check_disk_was_there(row: Row, target: Generation) -> None:
-    """Raise Failed if the snapshot has only the empty mount point of a disk that is mounted now."""
-    if row.live and row.wanted and row.live.inode != row.wanted.inode:
-        is_directory = stat.S_ISDIR(row.live.mode) and stat.S_ISDIR(row.wanted.mode)
-        if is_directory and not os.listdir(target.file(row.path)) and os.listdir(row.path):
-            hint = "leave it out with `edgek data --leave-out`, or restore a later point"
-            raise Failed(f"the restore would empty the disk mounted at {_name(row.path)!r}", hint)
-
-
-def _check_stored(entry: Entry, target: Generation) -> None:
-    """Raise Failed if a snapshot has lost a file's content since it was compared with its listing,
-    before the current one is removed."""
-    status = lstat(target.file(entry.path))
-    if status is None or (stat.S_ISREG(entry.mode) and status.st_size != entry.size):
-        raise Failed(f"the snapshot has lost {_name(entry.path)!r}", "restore another point")
-
-
 def _check_closed(replaced: Iterable[Row]) -> None:
     """Raise Failed if a program could go on writing to one of the files after its removal."""
     signal.signal(signal.SIGIO, signal.SIG_IGN)  # It is sent if a program opens a leased file.
     files = (row.path for row in replaced if row.live and stat.S_ISREG(row.live.mode))
-    names = [_name(path) for path in files if open_files.has_writer(os.fsdecode(path))]
+    names = [name_of(path) for path in files if open_files.has_writer(os.fsdecode(path))]
     if names:
         raise Failed(
             f"a program has files open for writing: {listed(shortened(names))}",
@@ -415,8 +262,3 @@ def _new_draft(path: bytes) -> bytes:
 def _draft_path(path: bytes) -> bytes:
     """Return the temporary name under which a file is written."""
     return parent_of(path) + _DRAFT + hashlib.sha256(path).hexdigest()[:24].encode()
-
-
-def _name(path: bytes) -> str:
-    """Return a path relative to the volume, for a message."""
-    return os.fsdecode(path.removeprefix(ROOT + b"/"))

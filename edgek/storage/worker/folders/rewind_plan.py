@@ -1,6 +1,6 @@
 """Compares a volume with its snapshots, to find what a rewind or a new snapshot must write.
 
-It runs in a worker whose working directory has the volume under `listing.ROOT`.
+It runs in a worker whose working directory has the volume under `listing.ROOT`: see `enter`.
 """
 
 from __future__ import annotations
@@ -17,9 +17,21 @@ from edgek.storage.worker import attributes, host, listing
 from edgek.storage.worker.attributes import ACL, DEVICE, Extended
 from edgek.storage.worker.blocks import LARGE
 from edgek.storage.worker.listing import ROOT, Entry, lstat, path_of
-from edgek.storage.worker.transfer import pages
+from edgek.storage.worker.transfer import damage, pages
 from edgek.storage.worker.transfer.generation import DIFFERING, ROTTEN, Records
 from edgek.storage.worker.transfer.skipped import Skipped
+
+
+def enter(folder: str, **generations: str) -> None:
+    """Enter a directory that has the volume as ROOT, and each given snapshot under its name. A
+    missing volume looks empty."""
+    trees = {name: path for name, path in generations.items() if path}
+    if os.path.exists(folder):
+        trees[ROOT.decode()] = folder
+    host.confine(**trees)
+    os.chdir(host.SCRATCH)
+    with suppress(FileExistsError):
+        os.mkdir(ROOT)
 
 
 class Generation:
@@ -46,6 +58,15 @@ class Generation:
     def digests_of(self, paths: Collection[bytes]) -> dict[bytes, bytes]:
         """Return the digests of those of the files that have one."""
         return {path: digest for path, digest in self._records.digests() if path in paths}
+
+    def damage_of(self, entry: Entry) -> str:
+        """Return how the stored file differs from its entry, or "". This reads no contents."""
+        status = lstat(self.file(entry.path))
+        if entry.path in self._rotten and status:
+            return damage.OTHER_CONTENTS
+        if status and entry.describes(status):
+            return ""
+        return damage.difference(entry, status, self._skipped.get(entry.path, set()))
 
     def mark_rotten(self, path: bytes) -> None:
         with suppress(OSError):  # The check before the next restore finds the file again.
@@ -108,6 +129,10 @@ class Generation:
         return self._records.skipped()
 
     @cached_property
+    def _rotten(self) -> set[bytes]:
+        return self._records.marked(ROTTEN)
+
+    @cached_property
     def _listed_modes(self) -> dict[bytes, int]:
         return {entry.path: entry.mode for entry in self.entries() if entry.path in self._skipped}
 
@@ -156,9 +181,11 @@ class Row(NamedTuple):
     saved: Entry | None  # in the snapshot of the present
 
 
-def rows(scope: Scope, only: str, target: Generation, saved: Generation | None) -> Iterator[Row]:
-    """Yield each path in the scope that the volume or the target has, parents first."""
-    present = listing.walk(only=os.fsencode(only), left_out=scope.left_out)
+def rows(
+    scope: Scope, present: Iterator[Entry], target: Generation, saved: Generation | None
+) -> Iterator[Row]:
+    """Yield each path in the scope that the volume or the target has, parents first. `present` is
+    a walk of the volume."""
     saved_entries = saved.entries() if saved else iter(())
     ahead = next(saved_entries, None)
     for live, wanted in listing.pairs(present, target.entries()):
@@ -199,6 +226,27 @@ def _is_as_listed(path: bytes, listed: Entry | None) -> bool:
     return listing.entry(path, status).is_same_version(listed)
 
 
+class Total:
+    """The total size of some files, in which hard links count once."""
+
+    def __init__(self, entries: Iterable[Entry] = ()) -> None:
+        self.bytes = 0
+        self.directories = 0
+        self._linked = set[int]()
+        for entry in entries:
+            self.add(entry)
+
+    def add(self, entry: Entry | None) -> None:
+        """Count a file, if there is one."""
+        if entry is None or entry.inode in self._linked:
+            return
+        if entry.linked:
+            self._linked.add(entry.inode)
+        if stat.S_ISDIR(entry.mode):
+            self.directories += 1
+        self.bytes += entry.used
+
+
 class Plan:
     """The changes that make a volume equal to a snapshot."""
 
@@ -211,6 +259,7 @@ class Plan:
         self.to_remove = list[Row]()  # parents first
         self.to_create = list[Entry]()  # parents first
         self.to_describe = set[bytes]()  # the paths that need only the snapshot's attributes
+        self.with_other_attributes = list[Entry]()  # the snapshot's entries of the kept ones
         # For files with several names: one name that stays, by the inode in the snapshot.
         self.kept_names = dict[int, bytes]()
         self._kept_inodes = dict[int, int]()  # from the volume's inode to the snapshot's
@@ -260,6 +309,7 @@ class Plan:
             return is_described and self._keeps_links(live, os.lstat(stored).st_ino)
         if not is_described:
             self.to_describe.add(row.path)
+            self.with_other_attributes.append(wanted)
         return True
 
     def _is_shared(self, row: Row, live: Entry) -> bool:
@@ -328,13 +378,23 @@ def has_same_content(one: bytes, other: bytes) -> bool:
         return first.st_rdev == second.st_rdev
     if first.st_size != second.st_size:
         return False
-    with open(one, "rb") as left, open(other, "rb") as right:
+    with open(one, "rb", opener=_without_waiting) as left, open(other, "rb") as right:
         chunks = zip_longest(listing.chunks_of(left), listing.chunks_of(right))
         return all(ours == theirs for ours, theirs in chunks)
 
 
+def _without_waiting(path: str | bytes, flags: int) -> int:
+    """Open a live file, which a running service may have just replaced with a FIFO."""
+    return os.open(path, flags | os.O_NONBLOCK | os.O_NOCTTY)
+
+
 def parent_of(path: bytes) -> bytes:
     return path.rpartition(b"/")[0]
+
+
+def name_of(path: bytes) -> str:
+    """Return a path relative to the volume, for a message."""
+    return os.fsdecode(path.removeprefix(ROOT + b"/"))
 
 
 def _ancestors(path: bytes) -> Iterator[bytes]:

@@ -76,7 +76,7 @@ class Damage:
                 self.problems[path] = OTHER_CONTENTS
             if (status and entry.describes(status)) or path in unsure:
                 continue
-            if problem := _problem(entry, status, skipped.get(path, set())):
+            if problem := difference(entry, status, skipped.get(path, set())):
                 self.problems[path] = problem
                 if status and stat.S_ISDIR(status.st_mode) and stat.S_ISDIR(entry.mode):
                     self.directories[path] = entry
@@ -107,8 +107,9 @@ def _below(top: bytes, path: bytes) -> str:
     return os.fsdecode(path[len(top) + 1 :]) or "."
 
 
-def _problem(entry: Entry, status: os.stat_result | None, skipped: set[bytes]) -> str:
-    """Return how a stored file differs from its entry, or "" if it does not."""
+def difference(entry: Entry, status: os.stat_result | None, skipped: set[bytes]) -> str:
+    """Return how a stored file differs from an entry that does not describe it, or "" if its
+    `skipped` metadata explains that."""
     if status is None:
         return "" if DEVICE in skipped else MISSING
     if stat.S_IFMT(status.st_mode) != stat.S_IFMT(entry.mode):

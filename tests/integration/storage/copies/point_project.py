@@ -33,12 +33,20 @@ class Project:
         )
         return taken[self.uid]
 
-    async def begin_restore(self, name, saved):
+    async def survey(self, name, left_out=(), request=""):
+        findings = self.volumes.findings.of(request)
+        return await self.volumes.rewinds.survey(self.rig.volume(), name, left_out, findings)
+
+    async def begin_restore(self, name, saved, request=""):
         def finish(successors):
             return switch.switch(successors, self.snapshot, keep=False)
 
-        await self.volumes.points.restore(
-            [self.rig.volume()], name, finish, saved={self.uid: saved}
+        await self.volumes.rewinds.restore(
+            [self.rig.volume()],
+            name,
+            finish,
+            saved={self.uid: saved},
+            findings=self.volumes.findings.of(request),
         )
 
     async def until(self, condition):

@@ -140,8 +140,8 @@ async def test_a_flipped_bit_is_named_and_never_restored(project, way, seed):
     async def restore():
         volume = project.rig.volume()
         if way == "rewind":
-            await volumes.points.bytes_to_restore(volume, "one")
-            await project.begin_restore("one", "present")
+            await project.survey("one", request="r")
+            await project.begin_restore("one", "present", "r")
         else:
             finish = partial(switch.switch, snapshot=project.snapshot, keep=False)
             await volumes.replacement.restore_all([volume], {project.uid: "one"}, finish)
@@ -190,6 +190,19 @@ async def test_an_agreement_covers_only_the_damage_that_was_shown(project):
     damage(data / "dir/0", "remove")
     with pytest.raises(Damaged, match="'dir/0' is missing"):
         await gate.check(data, "it")
+
+
+async def test_a_check_counts_only_for_the_request_that_made_it(project):
+    await project.take("one")
+    gate, data = project.volumes.damage, await project.path("one")
+    of = project.volumes.findings.of
+    for request in ("first", ""):
+        assert await gate.check(data, "it", findings=of(request)) == []
+    damage(data / "dir/0", "remove")
+    assert await gate.check(data, "it", findings=of("first")) == []
+    for request in ("second", "second", ""):
+        with pytest.raises(Damaged, match="'dir/0' is missing"):
+            await gate.check(data, "it", findings=of(request))
 
 
 async def test_a_point_without_a_listing_is_neither_restored_nor_linked(project):

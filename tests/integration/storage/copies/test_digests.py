@@ -132,7 +132,8 @@ def test_a_restore_checks_only_what_it_will_write_and_again_as_it_writes(source)
     for name in ("dir/a", "large"):
         flip(point.data() / name, 8)
     (source / "dir/a").write_text("balance=250")
-    point.ask("check_to_restore", live=str(source))
+    with pytest.raises(Broken, match="other contents than were copied: 'dir/a'"):
+        point.survey()
     assert damaged(point) == {"dir/a"}
 
     (source / "large").write_text("changed after the check")
@@ -198,7 +199,7 @@ async def test_a_rotten_file_is_named_before_anything_stops_and_then_left_out(pa
     for name in ("ledger", "notes"):
         (project.live / name).write_text("balance=250")
     with pytest.raises(Conflict, match="'ledger' has other contents than were copied") as refusal:
-        await project.volumes.points.bytes_to_restore(project.rig.volume(), "one")
+        await project.survey("one")
     project.volumes.damage.agree(refusal.value.facts["damage"], None)
     await project.take("present")
     await project.begin_restore("one", "present")

@@ -137,8 +137,11 @@ async def test_a_restore_leaves_what_its_point_has_skipped(pair):  # noqa: F811
     def finish(successors):
         return switch.switch(successors, volumes._context.snapshot, keep=False)
 
-    await volumes.points.bytes_to_restore(rig.volume(), "one")
-    await volumes.points.restore([rig.volume()], "one", finish, saved={uid: "three"})
+    findings = volumes.findings.of("")
+    await volumes.rewinds.survey(rig.volume(), "one", (), findings)
+    await volumes.rewinds.restore(
+        [rig.volume()], "one", finish, saved={uid: "three"}, findings=findings
+    )
     with trio.fail_after(60):
         while REWINDING in rig.volume().metadata.annotations:  # noqa: ASYNC110
             await trio.sleep(0.05)
@@ -191,9 +194,7 @@ async def test_a_file_that_is_put_over_an_acl_gains_no_right(pair, tmp_path, own
     (top / "plain").write_text("two")
     os.setxattr(top / "plain", ACL, acl(group=4, mask=6, others=0, users={LOGIN: 6}))
     job = {"folder": str(top), "source": str(source), "parts": [""], "spared": []}
-    losing = partial(
-        pair.near.copies.workers.query, "compare", jobs.LOSING_METADATA(**job, left_out=None)
-    )
+    losing = partial(pair.near.copies.workers.query, "compare", jobs.LOSING_METADATA(**job))
     assert (await losing())["first"] == ["plain"]
     os.link(source / "share/letter", source / "share/twin")
     (source / "share/private").chmod(0o666)

@@ -8,6 +8,7 @@ import pytest
 from edgek.controllers.storage import move
 from edgek.errors import Conflict, Unavailable
 from edgek.storage.copies import point_snapshots, workers
+from edgek.storage.copies.findings import Findings
 from edgek.storage.copies.interface import copy_name
 from edgek.storage.volumes import mover
 from tests.integration.storage.copies.copying import fill, pair, pytestmark, successor  # noqa: F401
@@ -32,7 +33,7 @@ async def test_points_and_a_restore_write_only_what_changed(project):
     before = project.tree(live)
     photo = (live / "photo").stat().st_ino
     (live / "table").write_bytes(os.urandom(1 << 19))
-    estimate = await project.volumes.points.bytes_to_take(project.rig.volume())
+    estimate = await project.volumes.points.bytes_to_take(project.rig.volume(), (), Findings())
     assert estimate.written_bytes == 1 << 19
     assert (await project.take("two")).written_bytes // 10000 == (1 << 19) // 10000
 
@@ -110,7 +111,7 @@ async def test_a_snapshot_that_lacks_a_file_is_refused_before_the_restore(projec
     (await project.path("one") / "photo").unlink()
     (project.live / "photo").write_text("edited")
     with pytest.raises(Conflict, match="'photo' is missing"):
-        await project.volumes.points.bytes_to_restore(project.rig.volume(), "one")
+        await project.survey("one")
 
 
 async def test_a_restore_gets_another_target_whether_its_rewind_has_ended_or_is_stuck(
@@ -123,9 +124,9 @@ async def test_a_restore_gets_another_target_whether_its_rewind_has_ended_or_is_
     present = project.tree(project.live)
     await project.begin_restore("one", "present")
     await project.restored()
-    await project.volumes.points.bytes_to_restore(project.rig.volume(), "two")
+    await project.survey("two", request="r")
     (await project.path("two") / "table").unlink()  # The comparison is over.
-    await project.begin_restore("two", "present")
+    await project.begin_restore("two", "present", "r")
     await project.until(lambda volume: volume.status.reason == move.PROBLEM)
     with pytest.raises(Conflict):
         await project.volumes.snapshots.remove(project.uid, "one")
@@ -140,18 +141,39 @@ async def test_an_update_that_freezes_nothing_has_no_limit(project, monkeypatch)
     assert not project.was_held
 
 
-@pytest.mark.parametrize(("fresh_s", "walks"), [(600, False), (0, True)])
-async def test_only_a_late_rewind_walks(project, monkeypatch, fresh_s, walks):
-    monkeypatch.setattr(point_snapshots, "FRESH_S", fresh_s)
+@pytest.mark.parametrize(("saved_by", "walks"), [("this", False), ("another", True)])
+async def test_a_rewind_walks_unless_its_request_has_saved_the_present(
+    project, monkeypatch, saved_by, walks
+):
     await project.take("one")
-    await project.take("present", precedes_rewind=True)
+    await project.survey("one", request="this")
+    await project.take("present")
+    project.volumes.findings.of(saved_by).saved.add("present")
     no_walk = "; from edgek.storage.worker import listing; del listing.walk; main()"
     monkeypatch.setattr(workers, "_START", workers._START.replace("; main()", no_walk))
-    await project.begin_restore("one", "present")
+    await project.begin_restore("one", "present", "this")
     if walks:
         await project.until(lambda volume: "'walk'" in (volume.status.message or ""))
     else:
         await project.restored()
+
+
+@pytest.mark.parametrize("harm", ["rewritten", "opened up"])
+async def test_a_file_that_is_damaged_after_its_check_replaces_no_live_one(project, harm):
+    (project.live / "ledger").write_text("old")
+    await project.take("one")
+    (project.live / "ledger").write_text("newer")
+    await project.survey("one", request="r")
+    await project.take("present")
+    stored = await project.path("one") / "ledger"
+    if harm == "rewritten":
+        stored.write_text("bad")
+    else:
+        stored.chmod(0o4777)
+    await project.begin_restore("one", "present", "r")
+    await project.until(lambda volume: volume.status.reason == move.PROBLEM)
+    assert "'ledger'" in project.rig.volume().status.message
+    assert (project.live / "ledger").read_text() == "newer"
 
 
 async def test_the_files_that_a_restore_changes_are_counted(project):
@@ -163,7 +185,7 @@ async def test_the_files_that_a_restore_changes_are_counted(project):
     (live / "touched").touch()
 
     async def changes():
-        return await project.volumes.points.changes(project.rig.volume(), "one", ["cache"])
+        return (await project.survey("one", ["cache"]))["changes"]
 
     assert await changes() == {"back": 0, "changed": 0, "gone": 0, "first": {}}
     (live / "lost\n\udcff").unlink()

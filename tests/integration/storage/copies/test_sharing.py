@@ -14,7 +14,7 @@ import pytest
 from edgek.storage.worker import listing
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
 from tests.support.storage import disks
-from tests.support.storage.copy_workers import Broken, Point, _run, mounted
+from tests.support.storage.copy_workers import Broken, Point, mounted
 
 pytestmark = pytest.mark.skipif(bool(disks.lacking()), reason=disks.lacking())
 SETTLE_S = 0.07  # A file that changed more recently is compared by content in any case.
@@ -264,14 +264,15 @@ def test_a_point_from_before_a_disk_was_mounted_does_not_empty_it(live, tmp_path
     (live / "disk.img").symlink_to(tmp_path / "disk.img")
     (live / "disk.mount").mkdir()
     before = take(live, "before")
-    whole = {"folder": str(live), "only": "", "parts": [""], "spared": [], "left_out": []}
     with mounted(live / "disk.img", "ext4", "8M") as inner:
         (inner / "lost+found").rmdir()
         empty = take(live, "empty")
         (inner / "film").write_text("1")
         with pytest.raises(Broken, match="would empty the disk"):
-            _run("pass", "rewind_cost", target=str(before.data().parent), **whole)
-        _run("pass", "rewind_cost", target=str(empty.data().parent), **whole)
+            before.survey()
+        with pytest.raises(Broken, match="would empty the disk"):
+            before.rewind(None)
+        empty.survey()
 
 
 def test_a_rewind_just_after_its_snapshot_lists_no_directory_unless_it_finds_an_edit(tmp_path):
