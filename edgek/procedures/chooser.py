@@ -1,62 +1,72 @@
-"""Chooses among the copies of a project's data, for every command that restores one."""
+"""Chooses among a project's points by the order of `api/copies.py`, and asks in case of doubt."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
-from typing import NotRequired, TypedDict
+from functools import partial
 
-from edgek.api.answers.projects import Standing
+from edgek.api.answers.projects import PointSummary
+from edgek.api.copies import KnownCopy, ranked
+from edgek.api.copies import newest as newest_copy
 from edgek.client import caller
 from edgek.client.console import Choice, Question, Undecided
 from edgek.client.failure import Failure
 from edgek.procedures import local_time
 from edgek.procedures.points import STANDINGS
+from edgek.util.classes import evolve
 from edgek.util.humanize import ago, binary_size
 
 SMALL_BYTES = 64 << 10  # A smaller difference in size says nothing.
 
 
-class Copy(TypedDict):
-    """The part of a restore point that the choice needs."""
-
-    name: str
-    store: str
-    takenAt: str
-    claims: list[str]
-    sizeBytes: int | None
-    standing: NotRequired[Standing]
-
-
 Decide = Callable[[Question], Choice]  # `console.decide`, with the command's console and flags
 
 
-def is_good(copy: Copy) -> bool:
-    """Return whether a copy may be taken without being named."""
-    return copy.get("standing", "Good") == "Good" and not copy.get("foreign")
+def is_good(point: PointSummary) -> bool:
+    """Return whether a point may be taken without being named."""
+    return _as_copy(point).is_good()
 
 
-def best[C: Copy](copies: Iterable[C], *, is_lost: bool = False) -> C:
-    """Return the newest good copy, and if possible one that is whole and can be restored now.
+def best[C: PointSummary](points: Iterable[C], *, is_lost: bool = False) -> C:
+    """Return the newest good point, and if possible one that is whole and can be restored now.
 
     A backup that another project's restore has started may have saved this one's mistake. That
     counts against it only while the data is there, since its later writes are otherwise lost."""
-
-    def rank(copy: Copy) -> tuple[float, ...]:
-        is_incidental = bool(copy.get("startedByRestoreOf")) and not is_lost
-        flaws = bool(copy.get("problem")), is_incidental, bool(copy.get("partial"))
-        return not is_good(copy), *flaws, -time_of(copy)
-
-    return min(copies, key=rank)
+    return ranked(points, partial(_as_copy, is_lost=is_lost))[0]
 
 
-def newest[C: Copy](copies: Iterable[C]) -> C:
-    """Return the newest copy, but one that was taken back only if all were."""
-    return max(copies, key=lambda copy: (copy.get("standing") != "TakenBack", time_of(copy)))
+def newest[C: PointSummary](points: Iterable[C]) -> C:
+    """Return the newest point, but one that was taken back only if all were."""
+    return newest_copy(points, _as_copy)
 
 
-def choose[C: Copy](
+def for_one_file[C: PointSummary](points: Iterable[C]) -> list[C]:
+    """Return the good points in the order in which they are searched for a file. A partial point
+    may have that file, and the search itself tells whether a point can be read."""
+    good = filter(is_good, points)
+    return ranked(good, lambda point: evolve(_as_copy(point), problem="", missing_claims=0))
+
+
+def _as_copy(point: PointSummary, *, is_lost: bool = False) -> KnownCopy:
+    """Describe a point for `ranked`. That its parts are of different instants is only a caution
+    here, or else a restore to a time could go back by months."""
+    return KnownCopy(
+        kind=point["store"],
+        name=point["name"],
+        node="",
+        time=time_of(point),
+        epoch=0,
+        problem=point["problem"],
+        foreign=point["foreign"],
+        standing=point.get("standing", "Good"),
+        incidental=bool(point.get("startedByRestoreOf")) and not is_lost,
+        missing_claims=1 if point["partial"] else 0,
+    )
+
+
+def choose[C: PointSummary](
     project: str,
     copies: Sequence[C],
     decide: Decide,
@@ -76,7 +86,7 @@ def choose[C: Copy](
     return offer([why], offered, decide, command)
 
 
-def offer[C: Copy](
+def offer[C: PointSummary](
     facts: Sequence[str], copies: Mapping[str, C], decide: Decide, command: Callable[[C], str]
 ) -> C:
     """Return the chosen one of the copies, which are given by their titles. `command` returns the
@@ -130,11 +140,11 @@ def is_much_smaller(size_bytes: int, former_bytes: int) -> bool:
     return size_bytes < min(former_bytes / 2, former_bytes - SMALL_BYTES)
 
 
-def time_of(copy: Copy) -> float:
+def time_of(copy: PointSummary) -> float:
     return datetime.fromisoformat(copy["takenAt"]).timestamp()
 
 
-def described(copy: Copy) -> str:
+def described(copy: PointSummary) -> str:
     span = max(timedelta(0), datetime.now(UTC) - datetime.fromisoformat(copy["takenAt"]))
     age = f"{span.days} days" if span.days > 1 else ago(span.total_seconds())
     size = "" if copy["sizeBytes"] is None else f", {binary_size(copy['sizeBytes'])}"

@@ -55,31 +55,36 @@ class Readiness(Activity):
     unready: list[Unready]
 
 
-class Point(TypedDict):
-    """A restore point in any store. The versions of a replica or a backup are only in a plan."""
+class PointSummary(TypedDict):
+    """What the choice among a project's restore points needs to know of one."""
 
     name: str
     store: str  # "local", "replica" or "backup"
-    foreign: bool  # Another cluster has taken it.
     takenAt: str
+    claims: list[str]
+    sizeBytes: int | None
+    foreign: bool  # Another cluster has taken it.
+    partial: bool
+    problem: str  # why it cannot be restored now, or ""
+    startedByRestoreOf: NotRequired[list[str]]  # only in a backup that other projects caused
+    standing: NotRequired[Standing]  # added once the project's other points are known
+
+
+class Point(PointSummary):
+    """A restore point in any store. The versions of a replica or a backup are only in a plan."""
+
     newestPartAt: NotRequired[str]  # This key and the next two are not in a local point.
     partTimes: NotRequired[dict[str, str]]  # by claim, if the point is not of one instant
     schedule: NotRequired[str]
-    startedByRestoreOf: NotRequired[list[str]]  # only in a backup that other projects caused
-    partial: bool
     reason: str
     versions: list[WorkloadImage]
     nextImages: list[Image]
-    claims: list[str]
     nodes: list[str]
     spansHosts: bool
     emptyClaims: list[str]
-    sizeBytes: int | None
     writtenBytes: int | None
     lacks: list[str]
     lacksAsInFile: NotRequired[list[str]]  # only in a local point
-    problem: str  # why it cannot be restored now, or ""
-    standing: NotRequired[Standing]  # added once the project's other points are known
     copyOf: NotRequired[str]  # the listed replica or backup from which a local point was fetched
 
 

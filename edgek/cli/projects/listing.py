@@ -116,7 +116,7 @@ def history(name: str | None, namespace: str | None, form: str) -> None:
     project = naming.project(client, name, namespace)
     answer = points.whole_history(client, project, common.console_for(form))
     listing = _get_if_allowed(client, "volumes/snapshots", project)
-    warn_of_silent(listing)
+    warn_of_silent(listing["silent"])
     for note in sorted({item["note"] for item in listing.get("items", ()) if "note" in item}):
         click.echo(f"Warning: {note}", err=True)
     claims_of = {point["name"]: point["claims"] for point in answer["items"]}

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 import click
 
-from edgek.api.document import Doc
+from edgek.api.answers.copies import Silent
 from edgek.cli import complete
 from edgek.client.failure import Failure
 from edgek.client.routes.volumes import BASE, FilesAddress
@@ -59,8 +60,8 @@ def size(count: int | None) -> str:
     return "-" if count is None else binary_size(count)
 
 
-def warn_of_silent(listing: Doc) -> None:
+def warn_of_silent(nodes: Iterable[Silent]) -> None:
     """Name the nodes that are missing from a listing of data, so that nobody takes it for lost."""
-    for silent in listing.get("silent", ()):
+    for silent in nodes:
         click.echo(f"Warning: node {silent['node']} is left out: {silent['message']}", err=True)
         click.echo("  It may have data that is not listed here; try again later.", err=True)

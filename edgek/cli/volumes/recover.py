@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import sys
 from contextlib import closing
-from typing import Any
+from typing import cast
 
 import click
 
+from edgek.api import copies
+from edgek.api.answers.copies import Catalogue, Copy, ListedCopy, Recovery
+from edgek.api.copies import BACKUP, BOUND, EMPTY, ORPHAN, RELEASED, REPLICA, SNAPSHOT, TRASH
 from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
@@ -18,11 +21,9 @@ from edgek.client import caller
 from edgek.client.console import Choice, Question, decide, require_consent
 from edgek.client.failure import Failure, escaped
 from edgek.client.http import Client
-from edgek.client.routes.volumes import FilesAddress, url
+from edgek.client.routes.volumes import FilesAddress, catalogue
 from edgek.procedures.points import STANDINGS
 
-Item = dict[str, Any]
-EMPTY, BACKUP, REPLICA = "empty", "backup", "replica"
 BEGINNING = "1970-01-01T00:00:01Z"  # the start of a loss that reaches back without limit
 FAILED = (
     "is the data of the failed version, whose update was rolled back. Recovering it changes only "
@@ -67,9 +68,9 @@ def recover(
     # A recovery from another copy does not wait for a repository that is unreachable.
     is_backup = source.startswith(BACKUP) or "/" in source.removeprefix("pv/")
     listing = _listing(place, is_backup or not source)
-    for problem in listing.get("unread", ()):
+    for problem in listing["unread"]:
         sys.stderr.write(f"Warning: {escaped(problem)}\n")
-    warn_of_silent(listing)
+    warn_of_silent(listing["silent"])
     terminal = Terminal(is_document=form != "text")
     asks = not yes and terminal.can_ask and options.on_terminal()
     if not source and form != "text":
@@ -80,72 +81,69 @@ def recover(
         source = _offer(listing, place, asks)
     if not source:
         return
-    chosen = {"id": EMPTY, "node": node} if source == EMPTY else _choose(listing, source, node)
-    if chosen.get("failedUpdate"):
+    chosen = None if source == EMPTY else _choose(listing, source, node)
+    if chosen and chosen.get("failedUpdate"):
         sys.stderr.write(f"Warning: {chosen['id']} {FAILED}.\n")
         require_consent(terminal, yes=yes)
     elif is_named and not listing["risk"] and _replaces_live(chosen, listing):
-        new = "an empty one" if source == EMPTY else escaped(_named(chosen))
+        new = escaped(_named(chosen)) if chosen else "an empty one"
         terminal.note(f"This stops the pods, and replaces the intact volume with {new}.")
-        if chosen.get("kind") == REPLICA:
+        if chosen and chosen["kind"] == REPLICA:
             move = f"edgek volume move {place.namespace}/{place.name} {chosen['node']}"
             terminal.note(f"To change its host without losing data, run `{move}` instead.")
         require_consent(terminal, yes=yes)
     # The node of a final or a fenced replica can tell by itself whether the old pods have ended.
-    is_uncertain = chosen.get("losesSince", True) and not chosen.get("fenced")
+    is_uncertain = not chosen or (chosen["losesSince"] and not chosen.get("fenced"))
     if listing["risk"] and is_uncertain and not force:
         named = () if is_named else ("--from", source)
         command = caller.current.again(*named, "--force")
         go_on = Choice("1", "go on, because that host is switched off", command)
         lines = [f"{listing['risk']}."]
-        if chosen.get("time"):
+        if chosen and chosen["time"]:
             lines.append(f"The copy {chosen['id']} has the data of {chosen['time']}.")
         decide(terminal, Question(lines, [go_on]), yes=yes, dry_run=False)
         force = True
-    query = {
-        "from": chosen["id"],
-        "node": node or chosen["node"],
-        "force": str(force).lower(),
-    }
-    done = snapshots.run("POST", "recover", place, **query)
+    query = {"from": EMPTY, "node": node, "force": str(force).lower()}
+    if chosen:
+        query |= {"from": chosen["id"], "node": node or chosen["node"]}
+    done = cast("Recovery", snapshots.run("POST", "recover", place, **query))
     _report(done, place, form)
-    if done["changed"] and done.get("stalled"):
+    if done["changed"] and done["stalled"]:
         raise Failure(
             f"the data is not in place yet, and the claim's pods wait: {escaped(done['stalled'])}",
             f"the agent keeps trying; see: edgek why pvc/{place.name} -n {place.namespace}",
         )
 
 
-def _named(copy: Item) -> str:
-    return f"{copy['id']} ({copy['name']})" if copy["kind"] == "snapshot" else str(copy["id"])
+def _named(copy: ListedCopy) -> str:
+    return f"{copy['id']} ({copy['name']})" if copy["kind"] == SNAPSHOT else copy["id"]
 
 
-def _replaces_live(chosen: Item, listing: Item) -> bool:
-    live = [
-        item for item in listing["items"] if item["kind"] == "bound" and not _why_unusable(item)
-    ]
-    return any(item["id"] != chosen["id"] for item in live)
+def _replaces_live(chosen: ListedCopy | None, listing: Catalogue) -> bool:
+    """Return whether the claim has an intact volume other than the chosen copy."""
+    live = [item for item in listing["items"] if item["kind"] == BOUND and not _why_unusable(item)]
+    return any(not chosen or item["id"] != chosen["id"] for item in live)
 
 
-def _listing(place: FilesAddress, backups: bool) -> Item:
+def _listing(place: FilesAddress, backups: bool) -> Catalogue:
     with closing(Client()) as client:
-        return client.get(url("recover", place, backups=str(backups).lower()))
+        return catalogue(client, place, with_backups=backups)
 
 
-def _offer(listing: Item, place: FilesAddress, asks: bool) -> str:
+def _offer(listing: Catalogue, place: FilesAddress, asks: bool) -> str:
     """Print the copies. Return the one that a person chooses, or ""."""
     name = f"{place.namespace}/{place.name}"
     if listing["items"]:
         output.write(_table(listing["items"]))
-    if others := ", ".join(listing.get("failedOverWith", ())):
+    if others := ", ".join(listing["failedOverWith"]):
         output.write(
             f"The failover also left writes of {others} behind. Recovering this claim alone parts "
             "it from them, such as a database from its uploads.\n"
         )
     usable = [item for item in listing["items"] if not _why_unusable(item)]
-    if all(item.get("foreign") for item in usable):
+    if all(item["foreign"] for item in usable):
         raise _no_copy(listing, name)
-    if all(item["kind"] == "bound" and not item["losesSince"] for item in usable):
+    if all(item["kind"] == BOUND and not item["losesSince"] for item in usable):
         output.write("The claim's volume is intact, and it has no other usable copy.\n")
         return ""
     if asks:
@@ -156,14 +154,14 @@ def _offer(listing: Item, place: FilesAddress, asks: bool) -> str:
     return ""
 
 
-def _table(items: list[Item]) -> str:
+def _table(items: list[ListedCopy]) -> str:
     rows, notes = [("COPY", "NODE", "DATA AS OF", "WOULD LOSE", "NAME")], ""
     for item in items:
         why = _why_unusable(item)
         loss = f"writes since {item['losesSince']}" if item["losesSince"] else "nothing"
         loss = f"some {loss}" if _has_gap(item) else loss
-        time = item["time"] or ("now" if item["kind"] == "bound" and not why else "unknown")
-        loss = "everything" if item.get("foreign") else loss
+        time = item["time"] or ("now" if item["kind"] == BOUND and not why else "unknown")
+        loss = "everything" if item["foreign"] else loss
         loss = "(unusable)" if why else loss
         name = escaped(item["name"] + _whose(item))
         rows.append((item["id"], item["node"] or "-", time, loss, name))
@@ -184,28 +182,29 @@ def _table(items: list[Item]) -> str:
     return output.table(rows) + notes
 
 
-def _has_gap(item: Item) -> bool:
+def _has_gap(item: ListedCopy) -> bool:
     """Return whether a usable copy may lack writes that are older than its newest data."""
-    if item.get("foreign") or _why_unusable(item) or not (item["losesSince"] and item["time"]):
+    since, time = item["losesSince"], item["time"]
+    if item["foreign"] or _why_unusable(item) or not since or not time:
         return False
-    return bool(item["losesSince"] < item["time"])
+    return since < time
 
 
-def _whose(item: Item) -> str:
+def _whose(item: Copy) -> str:
     """Return the mark of a backup that this cluster has not made."""
-    if item.get("foreign"):
+    if item["foreign"]:
         return f" (of another cluster, {item['cluster'][:8]})"
-    return " (from before this cluster's restore)" if item.get("cluster") else ""
+    return " (from before this cluster's restore)" if item["cluster"] else ""
 
 
-def _why_unusable(item: Item) -> str:
-    return str(item["problem"] if item["reachable"] else f"node {item['node']} did not answer")
+def _why_unusable(item: ListedCopy) -> str:
+    return item["problem"] if item["reachable"] else f"node {item['node']} did not answer"
 
 
-def _no_copy(listing: Item, name: str) -> Failure:
+def _no_copy(listing: Catalogue, name: str) -> Failure:
     where = " on the nodes that answered" if listing["silent"] else ""
     ways = "bring back the host or the disk, " if listing["items"] or where else ""
-    if any(item.get("foreign") for item in listing["items"]):
+    if any(item["foreign"] for item in listing["items"]):
         where = f" of its own{where}"
         ways += "take another cluster's data with --from COPY, "
     ways += "restore a backup (see `edgek help recovery`), or "
@@ -216,7 +215,7 @@ def _no_copy(listing: Item, name: str) -> Failure:
     return Failure(f"the claim {name} has no usable copy{where}", hint)
 
 
-def _choose(listing: Item, source: str, node: str) -> Item:
+def _choose(listing: Catalogue, source: str, node: str) -> ListedCopy:
     items = [
         item for item in listing["items"] if node in ("", item["node"]) or item["kind"] == BACKUP
     ]
@@ -224,8 +223,8 @@ def _choose(listing: Item, source: str, node: str) -> Item:
         item for item in items if source.removeprefix("pv/") in (item["kind"], item["name"])
     ]
     if source == BACKUP:  # Another cluster's is taken only by its own name.
-        found = [item for item in found if not item.get("foreign")]
-    if source == REPLICA and all(item["kind"] == REPLICA for item in found):
+        found = [item for item in found if not item["foreign"]]
+    if source == REPLICA and {item["kind"] for item in found} == {REPLICA}:
         found = _newest_replica(found)
     volumes = [item for item in found if not item["covered"]]
     if source != BACKUP and len(volumes) == 1 and len({item["epoch"] for item in found}) == 1:
@@ -236,23 +235,23 @@ def _choose(listing: Item, source: str, node: str) -> Item:
         what = "several copies match" if found else "no copy matches"
         owner = "the nodes that answered have" if listing["silent"] else "the claim has"
         hint = f"{owner}: {names or 'none'}"
-        if not found and source in ("trash", "released", "orphan", BACKUP):
+        if not found and source in (TRASH, RELEASED, ORPHAN, BACKUP):
             hint += "; only a cluster administrator sees backups and what a deleted claim has left"
         raise Failure(f"{what} {escaped(source)}", hint)
     if why := _why_unusable(found[0]):
         raise Failure(f"the copy {found[0]['id']} is unusable: {why}")
-    return dict(found[0])
+    return found[0]
 
 
-def _newest_replica(replicas: list[Item]) -> list[Item]:
-    """Return the newest replica alone. Return all if it is unusable, or if it is in doubt: the list
-    then has another one first."""
-    usable = [item for item in replicas if not _why_unusable(item)]
-    newest = max(replicas, key=lambda item: (item["epoch"], item["time"] or ""), default=None)
-    return usable[:1] if usable and newest is usable[0] else replicas
+def _newest_replica(replicas: list[ListedCopy]) -> list[ListedCopy]:
+    """Return the newest replica alone. If that is unusable or in doubt, return all, so that a
+    person names one."""
+    newest = copies.newest(replicas, copies.from_answer)
+    copy = copies.from_answer(newest)
+    return [newest] if copy.is_usable() and copy.is_good() else replicas
 
 
-def _report(done: Item, place: FilesAddress, form: str) -> None:
+def _report(done: Recovery, place: FilesAddress, form: str) -> None:
     copy, claim = done["from"], f"persistentvolumeclaim/{place.name}"
     if done["risk"]:
         sys.stderr.write(f"Warning: {done['risk']}.\n")
@@ -269,18 +268,18 @@ def _report(done: Item, place: FilesAddress, form: str) -> None:
         source = "an empty volume" if copy["kind"] == EMPTY else escaped(copy["id"] + _whose(copy))
         data = f", with the data of {copy['time']}" if copy["time"] else ""
         if "atomic" in copy:
-            data += f" ({snapshots.atomicity(copy)})"
-        stalled = done.get("stalled")
+            data += f" ({snapshots.atomicity({**copy})})"
+        stalled = done["stalled"]
         verb = "is being recovered" if stalled else "recovered"
         output.write(f"{claim} {verb} on node {copy['node']} from {source}{data}\n")
         if done.get("final"):
             output.write("Nothing is lost: the replica was taken when the old host shut down.\n")
         for span in done.get("alsoLacks", ()):
             output.write(f"That snapshot followed a restore, so it also lacks any writes {span}.\n")
-        folder = escaped(done.get("folder", ""))
+        folder = escaped(done["folder"])
         if folder and not stalled:
             output.write(f"The data is in {folder}. What it replaced is kept in the trash.\n")
-        if note := escaped(done.get("note", "")):
+        if note := escaped(done["note"]):
             output.write(f"{note}\n")
         for kept in done["kept"]:
             output.write(f"Its former volume pv/{kept['volume']} on node {kept['node']} is kept.\n")
@@ -288,7 +287,7 @@ def _report(done: Item, place: FilesAddress, form: str) -> None:
                 output.write(f"The folder {folder} there is now stale: nothing uses it.\n")
                 move = f"edgek project move {place.namespace} {kept['node']}"
                 output.write(f"To bring the recovered data into that folder, run: {move}\n")
-        for other in done.get("elsewhere", ()):
+        for other in done["elsewhere"]:
             name, node = f"{place.namespace}/{other}", copy["node"]
             output.write(
                 f"Its pods also need the claim {other} on node {node}. Run `edgek volume move "

@@ -80,7 +80,7 @@ def snapshots(claim: str, namespace: str, everywhere: bool, form: str) -> None:
     """List the snapshots of a claim or a namespace."""
     everything = FilesAddress("claim", "" if everywhere else namespace, "", "")
     listing = _listing(parse_claim(claim, namespace) if claim else everything)
-    places.warn_of_silent(listing)
+    places.warn_of_silent(listing["silent"])
     if form != "text":
         reports.show(listing, form)
         return

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import shlex
 import sys
-from typing import Any
 from urllib.parse import urlencode
 
 import click
 
+from edgek.api.answers.copies import ListedEntry, Trash
+from edgek.api.copies import ORPHAN, TRASH, KnownCopy, ranked, seconds
 from edgek.cli import options
 from edgek.cli.console import Terminal
 from edgek.cli.output import formats as output
@@ -19,10 +20,10 @@ from edgek.client.console import Choice, Question, decide
 from edgek.client.failure import Failure, escaped, tolerating
 from edgek.client.http import Client
 from edgek.client.routes import damage
+from edgek.client.routes import volumes as volume_routes
 from edgek.client.routes.volumes import BASE
+from edgek.util.classes import evolve
 from edgek.util.humanize import ago
-
-Entry = dict[str, Any]
 
 _as_option = click.option("--as", "name", metavar="CLAIM", default="", help="Use this claim name.")
 _node_option = click.option("--node", metavar="NAME", default="", help="Only entries of this node.")
@@ -46,7 +47,7 @@ def trash(form: str) -> None:
     ]
     for entry in listing["items"]:
         claim = f"{entry['namespace']}/{entry['claim']}" if entry["claim"] else "-"
-        about = (str(entry.get(key) or "-") for key in ("kind", "epoch", "time"))
+        about = entry["kind"], str(entry["epoch"] or "-"), entry["time"] or "-"
         size, name = places.size(entry["usedBytes"]), escaped(entry["name"])
         rows.append((claim, entry["node"], size, *about, _removal(entry), name))
     where = " on the nodes that answered" if listing["silent"] else ""
@@ -87,8 +88,8 @@ def undelete(claim: str, entry: str, name: str, node: str, namespace: str) -> No
     volumes = [e for e in found if _is_volume(e)]
     if entry or any(e["orphaned"] for e in volumes):
         _only(found if entry else volumes)
-    chosen = _newest(found)
-    if not (entry or _is_volume(chosen)) and chosen.get("intactVolume"):
+    chosen = _best(found)
+    if not (entry or _is_volume(chosen)) and chosen["intactVolume"]:
         raise Failure(
             f"the trash has only {_described(chosen)}, and pv/{chosen['intactVolume']} exists",
             f"`edgek volume status` shows that volume; --entry {chosen['name']} takes the copy",
@@ -107,7 +108,7 @@ def undelete(claim: str, entry: str, name: str, node: str, namespace: str) -> No
         sys.stderr.write("It was the newest of several; `edgek volume trash` lists the others.\n")
 
 
-def _require_wanted(copy: Entry, volumes: list[Entry]) -> None:
+def _require_wanted(copy: ListedEntry, volumes: list[ListedEntry]) -> None:
     """Raise Undecided unless a person takes a replica or a snapshot in place of the volume."""
     has = "only older volumes" if volumes else "no volume"
     why = f"The trash has {has} of that claim, and its newest copy lacks any later writes."
@@ -172,11 +173,11 @@ def purge(entry: str, node: str, yes: bool) -> None:
     chosen = _only(found)
     name, claim = escaped(chosen["name"]), f"{chosen['namespace']}/{chosen['claim']}"
     where, size = f"on node {chosen['node']}", places.size(chosen["usedBytes"])
-    if chosen.get("lastCopy") and not snapshots.exist(
+    if chosen["lastCopy"] and not snapshots.exist(
         places.parse(f"pvc/{chosen['claim']}", chosen["namespace"])
     ):
         sys.stderr.write(f"Warning: it is the last known copy of the existing claim {claim}.\n")
-    elif chosen.get("kept"):
+    elif chosen["kept"]:
         sys.stderr.write(f"Warning: it is kept because {chosen['kept']}.\n")
     if not yes:
         whose = f" of the claim {claim}" if chosen["claim"] else ""
@@ -194,44 +195,62 @@ def purge(entry: str, node: str, yes: bool) -> None:
     output.write(f"{name} purged {where} ({size})\n")
 
 
-def _removal(entry: Entry) -> str:
-    if entry["orphaned"]:
+def _removal(entry: ListedEntry) -> str:
+    left_s = entry["secondsLeft"]
+    if left_s is None:
         return "never (orphaned)"
-    return f"not while {entry['kept']}" if entry.get("kept") else f"in {ago(entry['secondsLeft'])}"
+    return f"not while {entry['kept']}" if entry["kept"] else f"in {ago(left_s)}"
 
 
-def _is_volume(entry: Entry) -> bool:
-    return bool(entry["kind"] == "volume")
+def _is_volume(entry: ListedEntry) -> bool:
+    return entry["kind"] == "volume"
 
 
-def _described(entry: Entry) -> str:
-    time = f" with the data of {entry['time']}" if entry.get("time") else ""
+def _described(entry: ListedEntry) -> str:
+    time = f" with the data of {entry['time']}" if entry["time"] else ""
     return f"a {entry['kind']}{time}"
 
 
-def _newest(entries: list[Entry]) -> Entry:
-    """Epochs compare only within one incarnation of a claim, so the time chooses between those."""
-    if not all(e.get("time") for e in entries):  # Then only the order of deletion is known.
-        return max(entries, key=_is_volume)
-    last = max(entries, key=lambda e: (bool(e.get("claimExists")), e["time"]))
-    own = (e for e in entries if e["claimUid"] == last["claimUid"])
-    return max(own, key=lambda e: (e["epoch"], _is_volume(e), e["time"]))
+def _best(entries: list[ListedEntry]) -> ListedEntry:
+    """Return the best entry of a claim's name. They come with the most recently deleted first,
+    which decides if the time of any is unknown."""
+    are_dated = all(entry["time"] for entry in entries)
+
+    def as_copy(entry: ListedEntry) -> KnownCopy:
+        copy = KnownCopy(
+            kind=ORPHAN if entry["orphaned"] else TRASH,
+            name=entry["name"],
+            node=entry["node"],
+            time=None,
+            epoch=0,
+            taken=not _is_volume(entry),
+        )
+        if not are_dated:
+            return copy
+        return evolve(
+            copy,
+            time=seconds(entry["time"]),
+            epoch=entry["epoch"] if entry["claimExists"] else 0,
+            origin=(entry["claimUid"], entry["epoch"]),
+        )
+
+    return ranked(entries, as_copy)[0]
 
 
-def _listing(client: Client) -> dict[str, Any]:
-    listing = client.get(f"{BASE}/trash")
-    places.warn_of_silent(listing)
+def _listing(client: Client) -> Trash:
+    listing = volume_routes.trash(client)
+    places.warn_of_silent(listing["silent"])
     return listing
 
 
-def _matching(client: Client, prefix: str, node: str) -> list[Entry]:
+def _matching(client: Client, prefix: str, node: str) -> list[ListedEntry]:
     """Return the entries with this name, or else those whose name starts so, last deleted first."""
     entries = [e for e in _listing(client)["items"] if node in ("", e["node"])]
     exact = [e for e in entries if e["name"] == prefix]
     return exact or [e for e in entries if e["name"].startswith(prefix)]
 
 
-def _only(entries: list[Entry]) -> Entry:
+def _only(entries: list[ListedEntry]) -> ListedEntry:
     if len(entries) > 1:
         names = ", ".join(f"{e['name']} on {e['node']}" for e in entries)
         hint = "give the whole name of one (undelete takes it as --entry), or --node"
@@ -239,7 +258,7 @@ def _only(entries: list[Entry]) -> Entry:
     return entries[0]
 
 
-def _restore(client: Client, entry: Entry, claim: str, namespace: str) -> None:
+def _restore(client: Client, entry: ListedEntry, claim: str, namespace: str) -> None:
     place = places.parse(claim, namespace)
     query = {
         "node": entry["node"],

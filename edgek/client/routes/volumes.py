@@ -1,13 +1,14 @@
-"""The routes of volumes: their addresses, their streams of records, and an export."""
+"""The routes of volumes: their addresses, lists of copies, streams of records, and an export."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Generator, Iterator
 from contextlib import closing, suppress
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 from urllib.parse import urlencode
 
+from edgek.api.answers.copies import Catalogue, Trash
 from edgek.api.document import Doc
 from edgek.client.failure import UNREACHABLE, Failure
 from edgek.client.http import Client
@@ -30,6 +31,16 @@ def url(action: str, place: FilesAddress, **query: object) -> str:
     query = {place.kind: place.name, "namespace": place.namespace, **query}
     given = {key: value for key, value in query.items() if value != ""}
     return f"{BASE}/{action}?{urlencode(given, errors='replace')}"
+
+
+def catalogue(client: Client, claim: FilesAddress, *, with_backups: bool) -> Catalogue:
+    """Return the claim's copies on all nodes. Reading the repositories can take long."""
+    return cast("Catalogue", client.get(url("recover", claim, backups=str(with_backups).lower())))
+
+
+def trash(client: Client) -> Trash:
+    """Return the trash and the orphaned directories of all nodes."""
+    return cast("Trash", client.get(f"{BASE}/trash"))
 
 
 def records(method: str, path: str, show: Show) -> Iterator[Doc]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from edgek.api.copies import BOUND, RELEASED, REPLICA, TRASH, KnownCopy, ranked
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -20,66 +21,21 @@ from edgek.cluster.cache import claims
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.controllers.claims import replicas
 from edgek.controllers.claims.space import report_on
-from edgek.util.classes import frozen
 
-BOUND, RELEASED, REPLICA = "bound", "released", "replica"
-SNAPSHOT, TRASH, ORPHAN, BACKUP = "snapshot", "trash", "orphan", "backup"
 NO_DISK = "its disk is not there or cannot be used"
 _WORDS = {BOUND: "volume", RELEASED: "released volume", TRASH: "trash entry"}
-
-
-@frozen(kw_only=True)
-class KnownCopy:
-    kind: str
-    name: str  # of the volume, the VolumeReplica, the snapshot or the entry; or SCHEDULE/ID
-    node: str  # "" for a shared volume
-    time: float | None  # of its data; None if that is unknown, or the volume is in use
-    epoch: int  # of the volume whose data it has
-    reachable: bool = True
-    problem: str = ""  # why its node cannot read it
-    taken: bool = False  # It is a backup, or a replica or a snapshot that is in the trash.
-    origin: tuple[str, int] = ("", 0)  # its claim's uid and its epoch, even if that claim is gone
-    cluster: str = ""  # the id of the cluster that made this backup, unless that is this one
-    point: str = ""  # the id of the project's backup of which it is a part
-    foreign: bool = False  # This cluster was not restored from that one, so the data is not its.
-    standing: str = "Good"  # in its project's history, if the caller has looked there
-
-    def is_usable(self) -> bool:
-        return self.reachable and not self.problem
 
 
 def of(
     claim: PersistentVolumeClaim, snapshot: Snapshot, on_disk: Iterable[KnownCopy] = ()
 ) -> list[KnownCopy]:
-    """Return the copies, best first: the usable ones, then the good ones, by epoch and time.
-    Foreign backups come last, even after the unusable copies."""
-    return ranked([*_volumes(claim, snapshot), *_replicas(claim, snapshot), *on_disk])
+    """Return the claim's volumes and replicas and the copies `on_disk`, best first."""
+    return best_first([*_volumes(claim, snapshot), *_replicas(claim, snapshot), *on_disk])
 
 
-def ranked(found: Iterable[KnownCopy]) -> list[KnownCopy]:
-    """Return the copies with the best one first. Another cluster's backups come last."""
-    every = list(found)
-    return sorted(
-        every,
-        key=lambda c: (
-            c.foreign,
-            not c.is_usable(),
-            c.standing != "Good",
-            -c.epoch,
-            c.kind != BOUND,
-            is_covered(c, every),
-            -(c.time or 0),
-            c.name,
-        ),
-    )
-
-
-def is_covered(copy: KnownCopy, among: Iterable[KnownCopy]) -> bool:
-    """Return whether a `taken` copy is from one of these volumes, or from an earlier one.
-    Their times cannot tell, as a volume has that of its last write."""
-    uid, epoch = copy.origin
-    volumes = (each.origin for each in among if each.is_usable() and not each.taken)
-    return copy.taken and any(of_uid == uid and of_epoch >= epoch for of_uid, of_epoch in volumes)
+def best_first(found: Iterable[KnownCopy]) -> list[KnownCopy]:
+    """Rank a claim's copies. Equal ones are ordered by name, so that all nodes agree."""
+    return ranked(sorted(found, key=lambda copy: copy.name), lambda copy: copy)
 
 
 def advice(claim: PersistentVolumeClaim, snapshot: Snapshot) -> str:

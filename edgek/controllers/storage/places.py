@@ -14,6 +14,7 @@ from contextlib import suppress
 
 from edgek.api import selectors
 from edgek.api.codec import structure_lenient
+from edgek.api.copies import REPLICA
 from edgek.api.core import Node
 from edgek.api.document import Document
 from edgek.api.grant import Grant
@@ -363,7 +364,7 @@ def _of_claim(claim: PersistentVolumeClaim, snapshot: Snapshot) -> WorkloadPlace
     place = WorkloadPlace(
         namespace=claim.key.namespace, kind=CLAIM, name=claim.key.name, claim=claim
     )
-    copies = (c for c in known_copies.of(claim, snapshot) if c.kind == known_copies.REPLICA)
+    copies = (c for c in known_copies.of(claim, snapshot) if c.kind == REPLICA)
     newest = max((c.time for c in copies if c.time and c.is_usable()), default=None)
     place = evolve(place, volume=claim.spec.volume_name or "", replicated_at=newest)
     if (volume := snapshot.get(PersistentVolume, "", place.volume)) is None:

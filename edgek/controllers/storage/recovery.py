@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 
 from attrs import evolve
 
+from edgek.api.copies import BACKUP, BOUND, EMPTY, RELEASED, REPLICA, KnownCopy, is_covered
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds import pod_state as podstate
@@ -28,15 +29,7 @@ from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.claims import folders, replicas
-from edgek.controllers.claims.known_copies import (
-    BACKUP,
-    BOUND,
-    RELEASED,
-    REPLICA,
-    KnownCopy,
-    is_covered,
-    problem_of,
-)
+from edgek.controllers.claims.known_copies import problem_of
 from edgek.controllers.claims.space import storage_on
 from edgek.controllers.runtime.types import Result
 from edgek.controllers.runtime.writes import pod_grace_s, with_annotations
@@ -44,7 +37,6 @@ from edgek.controllers.storage import losses, promotion, rewinds, switch
 from edgek.controllers.storage.losses import Gap
 from edgek.errors import Conflict
 
-EMPTY = "empty"  # stands for a copy, to start without any data
 STOP_S = 30.0  # for pods to stop, beyond their grace period
 
 
@@ -86,10 +78,7 @@ def lost_since(
     if bound and not others:
         return None
     if not bound and BIND_COMPLETED not in claim.metadata.annotations:
-        # Of what a deleted claim has left, only the volume that was written last is complete.
-        own_copies = (each for each in among if not (each.foreign or is_covered(each, among)))
-        last = max((each.time or 0 for each in own_copies), default=0)
-        return copy.time if copy.taken or (copy.time or 0) < last else None
+        return None if _is_last_volume(copy, among) else copy.time
     if copy.kind == EMPTY or copy.foreign:
         return losses.BEGINNING  # A restored, cloned or imported claim has data from before it.
     replica = promotable(claim, copy, snapshot)
@@ -124,6 +113,17 @@ def lost_since(
         before = (loss for loss in losses.of(claim) if int(loss.until) <= began)
         ends += [loss.since for loss in before if loss.copy != copy.name]
     return min(now - 1, *(promotion.complete_until(claim, end, now) for end in ends))
+
+
+def _is_last_volume(copy: KnownCopy, among: Sequence[KnownCopy]) -> bool:
+    """Return whether, of all that deleted claims have left, the copy is the one that is complete:
+    a volume that was written last, and that no volume of a later epoch has replaced."""
+    uid, epoch = copy.origin
+    own = [each for each in among if not (each.foreign or is_covered(each, among))]
+    is_older = any((each.time or 0) > (copy.time or 0) for each in own)
+    same_claim = (each for each in own if (each.cluster, each.origin[0]) == (copy.cluster, uid))
+    is_replaced = any(each.origin[1] > epoch for each in same_claim)
+    return not (copy.taken or is_older or is_replaced)
 
 
 def _has_diverged(released: PersistentVolume) -> bool:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable
 
+from edgek.api.copies import REPLICA, KnownCopy, ranked
 from edgek.api.kinds.volumereplica import ReplicaCopy, VolumeReplica
 from edgek.api.machinery import times
 from edgek.cluster.cache.snapshot import Snapshot
@@ -71,8 +72,10 @@ def of(namespace: str, snapshot: Snapshot, source: str = "") -> list[ReplicaPoin
     for replica in snapshot.list(VolumeReplica, namespace):
         if replica.status.copy is not None:
             by_node[replica.status.copy.node].append(ClaimCopy(replica, replica.status.copy))
-    points = (from_parts(parts, snapshot, source) for parts in by_node.values())
-    return sorted(filter(None, points), key=_rank, reverse=True)
+    nodes = sorted(by_node, reverse=True)  # It breaks ties alike on all nodes and in all releases.
+    points = list(filter(None, (from_parts(by_node[node], snapshot, source) for node in nodes)))
+    most_claims = max((len(point.parts) for point in points), default=0)
+    return ranked(points, lambda point: _as_copy(point, most_claims))
 
 
 def best(namespace: str, snapshot: Snapshot, source: str = "") -> ReplicaPoint | None:
@@ -115,6 +118,16 @@ def _counts(part: ClaimCopy, snapshot: Snapshot, source: str) -> bool:
     return volume is None or source in ("", volume.node())
 
 
-def _rank(point: ReplicaPoint) -> tuple[bool, int, bool, float, str]:
-    """Return what orders a project's points. The greatest is the best."""
-    return point.is_usable, len(point.parts), point.is_one_instant, point.time, point.node
+def _as_copy(point: ReplicaPoint, most_claims: int) -> KnownCopy:
+    """Describe a point for `ranked`. It has no standing here, since a failover can only use a
+    replica that it can read, and the command asks before it takes a doubtful one."""
+    return KnownCopy(
+        kind=REPLICA,
+        name=point.node,
+        node=point.node,
+        time=point.time,
+        epoch=0,
+        reachable=point.is_usable,
+        missing_claims=most_claims - len(point.parts),
+        mixed=not point.is_one_instant,
+    )

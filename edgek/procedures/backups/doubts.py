@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 
 from edgek.api.answers.backups import RepositoryPoint
-from edgek.api.answers.projects import Standing
+from edgek.api.answers.projects import PointSummary, Standing
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.client.failure import Failure
@@ -49,7 +49,7 @@ def stated_point(project: str, points: Sequence[RepositoryPoint], name: str) -> 
 
 def copies(
     project: str, points: Sequence[RepositoryPoint], newest: Backup, claim: str | None = None
-) -> list[chooser.Copy]:
+) -> list[PointSummary]:
     """Return the last of the points and the earlier whole ones, or nothing if there are none."""
     prefix = f"{project}/"
     every = {part["claim"] for part in points[-1]["claims"] if part["claim"].startswith(prefix)}
@@ -88,7 +88,7 @@ def _emptyings(
             yield _time(last)
 
 
-def _copy(point: RepositoryPoint, claims: set[str], since: float) -> chooser.Copy:
+def _copy(point: RepositoryPoint, claims: set[str], since: float) -> PointSummary:
     standing: Standing = "Future" if _time(point) > time.time() else "Good"
     known = [size.used_bytes for claim, size in _sizes(point).items() if claim in claims and size]
     return {
@@ -97,6 +97,9 @@ def _copy(point: RepositoryPoint, claims: set[str], since: float) -> chooser.Cop
         "takenAt": point["time"],
         "claims": sorted(claims),
         "sizeBytes": sum(known) if known else None,
+        "foreign": False,
+        "partial": False,
+        "problem": "",
         "standing": "Doubtful" if _time(point) >= since else standing,
     }
 

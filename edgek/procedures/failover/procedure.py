@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from edgek.api.answers.failovers import Failover, ProjectFailover
 from edgek.api.answers.moves import AddressChange
-from edgek.api.answers.projects import History
+from edgek.api.answers.projects import History, PointSummary
 from edgek.client import caller
 from edgek.client.console import Choice, Console, Question, Undecided, decide, require_consent
 from edgek.client.failure import Failure
@@ -16,7 +16,6 @@ from edgek.client.http import Client
 from edgek.client.routes import failovers, projects
 from edgek.client.watching import Deadline
 from edgek.procedures import chooser
-from edgek.procedures.chooser import Copy
 from edgek.procedures.failover import homes, report, switching
 from edgek.procedures.failover.homes import Home
 from edgek.procedures.points import STANDINGS
@@ -90,11 +89,20 @@ def _require_chosen(
     decide(console, Question([why], [take], otherwise), yes=options.yes, dry_run=options.dry_run)
 
 
-def replica_copy(item: ProjectFailover, history: History) -> Copy:
+def replica_copy(item: ProjectFailover, history: History) -> PointSummary:
     """Return a failover's replica, with the name and the standing that it has in the history."""
     name, claims = f"replica-{item['node']}", [claim["name"] for claim in item["claims"]]
     assert item["takenAt"] is not None
-    copy = Copy(name=name, store="replica", takenAt=item["takenAt"], claims=claims, sizeBytes=None)
+    copy = PointSummary(
+        name=name,
+        store="replica",
+        takenAt=item["takenAt"],
+        claims=claims,
+        sizeBytes=None,
+        foreign=False,
+        partial=False,
+        problem="",
+    )
     for point in history["otherItems"]:
         if point["name"] == name:
             copy |= {"sizeBytes": point["sizeBytes"], "standing": point.get("standing", "Good")}

@@ -6,12 +6,11 @@ from collections.abc import Sequence
 from functools import partial
 
 from edgek.api.answers.failovers import Examined, LeftVolume, ProjectFailover
-from edgek.api.answers.projects import History
+from edgek.api.answers.projects import History, PointSummary
 from edgek.client.console import Choice, Console, decide
 from edgek.client.http import Client
 from edgek.client.routes import failovers
 from edgek.procedures import chooser
-from edgek.procedures.chooser import Copy
 from edgek.procedures.failover.procedure import replica_copy
 from edgek.procedures.replace import backups, copies
 from edgek.procedures.replace.copies import Volume
@@ -56,7 +55,7 @@ def choose(
     return copies.choose_named(project, volumes, _points(history, replica), backup["name"])
 
 
-def _taking(project: str, backup: Copy) -> Choice:
+def _taking(project: str, backup: PointSummary) -> Choice:
     command = chooser.with_point(project, backup["name"])
     return Choice("2", f"take the backup, {chooser.described(backup)}", command)
 
@@ -75,7 +74,7 @@ def as_absent(volume: LeftVolume) -> Volume:
     return Volume(**volume, **absent)
 
 
-def _points(history: History, replica: ProjectFailover | None) -> list[Copy]:
+def _points(history: History, replica: ProjectFailover | None) -> list[PointSummary]:
     replicas = [replica_copy(replica, history)] if replica else []
     return [*replicas, *backups.in_history(history)]
 
@@ -83,7 +82,7 @@ def _points(history: History, replica: ProjectFailover | None) -> list[Copy]:
 def _choose(
     project: str,
     volumes: Sequence[Volume],
-    points: Sequence[Copy],
+    points: Sequence[PointSummary],
     options: NewHostOptions,
     console: Console,
 ) -> copies.CopiesChoice:

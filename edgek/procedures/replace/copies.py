@@ -7,10 +7,10 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from edgek.api.answers.failovers import Examined, LeftVolume
-from edgek.api.answers.projects import Point
+from edgek.api.answers.projects import Point, PointSummary
 from edgek.client.failure import Failure
 from edgek.procedures import chooser, local_time
-from edgek.procedures.chooser import Copy, is_much_smaller, time_of
+from edgek.procedures.chooser import is_much_smaller, time_of
 from edgek.util.humanize import binary_size
 
 REPLICA, BACKUP = "replica", "backup"
@@ -26,7 +26,7 @@ class CopiesChoice(NamedTuple):
     kept: list[Volume]  # from their files on the new host
     replicated: list[Volume]
     lost: list[Volume]  # from a backup, if there is one
-    points: dict[str, Copy]  # the newest replica or backup of each claim that has one
+    points: dict[str, PointSummary]  # the newest replica or backup of each claim that has one
     name: str = ""  # of the copy that a person has chosen
 
     def backup(self) -> str:
@@ -34,14 +34,16 @@ class CopiesChoice(NamedTuple):
         return self.name if self.name.startswith(BACKUP) else ""
 
 
-def newest[C: Copy](points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
+def newest[C: PointSummary](points: Sequence[C], claims: Iterable[str]) -> dict[str, C]:
     """Return the newest point of each of these claims, unless no point has the claim."""
     having = {claim: [point for point in points if claim in point["claims"]] for claim in claims}
     return {claim: chooser.newest(found) for claim, found in having.items() if found}
 
 
 def choose(
-    volumes: Sequence[Volume], points: Sequence[Copy], preferred: Mapping[str, Copy] = {}
+    volumes: Sequence[Volume],
+    points: Sequence[PointSummary],
+    preferred: Mapping[str, PointSummary] = {},
 ) -> CopiesChoice:
     """Choose between a project's files on the new host and its replicas and backups. Files that
     have no other copy are always taken."""
@@ -60,7 +62,7 @@ def choose(
 
 
 def choose_asking(
-    project: str, volumes: Sequence[Volume], points: Sequence[Copy], decide: chooser.Decide
+    project: str, volumes: Sequence[Volume], points: Sequence[PointSummary], decide: chooser.Decide
 ) -> CopiesChoice:
     """As `choose`, but it is a question if a claim would go on from a copy that is in doubt.
     Raises Undecided."""
@@ -76,14 +78,14 @@ def choose_asking(
 
 
 def choose_named(
-    project: str, volumes: Sequence[Volume], points: Sequence[Copy], name: str
+    project: str, volumes: Sequence[Volume], points: Sequence[PointSummary], name: str
 ) -> CopiesChoice:
     """As `choose`, with the copy that a person has chosen. Raises Failure."""
     preferred = named(project, points, [volume["claim"] for volume in volumes], name)
     return choose(volumes, points, preferred)._replace(name=name)
 
 
-def named[C: Copy](
+def named[C: PointSummary](
     project: str, points: Sequence[C], claims: Collection[str], name: str
 ) -> dict[str, C]:
     """Return the named point for each claim that it has, and the last good one for the others.
@@ -108,7 +110,7 @@ def _has_shrunk(volume: Volume) -> bool:
     return found is not None and is_much_smaller(found, volume["sizeBytes"] or 0)
 
 
-def _is_current(volume: Volume, point: Copy | None) -> bool:
+def _is_current(volume: Volume, point: PointSummary | None) -> bool:
     """Files that are older than the point may be an old copy too. They count as the volume itself
     only if edgek has used their disk before, and the volume has never been anywhere else."""
     if not volume["changedAt"]:

@@ -7,6 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from edgek.api.answers.projects import BringBackPlan
+from edgek.api.copies import TRASH, from_answer
 from edgek.api.stored.project_record import ProjectRecord
 from edgek.client import following, kinds
 from edgek.client.console import Choice, Console, Question
@@ -42,8 +43,8 @@ def in_trash(client: Client, plan: BringBackPlan) -> Iterator[Trashed]:
 
 def _best_entry(client: Client, project: str, claim: str) -> Trashed | None:
     place = volumes.FilesAddress("claim", project, claim, "")
-    for item in client.get(volumes.url("recover", place, backups="false"))["items"]:
-        if item["kind"] == "trash" and item["reachable"] and not item["problem"]:
+    for item in volumes.catalogue(client, place, with_backups=False)["items"]:
+        if item["kind"] == TRASH and from_answer(item).is_usable():
             return Trashed(claim, item["id"], item["node"], item["time"] or "")
     return None
 

@@ -148,8 +148,7 @@ def plan(client: Client, path: str, options: RestoreOptions, console: Console) -
         return plan_from(client, planning.point_name(client, options), path, options, console)
     fitting = planning.points_up_to(client, options.project, options.at, console)
     flawed = [point for point in fitting if not chooser.is_good(point)]
-    good = filter(chooser.is_good, fitting)
-    for point in sorted(good, key=lambda it: "startedByRestoreOf" in it):
+    for point in chooser.for_one_file(fitting):
         try:
             found = plan_from(client, point["name"], path, options, console)
         except Failure as failure:

@@ -33,6 +33,7 @@ import orjson
 import trio
 
 from edgek.api.cluster import Member
+from edgek.api.copies import EMPTY
 from edgek.api.meta import ObjectKey
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies
@@ -167,7 +168,7 @@ async def _accept_damage(context: Context, request: Request) -> Reply:
 
 
 async def _recover(context: Context, request: Request) -> Answer:
-    from edgek.controllers.storage import empty_volume, recovery
+    from edgek.controllers.storage import empty_volume
     from edgek.storage.operations import catalogue, recover
 
     query, me, key = request.query, context.config.node_name, claim_of(request.query)
@@ -180,7 +181,7 @@ async def _recover(context: Context, request: Request) -> Answer:
         others, backups = _others(context, request), query.get("backups") != "false"
         return Reply.json(await catalogue.listing(context, key, others, with_backups=backups))
     node, name = query.get("node") or me, query.get("from")
-    if name == recovery.EMPTY and not (query.get("node") or request.peer.node):
+    if name == EMPTY and not (query.get("node") or request.peer.node):
         node = empty_volume.node_for(key, me, context.cache.snapshot)
     if context.cache.snapshot.get(Member, "", node) is None and node != me:
         raise NotFound(f"there is no node {node}", hint="`edgek members` lists them")
@@ -189,7 +190,7 @@ async def _recover(context: Context, request: Request) -> Answer:
         return Stream(relay, "application/octet-stream", paged=True)
 
     async def work() -> Document:
-        return await recover.switch_to_copy(context, key, name, force=query.flag("force"))
+        return {**await recover.switch_to_copy(context, key, name, force=query.flag("force"))}
 
     return recorded(lambda records: records.working("Recovering", work))
 

@@ -11,6 +11,7 @@ import orjson
 import trio
 
 from edgek.api.codec import structure_lenient
+from edgek.api.copies import REPLICA
 from edgek.api.core import Node
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -154,7 +155,7 @@ async def choose_replica(
     usable = [
         copy
         for copy in (known_copies.of(claim, snapshot) if claim is not None else ())
-        if copy.kind == known_copies.REPLICA and copy.is_usable()
+        if copy.kind == REPLICA and copy.is_usable()
         if copy.node == me or not decided
     ]
     if claim is None or not usable:

@@ -1,20 +1,22 @@
-"""A claim's copies in the repositories of the BackupSchedules, for `edgek volume recover`."""
+"""Reads the repositories of the BackupSchedules: whose backups they have, and a claim's copies."""
 
 from __future__ import annotations
 
 import json
 import math
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 
 import trio
 
+from edgek.api.copies import BACKUP, BOUND, KnownCopy
 from edgek.api.kinds.backupschedule import BackupSchedule
 from edgek.api.kinds.persistentvolume import RESTORED_AT
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.machinery import times
 from edgek.cluster.cache import claims, hosts
 from edgek.controllers.claims import known_copies
-from edgek.controllers.claims.known_copies import BACKUP, BOUND, KnownCopy
 from edgek.controllers.storage.recovery import short_name
 from edgek.errors import EdgekError
 from edgek.storage.offsite import layout, reader, sender, stall
@@ -37,59 +39,100 @@ class Backup:
         return name in (short_name(self.copy), f"{BACKUP}-{self.snapshot}")
 
 
+@frozen
+class Ancestry:
+    """Tells this cluster's backups in a repository from those of other clusters."""
+
+    own: str  # this cluster's id
+    former: set[str]  # the clusters that it was restored from
+    began: float  # Their later backups have other data than this cluster.
+
+    def is_foreign(self, saved: layout.Saved, time: float) -> bool:
+        cluster = saved.get("cluster")
+        return not (cluster == self.own or (cluster in self.former and time < self.began))
+
+
+async def ancestry(
+    context: Context,
+    access: Access,
+    saved: Sequence[layout.Saved],
+    owners: Iterable[PersistentVolumeClaim],
+    points: Iterable[tuple[layout.Saved, float]],
+) -> Ancestry:
+    """Find out whose the `points` of some claims are. They come oldest first, each with the time of
+    its data. `saved` has all snapshots of the repository."""
+    own = context.cluster.describe()["cluster"] if context.cluster else ""
+    own_saved = [each for each in saved if each.get("cluster") == own]
+    moments = [began_at(claim, own_saved, context) for claim in owners]
+    began = min((*moments, *(each.time for each in own_saved)), default=math.inf)
+    last_before = {point.get("cluster"): point.id for point, time in points if time < began}
+    former = set[str]()
+    for cluster, point_id in last_before.items():
+        if cluster != own and await _has_own_authority(context, access, point_id):
+            former.add(cluster)
+    return Ancestry(own, former, began)
+
+
+async def from_repositories[T](
+    context: Context,
+    read: Callable[[BackupSchedule], Awaitable[list[T]]],
+    is_wanted: Callable[[T], bool] = lambda _: False,
+) -> tuple[list[T], list[str]]:
+    """Read all repositories at once, until one has an item that `is_wanted`. Return their items,
+    and a sentence for each that cannot be read. Only an administrator gets any items."""
+    schedules = {each.spec.repository: each for each in context.cache.snapshot.list(BackupSchedule)}
+    if not is_administrator(context):
+        return [], ([HIDDEN] if schedules else [])
+    items = list[T]()
+    unread = list[str]()
+
+    async def collect(schedule: BackupSchedule) -> None:
+        try:
+            items.extend(await read(schedule))
+        except EdgekError as error:
+            unread.append(f"backupschedule/{schedule.key.name} is left out: {error.message}")
+        if any(map(is_wanted, items)):
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for schedule in schedules.values():
+            nursery.start_soon(collect, schedule)
+    return items, sorted(unread)
+
+
 async def of(
     context: Context, claim: PersistentVolumeClaim, stall_s: float = stall.STALL_S
 ) -> tuple[list[Backup], list[str]]:
     """Return the claim's backups, and a sentence for each repository that cannot be read."""
+    found, unread = await from_repositories(context, partial(_of_claim, context, claim, stall_s))
+    return list({backup.snapshot: backup for backup in found}.values()), unread
+
+
+async def _of_claim(
+    context: Context, claim: PersistentVolumeClaim, stall_s: float, schedule: BackupSchedule
+) -> list[Backup]:
+    """Return the claim's backups in the schedule's repository. Raises EdgekError."""
     snapshot = context.cache.snapshot
     key = claim.key
-    backups = dict[str, Backup]()
-    by_repository = {
-        schedule.spec.repository: schedule for schedule in snapshot.list(BackupSchedule)
-    }
-    schedules = by_repository.values()
-    if not is_administrator(context):
-        return [], ([HIDDEN] if schedules else [])
-    unread = dict[str, str]()
+    access = Access.of(schedule, snapshot, context.config.state_dir, stall_s)
+    saved = await sender.listing(context.pod_io.start_as_root, access)
+    by_point = [
+        (point.saved, [p for p in point.parts if p.get("claim") == f"{key.namespace}/{key.name}"])
+        for point in layout.points(saved)
+    ]
+    dated = ((point, part.time) for point, parts in by_point for part in parts)
+    clusters = await ancestry(context, access, saved, [claim], dated)
     bound = (c.node for c in known_copies.of(claim, snapshot) if c.kind == BOUND and c.is_usable())
     node = min(hosts.members(snapshot) & set(bound), default=context.config.node_name)
-
-    async def read(schedule: BackupSchedule) -> None:
-        """Collect the claim's backups from one repository, or note why it cannot be read."""
-        try:
-            access = Access.of(schedule, snapshot, context.config.state_dir, stall_s)
-            saved = await sender.listing(context.pod_io.start_as_root, access)
-        except EdgekError as error:
-            unread[schedule.key.name] = error.message
-            return
-        command = f"edgek restore --schedule {schedule.key.name} -n {key.namespace} --claim "
-        own = context.cluster.describe()["cluster"] if context.cluster else ""
-        began = began_at(claim, [s for s in saved if s.get("cluster") == own], context)
-        # These are by the id of each other cluster that this one may have been restored from.
-        earlier_parts = dict[str, list[str]]()
-        last_point = dict[str, str]()
-        for point in layout.points(saved):
-            parts = [p for p in point.parts if p.get("claim") == f"{key.namespace}/{key.name}"]
-            for part in parts:
-                restore = f"{command}{key.name} --point {point.saved.id}"
-                copy = _copy(part, claim, node, own)
-                if part.get("instant") or len(parts) == 1:  # The others are of retained volumes.
-                    copy = evolve(copy, point=point.saved.id)
-                backups[part.id] = Backup(copy, access, part.id, restore)
-                if copy.foreign and part.time < began:
-                    earlier_parts.setdefault(copy.cluster, []).append(part.id)
-                    last_point[copy.cluster] = point.saved.id
-        for cluster, part_ids in earlier_parts.items():
-            if await has_own_authority(context, access, last_point[cluster]):
-                for part_id in part_ids:
-                    backup = backups[part_id]
-                    backups[part_id] = evolve(backup, copy=evolve(backup.copy, foreign=False))
-
-    async with trio.open_nursery() as nursery:
-        for schedule in schedules:
-            nursery.start_soon(read, schedule)
-    problems = (f"backupschedule/{name} is left out: {why}" for name, why in unread.items())
-    return list(backups.values()), sorted(problems)
+    command = f"edgek restore --schedule {schedule.key.name} -n {key.namespace} --claim {key.name}"
+    backups = []
+    for point, parts in by_point:
+        for part in parts:
+            copy = _copy(part, claim, node, clusters)
+            if part.get("instant") or len(parts) == 1:  # The others are of retained volumes.
+                copy = evolve(copy, point=point.id)
+            backups.append(Backup(copy, access, part.id, f"{command} --point {point.id}"))
+    return backups
 
 
 def began_at(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Context) -> float:
@@ -102,7 +145,7 @@ def began_at(claim: PersistentVolumeClaim, own: list[layout.Saved], context: Con
     return min(moments, default=math.inf)
 
 
-async def has_own_authority(context: Context, access: Access, point: str) -> bool:
+async def _has_own_authority(context: Context, access: Access, point: str) -> bool:
     """Return whether a backup point has this cluster's certificate authority. A restored cluster
     has a new id, but the authority of its backup."""
     with suppress(EdgekError, IndexError, KeyError, TypeError, ValueError):
@@ -112,14 +155,16 @@ async def has_own_authority(context: Context, access: Access, point: str) -> boo
     return False
 
 
-def _copy(part: layout.Saved, claim: PersistentVolumeClaim, node: str, own: str) -> KnownCopy:
+def _copy(
+    part: layout.Saved, claim: PersistentVolumeClaim, node: str, clusters: Ancestry
+) -> KnownCopy:
     """Describe a part of a backup as a copy of the claim.
 
     The epochs of an earlier claim of this name, or of an earlier cluster, mean nothing.
     """
     uid, _, text = part.get("origin").partition(":")
     epoch = int(text) if text.isdecimal() else 0
-    other = "" if part.get("cluster") == own else part.get("cluster")
+    other = "" if part.get("cluster") == clusters.own else part.get("cluster")
     return KnownCopy(
         kind=BACKUP,
         name=f"{part.get('schedule')}/{part.id}",
@@ -129,5 +174,5 @@ def _copy(part: layout.Saved, claim: PersistentVolumeClaim, node: str, own: str)
         taken=True,
         origin=(uid, epoch),
         cluster=other,
-        foreign=bool(other),
+        foreign=clusters.is_foreign(part, part.time),
     )

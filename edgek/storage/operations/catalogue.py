@@ -6,13 +6,25 @@ has left, as its namespace may have had another tenant.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
 import trio
 
+from edgek.api.answers import copies as answers
 from edgek.api.answers.projects import Standing
+from edgek.api.copies import (
+    BACKUP,
+    BOUND,
+    ORPHAN,
+    REPLICA,
+    SNAPSHOT,
+    TRASH,
+    KnownCopy,
+    from_answer,
+    is_covered,
+)
 from edgek.api.kinds.persistentvolume import (
     CREATED,
     FROM_COPY,
@@ -23,17 +35,7 @@ from edgek.api.machinery import times
 from edgek.api.meta import ObjectKey, ObjectMeta
 from edgek.cluster.cache import claims, hosts
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.cluster.store.api import Document
 from edgek.controllers.claims import known_copies, replicas
-from edgek.controllers.claims.known_copies import (
-    BACKUP,
-    BOUND,
-    ORPHAN,
-    REPLICA,
-    SNAPSHOT,
-    TRASH,
-    KnownCopy,
-)
 from edgek.controllers.storage import (
     losses,
     promotion,
@@ -42,19 +44,19 @@ from edgek.controllers.storage import (
 from edgek.controllers.storage.volume import is_abandoned
 from edgek.errors import Unavailable
 from edgek.projects.updates.points import timeline
+from edgek.storage.copies.interface import Copy
 from edgek.storage.layout.on_disk import COPIES
 from edgek.storage.layout.records import VOLUME, Entry
 from edgek.storage.offsite import sender
 from edgek.storage.operations import backups, lookup
 from edgek.storage.operations.context import (
     Context,
-    Items,
     Others,
     gather,
     is_administrator,
 )
 from edgek.storage.volumes.volumes import NodeVolumes
-from edgek.util.classes import evolve, field, frozen
+from edgek.util.classes import evolve, frozen
 
 DELETION_WAIT_S = 10.0
 
@@ -65,15 +67,19 @@ class LocalCopy:
 
     copy: KnownCopy
     directory: str = ""  # of a class; "" for a volume
-    stored: str = ""  # the name of a replica's or a snapshot's copy
+    record: Copy | None = None  # of a replica or a snapshot
     entry: Entry | None = None
     backup: backups.Backup | None = None
-    about: Mapping[str, object] = field(factory=dict)  # for the answer: how a snapshot was taken
+
+    @property
+    def stored(self) -> str:
+        """The name under which a replica or a snapshot is stored, or else ""."""
+        return self.record.name if self.record else ""
 
 
 async def listing(
     context: Context, key: ObjectKey, others: Others, *, with_backups: bool = True
-) -> Document:
+) -> answers.Catalogue:
     """List what a claim can be recovered from, best first. `others` give their `own_items`."""
 
     async def off_site() -> None:
@@ -94,18 +100,19 @@ async def listing(
     now = context.now()
     claim = claim_or_blank(context, key)
     quiet = {member["node"] for member in silent}
-    heard = [*map(_copy, items)]
+    # A node that answers is reachable, even if it has heard of its own removal.
+    heard = [evolve(from_answer(item), reachable=True) for item in items]
     answered = ({context.config.node_name} | hosts.members(snapshot)) - quiet
     unheard = [c for c in _in_store(context, claim) if c.node not in answered]
     copies = heard + saved + [evolve(copy, reachable=not copy.node) for copy in unheard]
     standings = _standings(key, copies, snapshot, now)
     copies = [evolve(copy, standing=standings.get(copy, "Good")) for copy in copies]
-    items = [_listed(copy, claim, copies, snapshot, now) for copy in known_copies.ranked(copies)]
+    copies = known_copies.best_first(copies)
     return {
         "namespace": key.namespace,
         "claim": key.name,
         "exists": bool(claim.metadata.uid),
-        "items": items,
+        "items": [_listed(copy, claim, copies, snapshot, now) for copy in copies],
         "silent": silent,
         "unread": unread,
         "risk": recovery.risk(claim, snapshot),
@@ -140,20 +147,22 @@ def _listed(
     copies: list[KnownCopy],
     snapshot: Snapshot,
     now: float,
-) -> Document:
+) -> answers.ListedCopy:
     """Describe one of the claim's `copies`, with the writes that it lacks, or that only it has."""
     since = recovery.lost_since(claim, copy, snapshot, now, copies)
-    item = {**described(copy), "losesSince": _wire_time(since), "standing": copy.standing}
     own = [loss for loss in losses.of(claim) if (loss.node, loss.copy) == (copy.node, copy.name)]
-    if any(loss.is_rollback() for loss in own):
-        item["failedUpdate"] = True
-    item["lostWrites"] = [
-        {"since": times.epoch_to_wire(loss.since), "until": times.epoch_to_wire(loss.until)}
-        for loss in own
-    ]
-    item["covered"] = known_copies.is_covered(copy, copies)
-    item["fenced"] = _is_fenced(claim, copy, snapshot, now)
-    return item
+    return {
+        **described(copy),
+        "standing": copy.standing,
+        "losesSince": _wire_time(since),
+        "lostWrites": [
+            {"since": times.epoch_to_wire(loss.since), "until": times.epoch_to_wire(loss.until)}
+            for loss in own
+        ],
+        "covered": is_covered(copy, copies),
+        "fenced": _is_fenced(claim, copy, snapshot, now),
+        "failedUpdate": any(loss.is_rollback() for loss in own),
+    }
 
 
 def _is_fenced(
@@ -167,12 +176,12 @@ def _is_fenced(
     return promotion.fenced_in_s(claim, volume.node(), snapshot, now, 0.0) is not None
 
 
-def _wire_time(time: float | None) -> str | float | None:
-    """Return a time as the API writes it. None and 0 stay as they are."""
-    return times.epoch_to_wire(time) if time else time
+def _wire_time(time: float | None) -> str | None:
+    """Return a time as the API writes it, or None if it is unknown."""
+    return times.epoch_to_wire(time) if time else None
 
 
-async def own_items(context: Context, key: ObjectKey) -> Items:
+async def own_items(context: Context, key: ObjectKey) -> list[answers.Copy]:
     """Describe the claim's copies on this node, as its part of `listing`."""
     return [described(found.copy) for found in await local_copies(context, key)]
 
@@ -232,8 +241,7 @@ async def _snapshots_and_replicas_here(
                 epoch=stored.epoch,
                 problem=_why_partial(stored.left_out),
             )
-            about = {"atomic": stored.atomic, "skipped": stored.skipped} if kind == SNAPSHOT else {}
-            copies.append(LocalCopy(copy, directory, stored.name, about=about))
+            copies.append(LocalCopy(copy, directory, stored))
     return copies
 
 
@@ -336,7 +344,7 @@ def claim_or_blank(context: Context, key: ObjectKey) -> PersistentVolumeClaim:
     return lookup.claim_at(context, key) or PersistentVolumeClaim(metadata=meta)
 
 
-def described(copy: KnownCopy) -> Document:
+def described(copy: KnownCopy) -> answers.Copy:
     """Return the copy as an item of the API's answer."""
     return {
         "id": recovery.short_name(copy),
@@ -352,15 +360,3 @@ def described(copy: KnownCopy) -> Document:
         "cluster": copy.cluster,
         "foreign": copy.foreign,
     }
-
-
-def _copy(item: Document) -> KnownCopy:
-    """Return the copy that an item of a node's answer describes."""
-    time = item["time"]
-    if time:
-        time = times.to_epoch(times.from_wire(time))
-    return KnownCopy(
-        time=time,
-        origin=tuple(item["origin"]),
-        **{k: item[k] for k in ("kind", "name", "node", "epoch", "problem", "taken")},
-    )

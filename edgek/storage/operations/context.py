@@ -5,10 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import trio
 
+from edgek.api.answers.copies import Silent
 from edgek.cluster.cache.cache import Cache
 from edgek.cluster.store.api import Document, Store
 from edgek.config import Config
@@ -27,8 +28,8 @@ ANSWER_S = 25.0  # without any progress; a sleeping disk must spin up.
 AT_ONCE_MAX = 16  # members asked at a time
 
 Items = list[Document]
-Ask = Callable[[], Awaitable[Items]]  # It returns one node's part of a list, or raises EdgekError.
-Others = Mapping[str, Ask]  # by the name of each other member
+type Ask[T] = Callable[[], Awaitable[list[T]]]  # for one node's part of a list; raises EdgekError
+Others = Mapping[str, Ask[Any]]  # by the name of each other member; its items are decoded JSON
 
 
 class Programs(Protocol):
@@ -83,15 +84,15 @@ async def node_volumes(context: Context) -> NodeVolumes:
     return await context.volumes()
 
 
-async def gather(
-    context: Context, own: Ask, others: Others, late: str = "it did not answer"
-) -> tuple[Items, Items]:
+async def gather[T](
+    context: Context, own: Ask[T], others: Mapping[str, Ask[T]], late: str = "it did not answer"
+) -> tuple[list[T], list[Silent]]:
     """Return the items of all nodes, and the nodes that gave no answer. `late` is the reason for a
     node that does not answer in time."""
     asks = {context.config.node_name: own, **others}
     away = context.cache.snapshot.presence.away
     silent = {node: "it is unreachable" if node in away else late for node in asks}
-    items = Items()
+    items = list[T]()
     room = trio.Semaphore(AT_ONCE_MAX)
 
     async def ask(node: str) -> None:

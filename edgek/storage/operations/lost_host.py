@@ -14,6 +14,7 @@ import trio
 
 from edgek.api import parsed_texts
 from edgek.api.cluster import Member
+from edgek.api.copies import BACKUP, KnownCopy
 from edgek.api.kinds.persistentvolume import EPOCH, ONLY, PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.stored import failovers
@@ -21,7 +22,6 @@ from edgek.cluster.cache import hosts
 from edgek.cluster.cache.snapshot import Snapshot
 from edgek.cluster.store.api import Write
 from edgek.controllers.claims import known_copies
-from edgek.controllers.claims.known_copies import BACKUP, KnownCopy
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import losses, recovery
 from edgek.errors import Conflict

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import logging
-import math
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import orjson
-import trio
 
 from edgek.api.codec import structure_lenient
 from edgek.api.kinds.backupschedule import BackupSchedule
@@ -23,7 +21,7 @@ from edgek.cluster.store.api import Document, key_in
 from edgek.controllers.claims import replicas
 from edgek.controllers.storage import replica_points
 from edgek.controllers.storage.replica_points import ReplicaPoint
-from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
+from edgek.errors import Conflict, NotFound, Unavailable
 from edgek.projects.recovery.fetched_points import (
     BACKUP,
     REPLICA,
@@ -36,7 +34,7 @@ from edgek.projects.updates.records import versions
 from edgek.storage.offsite import layout, reader, sender, sizes, stall
 from edgek.storage.offsite.sender import Access
 from edgek.storage.operations import backups, former_replicas, lookup
-from edgek.storage.operations.context import Context, is_administrator, node_volumes
+from edgek.storage.operations.context import Context, node_volumes
 from edgek.util.classes import evolve
 
 if TYPE_CHECKING:
@@ -80,25 +78,11 @@ async def in_backups(
     """Return the project's points in all repositories, and a message for each unreadable one.
 
     A search for the point with the id `wanted` ends with the first repository that has it."""
-    snapshot = context.cache.snapshot
-    names = {each.spec.repository: each.key.name for each in snapshot.list(BackupSchedule)}
-    if not is_administrator(context):
-        return [], ([backups.HIDDEN] if names else [])
-    unread = dict[str, str]()
-    points = list[OtherPoint]()
-
-    async def read(schedule: str) -> None:
-        try:
-            points.extend(await _in_repository(context, project, schedule, wanted))
-        except EdgekError as error:
-            unread[schedule] = error.message
-        if any(point.id == wanted for point in points):
-            nursery.cancel_scope.cancel()
-
-    async with trio.open_nursery() as nursery:
-        for schedule in names.values():
-            nursery.start_soon(read, schedule)
-    return points, [f"backupschedule/{n} is left out: {why}" for n, why in sorted(unread.items())]
+    return await backups.from_repositories(
+        context,
+        lambda schedule: _in_repository(context, project, schedule.key.name, wanted),
+        lambda point: point.id == wanted,
+    )
 
 
 async def _in_repository(
@@ -109,23 +93,11 @@ async def _in_repository(
     Those of the cluster that this one was restored from count as its own, up to that restore."""
     access = access_to(context, schedule, stall.STALL_S if wanted else sender.OVERVIEW_STALL_S)
     saved = await sender.listing(context.pod_io.start_as_root, access, having=wanted)
-    own = context.cluster.describe()["cluster"] if context.cluster else ""
-    own_saved = [each for each in saved if each.get("cluster") == own]
-    claims = context.cache.snapshot.list(PersistentVolumeClaim, project)
-    moments = [backups.began_at(claim, own_saved, context) for claim in claims]
-    began = min((*moments, *(each.time for each in own_saved)), default=math.inf)
     bound = await _bound_volumes(context, access, saved, project)
     points = [point for point in layout.project_points(saved, project, bound) if point.parts]
-    last_before = {p.point.get("cluster"): p.point.id for p in points if p.taken_at < began}
-    former = set[str]()
-    for cluster, point_id in last_before.items():
-        if cluster != own and await backups.has_own_authority(context, access, point_id):
-            former.add(cluster)
-
-    def is_own(point: layout.ProjectPoint) -> bool:
-        cluster = point.point.get("cluster")
-        return cluster == own or (cluster in former and point.taken_at < began)
-
+    claims = context.cache.snapshot.list(PersistentVolumeClaim, project)
+    dated = ((point.point, point.taken_at) for point in points)
+    clusters = await backups.ancestry(context, access, saved, claims, dated)
     covered = coverage.of(project, context.cache.snapshot)
     return [
         OtherPoint(
@@ -139,7 +111,7 @@ async def _in_repository(
             is_whole=point.is_whole,
             is_one_instant=(point.is_one_instant or len(point.parts) == 1)
             and not point.spans_hosts(),
-            is_foreign=not is_own(point),
+            is_foreign=clusters.is_foreign(point.point, point.taken_at),
             after_restore_of=point.after_restore_of(project),
         )
         for point in points

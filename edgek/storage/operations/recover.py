@@ -7,13 +7,25 @@ a hold that ends by itself. `controllers/storage/recovery.py` has the decisions.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
 import trio
 
+from edgek.api.answers import copies as answers
 from edgek.api.codec import unstructure
+from edgek.api.copies import (
+    BACKUP,
+    BOUND,
+    EMPTY,
+    ORPHAN,
+    RELEASED,
+    REPLICA,
+    SNAPSHOT,
+    TRASH,
+    KnownCopy,
+)
 from edgek.api.core import Namespace, Node
 from edgek.api.kinds.persistentvolume import (
     FROM_COPY,
@@ -27,19 +39,9 @@ from edgek.api.meta import ObjectKey
 from edgek.api.pod import Pod
 from edgek.cluster.cache import claims, hosts, update_marks
 from edgek.cluster.cache.snapshot import Snapshot
-from edgek.cluster.store.api import Create, Document, Write
+from edgek.cluster.store.api import Create, Write
 from edgek.controllers.admission import gate
 from edgek.controllers.claims import folders, known_copies, replicas
-from edgek.controllers.claims.known_copies import (
-    BACKUP,
-    BOUND,
-    ORPHAN,
-    RELEASED,
-    REPLICA,
-    SNAPSHOT,
-    TRASH,
-    KnownCopy,
-)
 from edgek.controllers.runtime.writes import with_annotations
 from edgek.controllers.storage import (
     losses,
@@ -53,6 +55,7 @@ from edgek.controllers.storage import (
 from edgek.errors import Conflict, EdgekError, NotFound, Unavailable
 from edgek.projects.updates.points import timeline
 from edgek.projects.updates.records import restored_by_hand
+from edgek.storage.commits import commit
 from edgek.storage.layout.records import VOLUME
 from edgek.storage.offsite import reader, restoring
 from edgek.storage.operations import backups, lookup, trash
@@ -66,11 +69,12 @@ from edgek.storage.operations.replicas import require_current
 from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import evolve
 
-COMMITS_MAX = 5  # when a volume changes between reading and writing it
 SETTLE_S, POLL_S = 10.0, 0.2  # Nothing signals that a peer has acknowledged a write.
 
 
-async def switch_to_copy(context: Context, key: ObjectKey, name: str, *, force: bool) -> Document:
+async def switch_to_copy(
+    context: Context, key: ObjectKey, name: str, *, force: bool
+) -> answers.Recovery:
     """Give the claim the copy with this short name, or an empty volume. Raises EdgekError."""
     await require_current(context.cache, context.config.node_name)
     volumes = await node_volumes(context)
@@ -108,7 +112,10 @@ async def switch_to_copy(context: Context, key: ObjectKey, name: str, *, force: 
     others = (v for v in before if v.key.name != copy.name)
     risk = "; ".join(filter(None, (risk, outdated, promotion.removal_warning(others, snapshot))))
     outcome = await _outcome(context, key, copy, before, risk)
-    return {**outcome, "from": {**outcome["from"], **chosen.about}, "alsoLacks": also_lacks}
+    if copy.kind == SNAPSHOT and chosen.record:
+        outcome["from"]["atomic"] = chosen.record.atomic
+        outcome["from"]["skipped"] = chosen.record.skipped
+    return {**outcome, "alsoLacks": also_lacks}
 
 
 def _why_outdated(copy: KnownCopy, bound: Sequence[PersistentVolume]) -> str:
@@ -169,10 +176,10 @@ async def _replace(
                 new = with_annotations(new, {FROM_COPY: chosen.stored})
             if live and damaged and await _is_usable(live, volumes):
                 await volumes.replacement.keep_live(live, damaged, data)
-            await _commit(context, partial(_switch, context, claim, before, copy, new))
+            await commit(context, partial(_switch, context, claim, before, copy, new))
     finally:
         with trio.CancelScope(shield=True), suppress(EdgekError):  # The hold also ends by itself.
-            await _commit(context, lambda: recovery.release(claim_or_blank(context, key), snapshot))
+            await commit(context, lambda: recovery.release(claim_or_blank(context, key), snapshot))
     volumes.damage.forget(claim.metadata.uid or "")
     return risk
 
@@ -250,7 +257,7 @@ async def _chosen(context: Context, key: ObjectKey, name: str, volumes: NodeVolu
     me = context.config.node_name
     claim = claim_or_blank(context, key)
     hint = f"`{known_copies.recover_command(key)}` lists its copies"
-    if name == recovery.EMPTY:
+    if name == EMPTY:
         if not claim.metadata.uid:
             raise NotFound(f"the claim {key.name} does not exist", hint="apply its manifest again")
         copy = KnownCopy(kind=name, name=name, node=me, time=None, epoch=0)
@@ -337,7 +344,7 @@ async def _stop_pods(context: Context, key: ObjectKey, volumes: NodeVolumes) -> 
     """Stop the pods on the reachable nodes. Return the risk that remains, or ""."""
     snapshot = context.cache.snapshot
     claim = partial(claim_or_blank, context, key)
-    await _commit(context, lambda: recovery.hold(claim(), snapshot, context.now()))
+    await commit(context, lambda: recovery.hold(claim(), snapshot, context.now()))
     with trio.move_on_after(recovery.stop_s(claim(), snapshot)):
         with context.cache.changes((Pod, Node)) as changes:
             while recovery.running(claim(), snapshot):
@@ -378,24 +385,9 @@ def _switch(
     return switch.reinstate(own, snapshot, gap)
 
 
-async def _commit(context: Context, plan: Callable[[], Sequence[Write]]) -> None:
-    """Commit the writes of `plan`, planning again after a conflict, and wait for the cache."""
-    store, cache = context.store, context.cache
-    for left in reversed(range(COMMITS_MAX)):
-        await cache.wait_revision(store.revision())
-        try:
-            if writes := plan():
-                await store.commit(writes)
-            break
-        except Conflict:
-            if not left:
-                raise
-    await cache.wait_revision(store.revision())
-
-
 async def _outcome(
     context: Context, key: ObjectKey, copy: KnownCopy, before: Sequence[PersistentVolume], risk: str
-) -> Document:
+) -> answers.Recovery:
     """Describe the recovery for the client, once the data is in place or cannot be written, and
     after waiting a while for the members to acknowledge the switch."""
     snapshot = context.cache.snapshot
@@ -420,8 +412,7 @@ async def _outcome(
     stale = folders.stale(claim, snapshot)
     rewritten = [v for v in before if v.is_folder() and all(v.key != s.key for s in stale)]
     left = (v for v in before if v.key.name != name and v not in rewritten)
-    paths = {v.key: {"folder": v.data_path()} for v in stale}
-    kept = [{"volume": v.key.name, "node": v.node(), **paths.get(v.key, {})} for v in left]
+    kept = [_kept(volume, stale) for volume in left]
     stalls = (text for text, is_stalled in (move.state(v, snapshot) for v in bound) if is_stalled)
     beside = move_checks.with_companions(bound, snapshot, anywhere=True)
     apart_keys = [volume.claim_key() for volume in beside if volume.node() != copy.node]
@@ -438,6 +429,14 @@ async def _outcome(
         "stalled": next(stalls, ""),
         "note": folders.placed_note(before[0], snapshot) if before else "",
     }
+
+
+def _kept(volume: PersistentVolume, stale: Sequence[PersistentVolume]) -> answers.KeptVolume:
+    """Describe a former volume of the claim, with its folder if that is among the `stale` ones."""
+    kept: answers.KeptVolume = {"volume": volume.key.name, "node": volume.node()}
+    if any(each.key == volume.key for each in stale):
+        kept["folder"] = volume.data_path()
+    return kept
 
 
 def _is_arriving(volume: PersistentVolume, snapshot: Snapshot) -> bool:

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import Protocol, TypeVar
 
+from edgek.api.copies import TRASH, KnownCopy
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import PersistentVolumeClaim
 from edgek.api.kinds.restorepoint import ProjectHistory, RestorePoint
@@ -16,7 +17,6 @@ from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Document
 from edgek.controllers.claims.folders import entry_name, placed_note
-from edgek.controllers.claims.known_copies import TRASH, KnownCopy
 from edgek.controllers.storage.recovery import short_name
 from edgek.errors import BadRequest, Conflict, Unavailable
 from edgek.projects.updates.points import point_requests

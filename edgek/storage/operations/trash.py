@@ -15,6 +15,7 @@ from typing import Any
 
 import trio
 
+from edgek.api.answers import copies as answers
 from edgek.api.codec import structure_lenient, unstructure
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -37,7 +38,6 @@ from edgek.storage.operations import lookup
 from edgek.storage.operations.context import (
     ANSWER_S,
     Context,
-    Items,
     Others,
     admission,
     gather,
@@ -49,22 +49,23 @@ BIND_WAIT_S = 5.0
 _OWN_ANNOTATIONS = ("edgek.dev/", "pv.kubernetes.io/", "volume.kubernetes.io/")
 
 
-async def listing(context: Context, others: Others) -> Document:
+async def listing(context: Context, others: Others) -> answers.Trash:
     """Return the entries, with the most recently deleted first, and the nodes that are silent."""
     late = f"no answer in {ANSWER_S:g} s"
     items, silent = await gather(context, partial(_own_items, context), others, late)
-    unique: dict[tuple[str, str, str], Document] = {}
+    unique: dict[tuple[str, str, str], answers.TrashEntry] = {}
     for item in items:  # Every node lists the entries of a shared directory.
         node = "" if item["shared"] else item["node"]
         unique.setdefault((node, item["directory"], item["name"]), item)
     items = sorted(unique.values(), key=lambda i: (-(i["secondsLeft"] or 0), i["name"]))
     snapshot = context.cache.snapshot
-    return {"items": [{**i, **_claim_facts(i, items, snapshot)} for i in items], "silent": silent}
+    return {"items": [_listed(item, items, snapshot) for item in items], "silent": silent}
 
 
-def _claim_facts(item: Document, items: Items, snapshot: Snapshot) -> Document:
-    """Return the fields that say whether a trash entry's claim exists, which intact volume it has,
-    and whether the entry is its last copy."""
+def _listed(
+    item: answers.TrashEntry, items: list[answers.TrashEntry], snapshot: Snapshot
+) -> answers.ListedEntry:
+    """Add what is known of its claim to one of the trash's `items`."""
     uid = item["claimUid"]
     claim = retention.claim_with(uid, snapshot)
     intact = retention.intact_of(uid, snapshot)
@@ -72,6 +73,7 @@ def _claim_facts(item: Document, items: Items, snapshot: Snapshot) -> Document:
     has_other_entry = any(other is not item and other["claimUid"] == uid for other in items)
     is_alone = not has_other_entry and not any(copy.is_usable() for copy in stored)
     return {
+        **item,
         "claimExists": claim is not None,
         "intactVolume": intact[0].metadata.name if intact else "",
         "lastCopy": claim is not None and is_alone,  # The claim may still have snapshots.
@@ -133,7 +135,7 @@ def spare_name(key: ObjectKey, epoch: int, snapshot: Snapshot) -> str:
     return next(name for name in names if snapshot.find(key._replace(name=name)) is None)
 
 
-async def _own_items(context: Context) -> Items:
+async def _own_items(context: Context) -> list[answers.TrashEntry]:
     """Describe this node's trash and orphans, as its part of `listing`."""
     if context.volumes is None:
         return []

@@ -139,4 +139,4 @@ async def test_recover_tells_a_former_clusters_backups_from_another_clusters(pla
     assert (former.foreign, other.foreign, after_parting.foreign) == (False, True, True)
     dead = evolve(former, kind="bound", time=0, reachable=False)
     older = evolve(former, time=former.time - 9)
-    assert known_copies.ranked([other, dead, older]) == [older, dead, other]
+    assert known_copies.best_first([other, dead, older]) == [older, dead, other]

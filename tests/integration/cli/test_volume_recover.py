@@ -8,14 +8,14 @@ from edgek.cli.volumes import recover
 from tests.integration.cli.helpers import put_claim
 from tests.support.server.command import Edgek
 from tests.support.server.serverkit import serving
+from tests.support.storage.copy_answers import catalogue, listed_copy, recovery
 
 TIME, EARLIER = "2026-11-25T03:00:00Z", "2026-11-25T02:00:00Z"
 ITEMS = [
-    {
-        "id": f"{kind}-{n}", "kind": kind, "name": f"name{n}", "node": node, "time": TIME,
-        "losesSince": TIME, "lostWrites": [],
-        "covered": kind != "bound", "epoch": 1, "reachable": node != "dead", "problem": "",
-    }
+    listed_copy(
+        f"{kind}-{n}", name=f"name{n}", node=node, time=TIME, losesSince=TIME,
+        covered=kind != "bound", reachable=node != "dead",
+    )
     for n, (kind, node) in enumerate(
         (("replica", "a"), ("snapshot", "a"), ("snapshot", "b"), ("bound", "dead"))
     )
@@ -28,13 +28,12 @@ BACKUPS = [
 
 @pytest.fixture
 def posted(monkeypatch):
-    listing = {"items": ITEMS, "silent": [], "exists": True, "risk": "node dead may still run"}
+    listing = catalogue(ITEMS, risk="node dead may still run")
     paths = []
 
     def records(method, path, show):
         paths.append(path.partition("&from=")[2])
-        done = {"from": ITEMS[0], "kept": [], "risk": "", "majority": False, "changed": True}
-        yield {"op": "done", **done}
+        yield recovery(ITEMS[0], op="done", majority=False)
 
     monkeypatch.setattr(
         recover, "_listing", lambda _, backups: {**listing, "items": ITEMS + BACKUPS * backups}
@@ -91,7 +90,7 @@ def test_a_terminal_is_asked(posted, monkeypatch, answers, paths):
 )
 def test_of_several_replicas_the_newest_is_taken(posted, monkeypatch, first, second, taken):
     items = [{**ITEMS[0], **first}, {**ITEMS[0], "id": "replica-1", "node": "b", **second}]
-    monkeypatch.setattr(recover, "_listing", lambda *_: {"items": items, "silent": [], "risk": ""})
+    monkeypatch.setattr(recover, "_listing", lambda *_: catalogue(items))
     assert run(["volume", "recover", "data", "--from", "replica"]) == (0 if taken else 1)
     assert [path.partition("&")[0] for path in posted] == taken
 
@@ -108,7 +107,7 @@ def test_another_clusters_backup_is_marked_and_taken_only_by_name(posted, monkey
         return "".join(capsys.readouterr())
 
     items = [ITEMS[3], {**BACKUPS[1], "cluster": "0123456789", "foreign": True}]
-    listing = {"items": items, "silent": [], "exists": True, "risk": ""}
+    listing = catalogue(items)
     monkeypatch.setattr(recover, "_listing", lambda *_: listing)
     listed = said("", 1)
     assert "everything   daily/1 (of another cluster, 01234567)" in listed
@@ -136,7 +135,7 @@ async def test_without_a_copy_it_says_how_to_go_on(tmp_path):
 
 @pytest.mark.parametrize(("answer", "recovered"), [("n", 0), ("y", 1)])
 def test_a_failed_versions_data_is_marked(posted, monkeypatch, capsys, answer, recovered):
-    listing = {"items": [{**ITEMS[0], "failedUpdate": True}], "silent": [], "risk": ""}
+    listing = catalogue([{**ITEMS[0], "failedUpdate": True}])
     monkeypatch.setattr(recover, "_listing", lambda *_: listing)
     run(["volume", "recover", "data"])
     assert "replica-0 is the data of the failed version" in capsys.readouterr().out
@@ -148,7 +147,7 @@ def test_a_failed_versions_data_is_marked(posted, monkeypatch, capsys, answer, r
 
 
 def test_a_copy_on_a_silent_node_is_not_called_lost(monkeypatch, capsys):
-    listing = {"items": ITEMS, "silent": [{"node": "busy", "message": "it did not answer"}]}
+    listing = catalogue(ITEMS, silent=[{"node": "busy", "message": "it did not answer"}])
     monkeypatch.setattr(recover, "_listing", lambda *_: listing)
     assert run(["volume", "recover", "data", "--from", "trash"]) == 1
     errors = capsys.readouterr().err
@@ -159,7 +158,7 @@ def test_a_copy_on_a_silent_node_is_not_called_lost(monkeypatch, capsys):
 @pytest.mark.parametrize(("answer", "recovered"), [("n", 0), ("y", 1)])
 def test_an_intact_volume_is_replaced_after_a_question(posted, monkeypatch, answer, recovered):
     live = {**ITEMS[0], "id": "bound-1", "kind": "bound", "name": "pvc-1"}
-    listing = {"items": [live, ITEMS[0]], "silent": [], "risk": ""}
+    listing = catalogue([live, ITEMS[0]])
     monkeypatch.setattr(recover, "_listing", lambda *_: listing)
     monkeypatch.setattr(options, "on_terminal", lambda *_: True)
     monkeypatch.setattr("click.termui.visible_prompt_func", lambda _: answer)

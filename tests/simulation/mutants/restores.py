@@ -7,9 +7,9 @@ from pathlib import Path
 
 from attrs import evolve
 
+from edgek.api.copies import BACKUP
 from edgek.cluster.cache import claims
 from edgek.controllers.claims import folders
-from edgek.controllers.claims.known_copies import BACKUP
 from edgek.controllers.storage import folder_restore, recovery
 from edgek.storage.commits import commit
 from edgek.storage.copies.folder_restore import FolderRestore

@@ -62,6 +62,7 @@ class FakeCopies:
         return self.here[name][1]
 
     async def query(self, what, job):
+        assert job.name in ("damage", "check_to_restore")
         return {"count": 0, "topmost": []}
 
     async def require_room(self, name, volume):

@@ -5,26 +5,22 @@ import pytest
 
 from edgek.cli.volumes import recover
 from edgek.client.failure import Failure
+from tests.support.storage.copy_answers import catalogue, listed_copy, recovery
 
 
 def test_the_copy_with_the_lost_writes_is_named_and_a_pasted_name_is_taken(monkeypatch, capsys):
-    item = {
-        "id": "trash-6a70b7", "kind": "trash", "name": "pvc-1", "node": "attic", "time": "03:00",
-        "reachable": True, "problem": "", "losesSince": "03:00",
-        "lostWrites": [{"since": "01:00", "until": "03:00"}],
-    }  # fmt: skip
+    lost = [{"since": "01:00", "until": "03:00"}]
+    item = listed_copy("trash-6a70b7", time="03:00", losesSince="03:00", lostWrites=lost)
     monkeypatch.setattr(click, "prompt", lambda *_, **__: " trash-6a70b7 ")
     place = recover.snapshots.parse_claim("data", "default")
-    assert recover._offer({"items": [item]}, place, asks=True) == "trash-6a70b7"
+    assert recover._offer(catalogue([item]), place, asks=True) == "trash-6a70b7"
     assert "trash-6a70b7 has the writes from 01:00 to 03:00" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_it_fails_while_the_data_cannot_be_put_in_place(monkeypatch, capsys, form):
-    copy = {"id": "empty", "kind": "empty", "node": "attic", "time": None}
-    done = {"op": "done", "from": copy, "risk": "", "changed": True, "majority": True, "kept": []}
-    done |= {"folder": "/srv/data", "stalled": "the disk is full"}
-    monkeypatch.setattr(recover, "_listing", lambda *_: {"items": [], "risk": "", "silent": []})
+    done = recovery(listed_copy("empty"), op="done", folder="/srv/data", stalled="the disk is full")
+    monkeypatch.setattr(recover, "_listing", lambda *_: catalogue([]))
     monkeypatch.setattr(recover.snapshots, "records", lambda *_: [done])
     with pytest.raises(Failure, match=r"not in place yet.*the disk is full"):
         recover.recover.callback("data", "empty", "", False, False, "default", form)
@@ -35,9 +31,8 @@ def test_it_fails_while_the_data_cannot_be_put_in_place(monkeypatch, capsys, for
 
 @pytest.mark.parametrize(("since", "has_gap"), [("03:00", False), ("01:00", True)])
 def test_a_loss_from_before_a_copy_s_own_time_is_explained(capsys, since, has_gap):
-    item = {"id": "trash-1", "kind": "trash", "name": "pvc-1", "node": "attic", "time": "03:00"}
-    item |= {"reachable": True, "problem": "", "losesSince": since, "lostWrites": []}
-    listing = {"items": [item], "risk": "", "failedOverWith": ["uploads"] * has_gap}
+    item = listed_copy("trash-1", time="03:00", losesSince=since)
+    listing = catalogue([item], failedOverWith=["uploads"] if has_gap else [])
     recover._offer(listing, recover.snapshots.parse_claim("data", "default"), asks=False)
     said = capsys.readouterr().out
     assert f"writes since {since}" in said
@@ -46,19 +41,16 @@ def test_a_loss_from_before_a_copy_s_own_time_is_explained(capsys, since, has_ga
 
 
 def test_a_copy_is_not_said_to_have_writes_from_after_its_last_one():
-    item = {"id": "released-1", "kind": "released", "name": "pvc-1", "node": "attic"}
-    item |= {"reachable": True, "problem": "", "time": "02:00", "losesSince": "02:00"}
+    item = listed_copy("released-1", time="02:00", losesSince="02:00")
     item["lostWrites"] = [{"since": "01:00", "until": "03:00"}]
     assert "has the writes from 01:00 to 02:00" in recover._table([item])
 
 
 def test_the_problem_of_a_copy_names_its_host():
-    item = {"id": "released-1", "kind": "released", "name": "pvc-1", "node": "attic"}
-    item |= {"reachable": True, "problem": "/data is missing", "time": "", "losesSince": ""}
+    item = listed_copy("released-1", problem="/data is missing")
     assert "released-1 on attic: /data is missing" in recover._table([item])
 
 
 def test_a_host_that_did_not_answer_is_named_once_in_its_note():
-    item = {"id": "bound-1", "kind": "bound", "name": "pvc-1", "node": "attic"}
-    item |= {"reachable": False, "problem": "", "time": "", "losesSince": ""}
+    item = listed_copy("bound-1", reachable=False)
     assert "\nbound-1: node attic did not answer\n" in recover._table([item])

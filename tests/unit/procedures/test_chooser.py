@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from edgek.api.copies import KnownCopy, from_answer
+from edgek.cli.volumes import recover
 from edgek.client.console import Undecided, decide
 from edgek.client.failure import Failure
 from edgek.client.routes.backups import RepositoryAccess
@@ -20,6 +22,7 @@ from edgek.procedures.replace import backups, copies
 from edgek.procedures.restore import one_file, planning
 from edgek.procedures.restore.options import RestoreOptions
 from edgek.storage.backup.new_host import Data
+from tests.support.storage.copy_answers import catalogue, listed_copy
 
 MIB = 1 << 20
 # The standings of the backups, oldest first; the index of the last good one, if there is a choice.
@@ -180,10 +183,78 @@ def test_a_doubtful_copy_is_a_question_even_without_a_good_one(monkeypatch):
 @pytest.mark.parametrize(("standings", "good"), [*CASES, (["Good", "TakenBack"], 0)])
 def test_volume_recover_lists_the_last_good_copy_first(standings, good):
     known = [
-        known_copies.KnownCopy(kind="backup", name=str(n), node="", time=n, epoch=1, standing=s)
+        KnownCopy(kind="backup", name=str(n), node="", time=n, epoch=1, standing=s)
         for n, s in enumerate(standings)
     ]
-    assert known_copies.ranked(known)[0] == known[-1 if good is None else good]
+    assert known_copies.best_first(known)[0] == known[-1 if good is None else good]
+
+
+def restore_of_intact_data(points, person, monkeypatch):
+    return project_restore(points, person, monkeypatch, plan=["doneRequest"])
+
+
+def restore_of_one_file(points, person, monkeypatch):
+    def plan_from(_client, name, path, options, _console):
+        return one_file.FileRestorePlan(options, name, path, one_file.CopyOut(path, b""))
+
+    monkeypatch.setattr(planning, "points_up_to", lambda *_: points[::-1])
+    monkeypatch.setattr(one_file, "plan_from", plan_from)
+    return one_file.plan(None, "page", RestoreOptions("blog", at="now"), person).point
+
+
+def as_listed(points):
+    """Return the points as the agent lists a claim's copies for `volume recover`."""
+    items = {
+        each["name"]: listed_copy(
+            each["name"],
+            name=each["name"],
+            time=each["takenAt"],
+            standing=each["standing"],
+            problem=each["problem"],
+        )
+        for each in points
+    }
+    return [items[copy.name] for copy in known_copies.best_first(map(from_answer, items.values()))]
+
+
+def first_in_volume_recover(points, _person, _monkeypatch):
+    return as_listed(points)[0]["id"]
+
+
+def unreadable_and_doubtful(good_is_newer, store="backup"):
+    """Return a good copy that cannot be read and a doubtful one that can, oldest first."""
+    if good_is_newer:
+        return [point(0, "Doubtful", store), point(1, store=store, problem="its disk is away")]
+    return [point(0, store=store, problem="its disk is away"), point(1, "Doubtful", store)]
+
+
+@pytest.mark.parametrize("good_is_newer", [False, True])
+@pytest.mark.parametrize(
+    "command", [first_in_volume_recover, restore_of_intact_data, restore_of_one_file]
+)
+def test_a_good_but_unreadable_copy_comes_before_a_doubtful_one(
+    command, good_is_newer, monkeypatch
+):
+    points = unreadable_and_doubtful(good_is_newer)
+    assert command(points, Person(), monkeypatch) == f"backup-{int(good_is_newer)}"
+
+
+@pytest.mark.parametrize("command", [project_restore, node_replace])
+def test_lost_data_gets_the_doubtful_copy_only_from_a_person(command, monkeypatch):
+    assert command(unreadable_and_doubtful(True), Person(), monkeypatch) == "backup-1"
+    points = unreadable_and_doubtful(False)
+    with pytest.raises(Undecided, match="the last good copy, backup-0"):
+        command(points, Person(), monkeypatch)
+    assert command(points, Person("backup-1"), monkeypatch) == "backup-1"
+
+
+@pytest.mark.parametrize("good_is_newer", [False, True])
+def test_from_replica_takes_the_doubtful_one_only_by_its_name(good_is_newer):
+    listing = catalogue(as_listed(unreadable_and_doubtful(good_is_newer, "replica")))
+    with pytest.raises(Failure, match="several copies match"):
+        recover._choose(listing, "replica", "")
+    doubtful = f"replica-{int(not good_is_newer)}"
+    assert recover._choose(listing, doubtful, "")["standing"] == "Doubtful"
 
 
 @pytest.mark.parametrize("command", [project_restore, node_replace])

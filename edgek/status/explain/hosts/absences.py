@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 
 from edgek.api import levels
 from edgek.api.cluster import Member
+from edgek.api.copies import REPLICA
 from edgek.api.core import Node
 from edgek.api.kinds.node import PART_TIME
 from edgek.api.kinds.persistentvolume import PersistentVolume
@@ -105,7 +106,7 @@ def of_node(node: str, snapshot: Snapshot, now: float) -> Verdict:
     if is_pinned := node in part_time.pinning(snapshot.list(Member), marked, presence):
         facts.append("The full-time hosts are no majority, so its Jobs and backups wait for it.")
     best = {claim.key: known_copies.of(claim, snapshot)[0].kind for claim in here}
-    replicated = {key for key, kind in best.items() if kind == known_copies.REPLICA}
+    replicated = {key for key, kind in best.items() if kind == REPLICA}
     # A failover sees to the claims whose best copy is a replica.
     stranded = [c for c in here if node in presence.off or c.key not in replicated]
     steps = _ways_without(node, stranded, bool(replicated or waiting or is_pinned), snapshot)

@@ -10,11 +10,11 @@ import pytest
 import trio
 from attrs import evolve
 
+from edgek.api.copies import SNAPSHOT, KnownCopy
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.cluster.cache import claims
 from edgek.cluster.store.api import Create
-from edgek.controllers.claims.known_copies import SNAPSHOT, KnownCopy
 from edgek.controllers.runtime.writes import edit, with_annotations
 from edgek.controllers.storage import folder_restore, losses, switch
 from edgek.errors import Unavailable

@@ -12,9 +12,11 @@ import pytest
 import trio
 from attrs import evolve
 
+from edgek.api.copies import KnownCopy
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.meta import ObjectKey
 from edgek.cli.volumes import recover as cli
+from edgek.cli.volumes import trash as trash_cli
 from edgek.client.failure import Failure
 from edgek.cluster.cache import claims
 from edgek.cluster.cache.node_liveness import Away, NodeLiveness
@@ -26,6 +28,7 @@ from edgek.errors import Conflict, NotFound, PeerUnavailable, Unavailable
 from edgek.server.http.messages import Query, Request
 from edgek.server.volumes import serve
 from edgek.storage.copies import replacement  # noqa: F401  (An import lets virtual time pass.)
+from edgek.storage.copies.interface import copy_name
 from edgek.storage.operations import catalogue, recover, trash
 from edgek.storage.volumes import mover  # noqa: F401
 from tests.support.objects.memberkit import member
@@ -36,6 +39,7 @@ from tests.support.storage.replica_tasks import (  # noqa: F401
     KEY,
     context,
     copies,
+    copy_of,
     holding,
     in_use,
     runs,
@@ -250,6 +254,49 @@ async def test_the_replica_of_a_destroyed_volume_outranks_an_earlier_volume(
         assert all(item["losesSince"] == item["time"] for item in listing["items"])
         with pytest.raises(Failure, match="several copies"):
             cli._choose(listing, "trash", "")
+
+
+@pytest.mark.parametrize(
+    ("left", "is_complete"),
+    [  # Each has its kind, its claim's uid, its epoch and its time. The best one is first.
+        ([("volume", "b", 1, 200), ("replica", "b", 1, 300), ("volume", "a", 7, 100)], True),
+        ([("volume", "b", 2, 200), ("volume", "b", 1, 400)], False),
+        ([("snapshot", "b", 2, 300), ("volume", "b", 1, 400), ("volume", "a", 7, 350)], False),
+        ([("replica", "b", 1, 300), ("volume", "a", 7, 100)], False),
+    ],
+)
+async def test_undelete_takes_the_entry_that_recover_lists_first(
+    node, autojump_clock, monkeypatch, left, is_complete
+):
+    def entry(number, kind, uid, epoch, time):
+        spec = evolve(real.volume.spec, claim_ref=evolve(real.volume.spec.claim_ref, uid=uid))
+        volume = evolve(real.volume, spec=spec)
+        fields = {"kind": kind, "epoch": epoch, "time": time, "seconds_left": 10.0 + number}
+        return evolve(real, name=f"pvc-{9 - number}", volume=volume, **fields)
+
+    async with node() as rig:
+        await deleted(rig)
+        (real,) = await rig.pods.storage.volumes.get().trash()
+        entries = [entry(number, *each) for number, each in enumerate(left)]
+        monkeypatch.setattr(catalogue, "_entries", AsyncMock(return_value=entries))
+        monkeypatch.setattr(trash, "_entries", AsyncMock(return_value=entries))
+        first, *others = (await listed(rig))["items"]
+        taken = trash_cli._best((await trash.listing(context(rig), {}))["items"])
+        assert taken["name"] == first["name"] == "pvc-9"
+        assert (first["losesSince"] is None) == is_complete
+        assert all(item["losesSince"] for item in others)
+
+
+async def test_a_snapshot_without_digests_ranks_like_any_other(node, autojump_clock, copies):
+    async with node() as rig:
+        rig.claim()
+        await rig.use()
+        for name, taken_at, has_digests in (("a", 10, False), ("b", 20, True), ("c", 30, False)):
+            key = copy_name(rig.volume().claim_uid(), name)
+            copy = evolve(copy_of(rig.volume(), NODE, key, taken_at), has_digests=has_digests)
+            copies.here[key] = copy, rig.directory / ".edgek" / "copies" / key
+        _, *snapshots = (await listed(rig))["items"]
+        assert [item["name"] for item in snapshots] == ["c", "b", "a"]
 
 
 async def test_undelete_points_to_recover_if_the_claim_was_made_again(node, autojump_clock):
@@ -497,8 +544,8 @@ async def test_a_folder_that_holds_a_mount_is_refused_before_its_pods_stop(
         rig.claim(policy="Retain", hostPath={"path": str(inner.parent)})
         await rig.use()
         rig.mount(inner)
-        copy = recover.KnownCopy(kind="snapshot", name="monday", node=NODE, time=1.0, epoch=1)
-        chosen = recover.LocalCopy(copy, str(rig.directory))
+        copy = KnownCopy(kind="snapshot", name="monday", node=NODE, time=1.0, epoch=1)
+        chosen = catalogue.LocalCopy(copy, str(rig.directory))
         monkeypatch.setattr(recover, "_chosen", AsyncMock(return_value=chosen))
         before = rig.volume().metadata.annotations
         with pytest.raises(Conflict, match=f"holds the mount {inner}"):

@@ -2,6 +2,7 @@
 
 import pytest
 
+from edgek.api.copies import EMPTY, KnownCopy
 from edgek.api.kinds import persistentvolume as pv
 from edgek.api.kinds.persistentvolume import PersistentVolume
 from edgek.api.kinds.persistentvolumeclaim import EPOCH_PREFIX, LOSS_PREFIX, PersistentVolumeClaim
@@ -9,7 +10,6 @@ from edgek.api.machinery import times
 from edgek.api.meta import DISMISSED
 from edgek.cluster.cache import claims
 from edgek.controllers.claims import known_copies
-from edgek.controllers.claims.known_copies import KnownCopy
 from edgek.controllers.runtime.writes import create, edit, with_annotations
 from edgek.controllers.storage import losses, move, recovery, superseded, switch
 from edgek.controllers.storage.losses import Gap
@@ -256,13 +256,13 @@ def test_a_volume_that_was_written_late_lacks_the_writes_of_every_successor(benc
 
 
 def test_an_empty_volume_also_lacks_what_the_claim_was_created_with(bench):
-    copy = KnownCopy(kind=recovery.EMPTY, name="", node="n1", time=None, epoch=0)
+    copy = KnownCopy(kind=EMPTY, name="", node="n1", time=None, epoch=0)
     assert recovery.gap(claim(bench), copy, bench.snapshot, bench.now + 60).since == 1
 
 
-@pytest.mark.parametrize("kind", [recovery.EMPTY, "replica"])
+@pytest.mark.parametrize("kind", [EMPTY, "replica"])
 def test_a_loss_has_no_beginning_if_a_fast_clock_has_dated_the_claim(bench, kind):
-    time, epoch = (None, 0) if kind == recovery.EMPTY else (bench.now, 1)
+    time, epoch = (None, 0) if kind == EMPTY else (bench.now, 1)
     copy = KnownCopy(kind=kind, name=kind, node="n1", time=time, epoch=epoch)
     corrected = claim(bench).metadata.creation_timestamp.timestamp() - 3000
     assert recovery.gap(claim(bench), copy, bench.snapshot, corrected).since == 1

@@ -8,7 +8,8 @@ from edgek.procedures.replace import backups, copies
 
 def backup(name, hour, claims=("db",), **more):
     taken = {"takenAt": f"2026-06-01T{hour:02}:00:00Z", "claims": claims}
-    return {"name": name, "store": "backup", "foreign": False, **taken, **more}
+    flawless = {"foreign": False, "partial": False, "problem": ""}
+    return {"name": name, "store": "backup", **flawless, **taken, **more}
 
 
 def names(*points):

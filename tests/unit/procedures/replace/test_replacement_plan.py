@@ -14,7 +14,9 @@ NOTE = json.loads((FIXTURES / "replace/v1.json").read_text())
 
 
 def point(store, *claims, hour=12):
-    return {"store": store, "name": store, "takenAt": f"2026-12-01T{hour}:00:00Z", "claims": claims}
+    taken = {"takenAt": f"2026-12-01T{hour}:00:00Z", "claims": claims}
+    flawless = {"foreign": False, "partial": False, "problem": ""}
+    return {"store": store, "name": store, **taken, **flawless}
 
 
 def volume(name, changed_at=None, **more):
