@@ -1,10 +1,10 @@
 """Packs a directory as a tar archive, and unpacks archives that cannot be trusted.
 
-    python -I -S archive.py pack DIRECTORY [OFFSET] > ARCHIVE
-    python -I -S archive.py unpack DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
-    python -I -S archive.py resume DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
-    python -I -S archive.py update DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
-    python -I -S archive.py check < ARCHIVE
+    archive pack DIRECTORY [OFFSET] > ARCHIVE
+    archive unpack DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
+    archive resume DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
+    archive update DIRECTORY [BYTES_MAX [UID GID]] < ARCHIVE
+    archive check < ARCHIVE
 
 It runs as root in Podman's user namespace, so owners are those that containers see, and it may use
 only the standard library. Nothing else may change the directory meanwhile. All verbs but `pack`
@@ -20,7 +20,6 @@ import gzip
 import io
 import lzma
 import os
-import shutil
 import stat
 import sys
 import tarfile
@@ -31,9 +30,14 @@ from decimal import Decimal
 from pathlib import Path
 from typing import IO, Any
 
+from edgek.storage import refusals
+from edgek.storage.trees import by_path, limit
+from edgek.storage.trees.by_descriptor import remove_path, survey
+from edgek.storage.trees.errors import Refused as Refused
+from edgek.storage.trees.errors import naming, shortened
+
 CHUNK_BYTES = 256 << 10
 BLOCK = tarfile.BLOCKSIZE
-DEPTH_MAX = 200
 XATTR = "SCHILY.xattr."  # the pax keyword of GNU tar and libarchive
 UNCHANGED = "EDGEK.unchanged"  # the pax keyword of a file whose data an update leaves out
 KEPT_XATTRS = ("user.", "system.posix_acl_", "security.capability")
@@ -59,10 +63,6 @@ Extents = list[tuple[int, int]]  # the offset and length of each part of a file 
 Copied = dict[str, tuple[int, ...]]  # by name, the version of each file that a first copy has
 
 
-class Refused(Exception):
-    """The message is for the user."""
-
-
 # --- packing ------------------------------------------------------------------------------------
 
 
@@ -72,7 +72,7 @@ def pack(root: str, copied: Copied | None = None) -> Iterator[bytes]:
     The character device 0:0 is kept: it is overlayfs's whiteout, the mark of a deleted file.
     With what `pack_live` has `copied`, the archive is for `update`, and lacks those files' data."""
     linked: dict[tuple[int, int], str] = {}
-    for name, path, status in _walk(root):
+    for name, path, status in _walk(root, is_live=False):
         info = _describe(path, name, status)
         if not info.isdir() and status.st_nlink > 1:
             first = linked.setdefault((status.st_dev, status.st_ino), name)
@@ -94,7 +94,7 @@ def pack_live(root: str, copied: Copied, settled_at: float) -> Iterator[bytes]:
     Files that have changed after `settled_at` are left out.
     Sync the file system first. Only then does each write to a mapped file change its time."""
     inodes = set()
-    for name, path, status in _walk(root, FileNotFoundError, NotADirectoryError):
+    for name, path, status in _walk(root, is_live=True):
         is_settled = status.st_ctime < settled_at
         if not stat.S_ISREG(status.st_mode) or not is_settled or status.st_ino in inodes:
             continue
@@ -116,19 +116,14 @@ def _change_key(status: os.stat_result) -> tuple[int, ...]:
     return status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns
 
 
-def _walk(root: str, *ignored: type[OSError]) -> Iterator[tuple[str, str, os.stat_result]]:
+def _walk(root: str, *, is_live: bool) -> Iterator[tuple[str, str, os.stat_result]]:
     """Yield the name, path and status of each file for an archive, each after its directory."""
-    pending = ["."]
-    while pending:
-        name = pending.pop()
-        path = os.path.join(root, name)
-        with suppress(*ignored):
-            status = os.lstat(path)
-            if stat.S_ISDIR(status.st_mode):
-                pending += (f"{name}/{child}" for child in sorted(os.listdir(path), reverse=True))
+    with by_path.short_path(root) as short:
+        top = os.fsencode(short)
+        for path, status in by_path.walk(top, may_change=is_live):
             is_device = stat.S_ISCHR(status.st_mode) and status.st_rdev != 0
             if not is_device and stat.S_IFMT(status.st_mode) in _TYPES:
-                yield name, path, status
+                yield os.fsdecode(b"." + path[len(top) :]), os.fsdecode(path), status
 
 
 def _describe(path: str, name: str, status: os.stat_result) -> tarfile.TarInfo:
@@ -156,7 +151,8 @@ def _describe(path: str, name: str, status: os.stat_result) -> tarfile.TarInfo:
 
 def _pack_file(path: str, info: tarfile.TarInfo, size: int) -> Iterator[bytes]:
     """Yield a regular file's header and data, leaving out its holes."""
-    with open(path, "rb", buffering=0) as file:
+    name = shortened(info.name)
+    with naming(name), open(path, "rb", buffering=0) as file:
         extents = _extents(file.fileno(), size)
         table = b""
         stored = sum(length for _, length in extents)
@@ -174,7 +170,7 @@ def _pack_file(path: str, info: tarfile.TarInfo, size: int) -> Iterator[bytes]:
         yield info.tobuf(tarfile.PAX_FORMAT, "utf-8") + table
         for offset, length in extents:
             file.seek(offset)
-            yield from _read(file, length, f"{path} shrank while it was read")
+            yield from _read(file, length, f"{name} shrank while it was read")
         yield bytes(-stored % BLOCK)
 
 
@@ -223,7 +219,19 @@ def unpack(
     unpacked of the same archive before, even before a power cut. Only what differs is written.
     With `update`, it holds the archive of `pack_live`, and becomes the tree of this one.
     """
-    tree = (_UpdatedTree if update else _Tree)(root, owner, bytes_max, resume or update)
+    kind = _UpdatedTree if update else _Tree
+    if root is None:
+        return _unpack(source, kind(None, owner, bytes_max, resumes=False))
+    may_exist = resume or update
+    resumes = may_exist and os.path.exists(root)
+    Path(root).mkdir(0o700, parents=may_exist, exist_ok=may_exist)
+    _remove_special_files(root)
+    with by_path.short_path(root) as short:
+        return _unpack(source, kind(short, owner, bytes_max, resumes=resumes))
+
+
+def _unpack(source: IO[bytes], tree: _Tree) -> int:
+    """Add each member of the archive to the tree, and return its bytes of data."""
     try:
         with tarfile.open(
             fileobj=_decompressed(source), mode="r|", tarinfo=_StrictInfo, encoding="utf-8"
@@ -300,19 +308,16 @@ class _Tree:
     """
 
     def __init__(
-        self, root: str | None, owner: tuple[int, int] | None, bytes_max: int | None, resume: bool
+        self, root: str | None, owner: tuple[int, int] | None, bytes_max: int | None, resumes: bool
     ) -> None:
         self._root = root
         self._owner = owner
         self._bytes_max = bytes_max
-        self._resumes = resume and root is not None and os.path.exists(root)
+        self._resumes = resumes
         self._directories: dict[str, tarfile.TarInfo | None] = {"": None}
         self._links: dict[str, tarfile.TarInfo] = {}
         self._files = set[str]()
         self.data_bytes = 0
-        if root is not None:
-            Path(root).mkdir(0o700, parents=resume, exist_ok=resume)
-            _remove_special_files(root)
 
     def add(self, tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
         """Check one member of the archive and unpack it. A symbolic link is only noted."""
@@ -320,8 +325,9 @@ class _Tree:
             return
         name = _relative(member.name)
         _check_type(member)
-        for end in (index for index, character in enumerate(name) if character == "/"):
-            self._directory(name[:end], name)
+        if os.path.dirname(name) not in self._directories:
+            for end in (index for index, character in enumerate(name) if character == "/"):
+                self._directory(name[:end], name)
         if member.isdir():
             self._directory(name, name)
             self._directories[name] = member
@@ -385,7 +391,7 @@ class _Tree:
             raise Refused(f"the path {inside!r} in the archive leads through the {kind} {name!r}")
         self._directories[name] = None
         if self._root is not None:
-            os.makedirs(f"{self._root}/{name}", 0o700, exist_ok=self._resumes)
+            Path(f"{self._root}/{name}").mkdir(0o700, exist_ok=self._resumes)
 
     def _write(self, tar: Any, member: tarfile.TarInfo, path: str | None) -> None:
         """Write a regular file's data to `path`, keeping its holes. With None, only read it."""
@@ -451,7 +457,7 @@ class _UpdatedTree(_Tree):
             if UNCHANGED not in member.pax_headers:
                 Path(path).unlink(missing_ok=True)
         elif not member.isdir() and _relative(member.name) not in self._directories:
-            shutil.rmtree(path)
+            remove_path(path)
         super().add(tar, member)
 
     def _write(self, tar: Any, member: tarfile.TarInfo, path: str | None) -> None:
@@ -467,7 +473,7 @@ class _UpdatedTree(_Tree):
             for entry in list(os.scandir(f"{self._root}/{directory}")):
                 name = os.path.join(directory, entry.name)
                 if entry.is_dir() and name not in self._directories:
-                    shutil.rmtree(entry.path)
+                    remove_path(entry.path)
                 elif not entry.is_dir() and name not in self._files:
                     os.unlink(entry.path)
         super().finish()
@@ -484,11 +490,9 @@ def _check_type(member: tarfile.TarInfo) -> None:
 
 def _remove_special_files(directory: str) -> None:
     """Leave only directories and regular files, so that nothing is written through a link."""
-    for entry in list(os.scandir(directory)):
-        if entry.is_dir(follow_symlinks=False):
-            _remove_special_files(entry.path)
-        elif not entry.is_file(follow_symlinks=False):
-            os.unlink(entry.path)
+    for found in survey(directory, skips_denied=False):
+        if stat.S_IFMT(found.status.st_mode) not in (stat.S_IFDIR, stat.S_IFREG):
+            os.unlink(found.name, dir_fd=found.directory)
 
 
 def _set_xattr(path: str, key: str, value: bytes) -> None:
@@ -496,8 +500,6 @@ def _set_xattr(path: str, key: str, value: bytes) -> None:
     try:
         os.setxattr(path, key, value)
     except OSError as error:
-        from edgek.storage import refusals
-
         if not refusals.is_refusal(error, os.fsencode(path)):
             raise
         if os.fsencode(key) == refusals.ACL:
@@ -505,18 +507,23 @@ def _set_xattr(path: str, key: str, value: bytes) -> None:
 
 
 def _relative(name: str) -> str:
-    """Return a member's normalised path. Raises Refused if it leaves the tree or is too deep."""
+    """Return a member's normalised path. Raises Refused if it leaves the tree or is too long."""
     parts = [part for part in name.split("/") if part not in ("", ".")]
     if name.startswith("/"):
         raise Refused(f"the archive contains the absolute path {name!r}")
     if ".." in parts:
         raise Refused(f"the path {name!r} in the archive contains '..'")
-    if len(parts) > DEPTH_MAX:
-        raise Refused(f"the archive nests directories more than {DEPTH_MAX} deep")
-    return "/".join(parts)
+    path = "/".join(parts)
+    if not limit.fits(path):
+        raise Refused(f"{shortened(path)!r} in the archive: {limit.PROBLEM}; pack it without that")
+    return path
 
 
-def main(verb: str, root: str | None = None, *numbers: str) -> None:
+def main() -> None:
+    _run(*sys.argv[1:])
+
+
+def _run(verb: str, root: str | None = None, *numbers: str) -> None:
     """Carry out the verb of the command line, and exit with a message if it fails."""
     try:
         if verb == "pack":
@@ -537,11 +544,6 @@ def main(verb: str, root: str | None = None, *numbers: str) -> None:
     except Refused as refused:
         sys.exit(str(refused))
     except OSError as error:
-        name = str(error.filename or "").removeprefix(f"{root}/")
+        name = shortened(str(error.filename or "").removeprefix(f"{root}/"))
         print(f"{name!r}: {error.strerror}" if name else error.strerror, file=sys.stderr)
         sys.exit(errno.ENOSPC if error.errno == errno.ENOSPC else 1)  # An import reads this code.
-
-
-if __name__ == "__main__":
-    sys.path.append(str(Path(__file__).parents[2]))
-    main(*sys.argv[1:])

@@ -135,10 +135,10 @@ class _IntoContainer(Receiver):
         self._root = root
         self._top_path = ""
 
-    def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
+    def _write(self, record: Record, directory: int, name: str, path: str) -> None:
         """Merge a directory into the one that a link leads to, such as /lib. The link must be
         root's or the writer's own, so that a program cannot redirect what root copies."""
-        if not depth:
+        if not self._begun:
             self._top_path = path
         with ExitStack() as stack:
             if record["op"] == "directory" and _is_trusted_link(directory, name):
@@ -146,7 +146,7 @@ class _IntoContainer(Receiver):
                     place = stack.enter_context(located(self._root, path, is_container=True))
                     if place[1] == ".":
                         directory, name = place
-            super()._tree(record, directory, name, path, depth)
+            super()._write(record, directory, name, path)
 
     def _written(self, target: str) -> AbstractContextManager[tuple[int, str]]:
         """Locate an earlier file, which may be in a directory that was merged through a link."""

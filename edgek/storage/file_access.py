@@ -17,7 +17,7 @@ from edgek.storage.files.owners import check_changeable, chown_tree, host_ids, l
 from edgek.storage.files.receiving import Receiver
 from edgek.storage.files.records import TYPES, Record, Records, serve
 from edgek.storage.files.sending import send_tree, size_of
-from edgek.storage.trees.by_descriptor import children, joined, opened, remove_tree, walk
+from edgek.storage.trees.by_descriptor import children, opened, remove_tree, walk
 from edgek.storage.trees.errors import FileError, Refused, naming
 
 
@@ -25,7 +25,7 @@ def _ls(records: Records, job: Record, request: Record) -> None:
     """Send an entry for each file of the requested directory, or for the requested file."""
     path = request["path"]
     with requested(job, request) as (directory, name), naming(path):
-        for child in children(directory, path) if name == "." else [name]:
+        for child in children(directory) if name == "." else [name]:
             try:
                 file_stat = os.stat(child, dir_fd=directory, follow_symlinks=False)
                 is_link = stat.S_ISLNK(file_stat.st_mode)
@@ -51,21 +51,22 @@ def _du(records: Records, job: Record, request: Record) -> None:
     """Send the disk usage of each child of the path, and then of the path itself."""
     path = request["path"].strip("/") or "."
     linked: set[int] = set()
-    children: list[Record] = []
+    entries: list[Record] = []
     total = {"path": path, "usedBytes": 0, "files": 0}
     with requested(job, request) as (directory, name):
-        for _, file_stat, place in walk(directory, name, path):
-            if place != path and os.path.dirname(place) == joined(path, "").rstrip("/"):
-                children.append({"path": place, "usedBytes": 0, "files": 0})
+        for found in walk(directory, name, path, opens_files=False):
+            file_stat = found.status
+            if found.depth == 1:
+                entries.append({"path": found.path, "usedBytes": 0, "files": 0})
             is_file = not stat.S_ISDIR(file_stat.st_mode)
-            for entry in (total, *children[-1:]):
+            for entry in (total, *entries[-1:]):
                 if file_stat.st_ino not in linked:
                     entry["usedBytes"] += file_stat.st_blocks * 512
                 if is_file:
                     entry["files"] += 1
             if is_file and file_stat.st_nlink > 1:
                 linked.add(file_stat.st_ino)
-    for entry in (*children, total):
+    for entry in (*entries, total):
         records.send("entry", **entry)
 
 

@@ -15,7 +15,7 @@ import stat
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import PurePosixPath
 from urllib.parse import quote, unquote
 
@@ -25,8 +25,8 @@ from edgek.storage.files.owners import Owner
 from edgek.storage.files.receiving import Receiver
 from edgek.storage.files.records import Record, Records, serve
 from edgek.storage.files.sending import send_tree, used_bytes
-from edgek.storage.trees.by_descriptor import opened, status_of, walk
-from edgek.storage.trees.errors import Refused
+from edgek.storage.trees.by_descriptor import Directories, opened, status_of, walk
+from edgek.storage.trees.errors import Refused, shortened
 from edgek.storage.worker import attributes
 from edgek.storage.worker.folders.open_files import has_writer
 
@@ -60,9 +60,9 @@ def _has(records: Records, job: Record, _request: Record) -> None:
         records.send("has", exists=False)
         return
     with located(job["root"], path) as (directory, name):
-        every = walk(directory, name, path)
+        every = (found.status for found in walk(directory, name, path, opens_files=False))
         sizes = Counter(size=0, roomBytes=0)
-        for status in (status for _, status, _ in every if stat.S_ISREG(status.st_mode)):
+        for status in (status for status in every if stat.S_ISREG(status.st_mode)):
             sizes.update(size=status.st_size, roomBytes=used_bytes(status))
         journal = shown(_journal_of(directory, name))
         folder = os.readlink(f"/proc/self/fd/{directory}")
@@ -137,14 +137,14 @@ def _check_outside_databases(root: str, path: str) -> None:
     """Raise Refused if the path is in a database's folder, whether or not its server runs."""
     nearest = next(str(p) for p in PurePosixPath(path, "_").parents if _exists(root, str(p)))
     top = os.stat(root)
-    with located(root, nearest) as (directory, _), ExitStack() as stack:
-        while not any(status_of(directory, marker) for marker in _OF_DATABASES):
-            if os.path.samestat(os.fstat(directory), top):
+    with located(root, nearest) as (start, _), closing(Directories(start)) as climbed:
+        while not any(status_of(climbed.innermost, marker) for marker in _OF_DATABASES):
+            here = os.fstat(climbed.innermost)
+            if os.path.samestat(here, top):
                 return
-            above = stack.enter_context(opened("..", os.O_PATH, directory))
-            if os.path.samestat(os.fstat(directory), os.fstat(above)):
+            climbed.push(os.open("..", os.O_PATH, dir_fd=climbed.innermost))
+            if os.path.samestat(here, os.fstat(climbed.innermost)):
                 raise Refused(f"{path} was moved meanwhile; try again")
-            directory = above
     raise Refused(f"{path} belongs to a database, whose files must agree; {_INSTEAD}")
 
 
@@ -156,17 +156,16 @@ def _check_replaceable(directory: int, name: str, path: str) -> None:
     if name.endswith(JOURNALS) and status_of(directory, name.rpartition("-")[0] or name):
         raise Refused(f"{path} is the journal of a database, whose files must agree; {_INSTEAD}")
 
-    def check(parent: int, child: str, place: str, status: os.stat_result) -> None:
+    for found in (
+        walk(directory, name, path, opens_files=False) if status_of(directory, name) else ()
+    ):
+        child, place, status = found.name, shortened(found.path), found.status
         if not stat.S_ISREG(status.st_mode):
-            return
-        if has_writer(f"/proc/self/fd/{parent}/{child}"):
+            continue
+        if has_writer(f"/proc/self/fd/{found.directory}/{child}"):
             raise Refused(f"a running program has {place} open for writing; stop it, {_INSTEAD}")
         if child in _OF_DATABASES or (child.endswith(JOURNALS) and status.st_size):
             raise Refused(f"{place} belongs to a database, whose files must agree; {_INSTEAD}")
-
-    if status_of(directory, name):
-        for _ in walk(directory, name, path, check):
-            pass
 
 
 def _journal_of(directory: int, name: str) -> str:
@@ -212,24 +211,21 @@ class _PutBack(Receiver):
         inherited = parent.st_mode & stat.S_ISGID if record["op"] == "directory" else 0
         return (record["uid"], record["gid"]), record["mode"] & 0o777 | inherited
 
-    def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
+    def _write(self, record: Record, directory: int, name: str, path: str) -> None:
         old = status_of(directory, name)
         if old and name != "." and stat.S_ISDIR(old.st_mode) != (record["op"] == "directory"):
             self._displace(directory, name, path)
             old = None
         if old is None or record["op"] == "directory" or stat.S_ISDIR(old.st_mode):
-            super()._tree(record, directory, name, path, depth)
-            if old is None:
-                _set_acl(record, _path_in(directory, name))
+            super()._write(record, directory, name, path)
             if record["op"] != "directory":
                 self.counts["added"] += 1
             return
         draft = f".edgek-{os.urandom(8).hex()}"
         try:
-            super()._tree(record, directory, draft, path, depth)
+            super()._write(record, directory, draft, path)
             new, live = _path_in(directory, draft), _path_in(directory, name)
             limit = attributes.mode_limit(live)
-            _set_acl(record, new)
             if _are_equal(directory, draft, name, limit):
                 self.counts["unchanged"] += 1
                 return
@@ -246,6 +242,12 @@ class _PutBack(Receiver):
             with suppress(FileNotFoundError):
                 os.unlink(draft, dir_fd=directory)
 
+    def _complete(self, record: Record, fd: int, path: str, mode: int) -> None:
+        """Also give a new file its ACL, and thereby its original mode."""
+        super()._complete(record, fd, path, mode)
+        if "acl" in record:
+            attributes.try_set(fd, refusals.ACL, bytes.fromhex(record["acl"]))
+
     def _displace(self, directory: int, name: str, path: str) -> None:
         """Move a folder, a link or a file into `kept`."""
         with self._place_in_kept(path) as (kept, last):
@@ -259,25 +261,20 @@ class _PutBack(Receiver):
         """Yield the directory and the name that a path has below `kept`, which only root can open,
         and sync that directory afterwards."""
         *parents, last = PurePosixPath(self.kept, path).parts
-        with ExitStack() as stack:
-            fd = stack.enter_context(opened(self._root, os.O_DIRECTORY))
+        with opened(self._root, os.O_DIRECTORY) as top, closing(Directories(top)) as folders:
             for part in parents:
                 with suppress(FileExistsError):
-                    os.mkdir(part, 0o700, dir_fd=fd)
-                    os.fsync(fd)
-                fd = stack.enter_context(opened(part, os.O_DIRECTORY | os.O_NOFOLLOW, fd))
-            yield fd, last
-            os.fsync(fd)
+                    os.mkdir(part, 0o700, dir_fd=folders.innermost)
+                    os.fsync(folders.innermost)
+                folders.push(
+                    os.open(part, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=folders.innermost)
+                )
+            yield folders.innermost, last
+            os.fsync(folders.innermost)
 
 
 def _path_in(directory: int, name: str) -> bytes:
     return os.fsencode(f"/proc/self/fd/{directory}/{name}")
-
-
-def _set_acl(record: Record, path: bytes) -> None:
-    """Give a new file its ACL, and thereby its original mode. Otherwise the narrower one stays."""
-    if "acl" in record:
-        attributes.try_set(path, refusals.ACL, bytes.fromhex(record["acl"]))
 
 
 def _are_equal(directory: int, one: str, other: str, mode_limit: int) -> bool:

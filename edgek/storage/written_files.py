@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from edgek.storage.trees.by_descriptor import Found, walk
 from edgek.util import mountinfo
 
 SEARCH_S = 3.0
-_DEPTH_MAX = 64
 # Nobody expects these to last.
 _PASSING_PATHS = ("/tmp", "/run", "/var/run", "/var/lock", "/var/tmp", "/var/cache", "/var/log")
 _PASSING_ENDS = ("/__pycache__", "/.cache", ".pid", "sh_history")
@@ -34,18 +34,16 @@ def changed(top: int, mounts: Collection[str], since: float) -> Iterator[tuple[f
     """Yield the time and path of each file below `top` that has changed, for at most SEARCH_S."""
     deadline = time.monotonic() + SEARCH_S
 
-    def counts(path: str) -> bool:
-        is_passing = path in _PASSING_PATHS or path.endswith(_PASSING_ENDS)
-        return not is_passing and path not in mounts and path.count("/") < _DEPTH_MAX
+    def counts(found: Found) -> bool:
+        is_passing = found.path in _PASSING_PATHS or found.path.endswith(_PASSING_ENDS)
+        return not found.depth or not (is_passing or found.path in mounts)
 
-    for relative, folders, files, directory in os.fwalk(".", dir_fd=top):
-        folder = relative.removeprefix(".")
-        folders[:] = sorted(name for name in folders if counts(f"{folder}/{name}"))
-        for name in files:
-            if counts(path := f"{folder}/{name}"):
-                with suppress(OSError):
-                    found = os.lstat(name, dir_fd=directory)
-                    if stat.S_ISREG(found.st_mode) and found.st_ctime > since:
-                        yield found.st_ctime, path
-        if time.monotonic() > deadline:
-            return
+    with suppress(OSError):  # The container has ended, or its disk fails.
+        for found in walk(
+            top, ".", "/", enters=counts, opens_files=False, crosses_mounts=True, skips_denied=True
+        ):
+            if time.monotonic() > deadline:
+                return
+            status = found.status
+            if stat.S_ISREG(status.st_mode) and status.st_ctime > since and counts(found):
+                yield status.st_ctime, found.path

@@ -17,7 +17,7 @@ from edgek.storage.worker import wire
 from edgek.storage.worker.wire import CHUNK_BYTES, HEAD, Message
 
 LINGER_S = 10.0  # for the sender to read the last message, which a reset would discard
-_ERRORS_BYTES_MAX = 4096
+_ERRORS_BYTES_MAX = 64 << 10  # A failure may name the longest path, with each byte escaped.
 
 
 class Worker:

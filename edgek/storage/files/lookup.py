@@ -7,10 +7,10 @@ import errno
 import os
 import stat
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import closing, contextmanager
 
 from edgek.storage.files.records import Record
-from edgek.storage.trees.by_descriptor import opened, status_of
+from edgek.storage.trees.by_descriptor import Directories, opened, status_of
 from edgek.storage.trees.errors import FileError, Refused, naming
 
 LINKS_MAX = 40  # As in the kernel.
@@ -28,36 +28,36 @@ def located(
     followed while they stay beneath `root`. In a container, "/" and "/.." are `root`, and the path
     may not enter /proc. Elsewhere only relative links are followed. Raises Refused or OSError.
     """
-    with ExitStack() as stack:
-        parents = [stack.enter_context(opened(root, os.O_PATH | os.O_DIRECTORY))]
+    with opened(root, os.O_PATH | os.O_DIRECTORY) as top, closing(Directories(top)) as parents:
         parts = parts_of(path)
         name = "."
         links = 0
         while parts:
             part = parts.pop(0)
             if part == "..":
-                if len(parents) > 1:
-                    parents.pop()
+                if parents.innermost != top:
+                    os.close(parents.pop())
                 elif not is_container:
                     raise Refused(f"{path} leads outside the volume")
                 continue
             with naming(path):
-                if not parts and status_of(parents[-1], part) is None:
+                if not parts and status_of(parents.innermost, part) is None:
                     name = part
                     break
-                fd = stack.enter_context(opened(part, os.O_PATH | os.O_NOFOLLOW, parents[-1]))
-            if is_container and is_proc(fd):
-                raise Refused(f"{path} leads into /proc, which has no files to copy")
-            mode = os.fstat(fd).st_mode
-            if stat.S_ISDIR(mode):
-                parents.append(fd)
-            elif stat.S_ISLNK(mode):
-                target = os.readlink("", dir_fd=fd)
+                with opened(part, os.O_PATH | os.O_NOFOLLOW, parents.innermost) as fd:
+                    if is_container and is_proc(fd):
+                        raise Refused(f"{path} leads into /proc, which has no files to copy")
+                    mode = os.fstat(fd).st_mode
+                    if stat.S_ISDIR(mode):
+                        parents.push(os.dup(fd))
+                        continue
+                    target = os.readlink("", dir_fd=fd) if stat.S_ISLNK(mode) else ""
+            if target:
                 links = links + 1
                 if not follow:
                     raise Refused(f"{path}: {part} is a symbolic link to {target}")
                 if target.startswith("/") and is_container:
-                    del parents[1:]
+                    parents.close()
                 elif target.startswith("/"):
                     raise Refused(f"{path} leads outside the volume: {part} is a link to {target}")
                 if links > LINKS_MAX:
@@ -67,7 +67,7 @@ def located(
                 raise Refused(f"{path}: {part} is not a directory")
             else:
                 name = part
-        yield parents[-1], name
+        yield parents.innermost, name
 
 
 @contextmanager

@@ -48,10 +48,10 @@ def is_system(real_path: str) -> bool:
 def chown_tree(directory: int, name: str, path: str, owner: Owner) -> int:
     """Change the owner of a tree, except for its devices. Return the number of files."""
     count = 0
-    for fd, file_stat, place in walk(directory, name, path):
-        if TYPES[stat.S_IFMT(file_stat.st_mode)] != "device":
-            with naming(place):
-                os.chown(f"/proc/self/fd/{fd}", *owner)  # For a link, this changes the link itself.
+    for found in walk(directory, name, path):
+        if TYPES[stat.S_IFMT(found.status.st_mode)] != "device":
+            with naming(found.path):
+                os.chown(f"/proc/self/fd/{found.fd}", *owner)  # This follows no link.
             count += 1
     return count
 
@@ -69,10 +69,10 @@ def located_on_host(path: str) -> Iterator[tuple[int, str]]:
 
 def check_changeable(directory: int, name: str, path: str) -> None:
     """Raises FileError if a file belongs to an id of the host that containers do not have."""
-    for fd, file_stat, place in walk(directory, name, path):
-        if UNMAPPED_ID in (file_stat.st_uid, file_stat.st_gid):  # A container may have that id too.
-            with naming(place):
-                os.chown(f"/proc/self/fd/{fd}", file_stat.st_uid, file_stat.st_gid)
+    for found in walk(directory, name, path):
+        if UNMAPPED_ID in (found.status.st_uid, found.status.st_gid):  # It may be a container's.
+            with naming(found.path):
+                os.chown(f"/proc/self/fd/{found.fd}", found.status.st_uid, found.status.st_gid)
 
 
 def host_ids(owner: Owner) -> list[int]:

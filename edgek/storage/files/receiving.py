@@ -5,14 +5,24 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from contextlib import AbstractContextManager, suppress
-from typing import Any
+from contextlib import AbstractContextManager, closing, suppress
+from typing import Any, NamedTuple
 
 from edgek.storage.files.lookup import located
 from edgek.storage.files.owners import UNMAPPED_ID, Owner
 from edgek.storage.files.records import TYPES, Record, Records
-from edgek.storage.trees.by_descriptor import check_depth, joined, opened, status_of
+from edgek.storage.trees import limit
+from edgek.storage.trees.by_descriptor import Directories, joined, opened, status_of
 from edgek.storage.trees.errors import Refused, naming
+
+
+class _Begun(NamedTuple):
+    """A directory whose contents are arriving."""
+
+    record: Record
+    path: str
+    inner: str  # its path from the tree's top
+    new_mode: int | None  # that it gets at its end, if it is new
 
 
 class Receiver:
@@ -31,6 +41,8 @@ class Receiver:
         self._owner = owner
         self._umask = umask
         self._top = -1  # the descriptor of the tree's top directory
+        self._begun = list[_Begun]()
+        self._directories = Directories(-1)
 
     def receive(self, directory: int, name: str, path: str, source_name: str) -> None:
         """Write the next tree to `name`, as cp does: if that is a directory ("."), the tree goes
@@ -43,12 +55,28 @@ class Receiver:
             path = joined(path, source_name)
         elif first["op"] != "directory" and path.endswith("/"):
             raise Refused(f"{path}: no such directory")
-        self._tree(first, directory, name, path, 0)
+        self._begun.clear()
+        with closing(Directories(directory)) as self._directories:
+            self._write(first, directory, name, path)
+            if self._begun:
+                with opened(".", os.O_PATH, self._directories.innermost) as self._top:
+                    self._receive_contents()
         self._sync(directory, path)
 
-    def _tree(self, record: Record, directory: int, name: str, path: str, depth: int) -> None:
-        """Receive the file, link or directory that `record` begins, and write it as `name`."""
-        check_depth(path, depth)
+    def _receive_contents(self) -> None:
+        """Write the records that follow, until the top directory has ended."""
+        while self._begun:
+            record = self._records.receive()
+            if record["op"] == "end":
+                self._end_directory()
+            elif record["op"] != "skipped":
+                name = _checked(record["name"])
+                parent = self._begun[-1]
+                limit.check(joined(parent.inner, name))
+                self._write(record, self._directories.innermost, name, joined(parent.path, name))
+
+    def _write(self, record: Record, directory: int, name: str, path: str) -> None:
+        """Write the record's file or link as `name`, or begin its directory there."""
         with naming(path):
             old = status_of(directory, name)
             kind = TYPES[stat.S_IFMT(old.st_mode)] if old else record["op"]
@@ -56,7 +84,7 @@ class Receiver:
                 raise Refused(f"{path} is a {kind}, and a {record['op']} cannot replace it")
             owner, mode = self._attributes(record, os.fstat(directory), old)
             if record["op"] == "directory":
-                self._directory(record, directory, name, path, depth, None if old else owner, mode)
+                self._begin_directory(record, directory, name, path, None if old else owner, mode)
                 return
             temporary = f".edgek-{os.urandom(8).hex()}"
             try:
@@ -68,7 +96,7 @@ class Receiver:
                 elif record["op"] == "hardlink":
                     self._hard_link(record["target"], directory, temporary)
                 else:
-                    self._file(record, directory, temporary, owner, mode, replaces=old is not None)
+                    self._file(record, directory, temporary, path, owner, mode, replaces=bool(old))
                 os.rename(temporary, name, src_dir_fd=directory, dst_dir_fd=directory)
             finally:  # A rename also keeps the old name if both are links to one file.
                 with suppress(OSError):
@@ -83,36 +111,48 @@ class Receiver:
         """Locate an earlier file by its path in the tree."""
         return located(f"/proc/self/fd/{self._top}", target, follow=False)
 
-    def _directory(
-        self,
-        record: Record,
-        parent: int,
-        name: str,
-        path: str,
-        depth: int,
-        new_owner: Owner | None,
-        mode: int,
+    def _begin_directory(
+        self, record: Record, parent: int, name: str, path: str, new_owner: Owner | None, mode: int
     ) -> None:
-        """Receive a directory's contents. With `new_owner`, create the directory first."""
+        """Enter a directory. With `new_owner`, create it first."""
         if new_owner:
             os.mkdir(name, 0o700, dir_fd=parent)
-        with opened(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, parent) as fd:
-            if not depth:
-                self._top = fd
-            if new_owner:
-                self._chown(fd, new_owner)
-                _chmod(fd, mode | 0o700)
-            for child in self._records.until("end"):
-                if child["op"] != "skipped":
-                    part = _checked(child["name"])
-                    self._tree(child, fd, part, joined(path, part), depth + 1)
-            if new_owner:
-                _chmod(fd, mode)
-                os.utime(fd, ns=(record["mtime"], record["mtime"]))
-            self._sync(fd, path)
+        fd = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+        self._directories.push(fd)
+        inner = joined(self._begun[-1].inner, record["name"]) if self._begun else ""
+        self._begun.append(_Begun(record, path, inner, mode if new_owner else None))
+        if new_owner:
+            self._chown(fd, new_owner)
+            _chmod(fd, mode | 0o700)
+
+    def _end_directory(self) -> None:
+        """Leave the innermost directory, and complete it if it is new."""
+        record, path, _, new_mode = self._begun.pop()
+        with naming(path):
+            fd = self._directories.pop()
+            try:
+                if new_mode is not None:
+                    self._complete(record, fd, path, new_mode)
+                if self._in_volume:
+                    os.fsync(fd)
+            finally:
+                os.close(fd)
+
+    def _complete(self, record: Record, fd: int, path: str, mode: int) -> None:
+        """Give a new file or directory, which has its contents and its owner, its mode and time."""
+        _chmod(fd, mode)
+        os.utime(fd, ns=(record["mtime"], record["mtime"]))
 
     def _file(
-        self, record: Record, directory: int, name: str, owner: Owner, mode: int, *, replaces: bool
+        self,
+        record: Record,
+        directory: int,
+        name: str,
+        path: str,
+        owner: Owner,
+        mode: int,
+        *,
+        replaces: bool,
     ) -> None:
         """Receive a file's data, and write it as `name` with its owner, mode and time.
 
@@ -138,8 +178,7 @@ class Receiver:
                 file.truncate()  # It may end in a hole.
             file.flush()
             self._chown(fd, owner)
-            _chmod(fd, mode)
-            os.utime(fd, ns=(record["mtime"], record["mtime"]))
+            self._complete(record, fd, path, mode)
             if self._in_volume or replaces:
                 os.fsync(fd)
             if unnamed:

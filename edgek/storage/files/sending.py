@@ -5,18 +5,18 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Callable, Container
-from contextlib import ExitStack
-from functools import partial
 
 from edgek.storage.files.lookup import is_proc
 from edgek.storage.files.records import CHUNK_BYTES, TYPES, Record, Records
-from edgek.storage.trees.by_descriptor import children, joined, opened, walk
+from edgek.storage.trees import limit
+from edgek.storage.trees.by_descriptor import Found, joined, opened, walk
 from edgek.storage.trees.errors import Refused, naming
 
 
 def size_of(directory: int, name: str, path: str) -> int:
     """Return the number of bytes that a copy would transfer."""
-    return sum(s.st_size for _, s, _ in walk(directory, name, path) if stat.S_ISREG(s.st_mode))
+    statuses = (found.status for found in walk(directory, name, path, opens_files=False))
+    return sum(status.st_size for status in statuses if stat.S_ISREG(status.st_mode))
 
 
 def used_bytes(status: os.stat_result) -> int:
@@ -29,7 +29,6 @@ def send_tree(
     directory: int,
     name: str,
     path: str,
-    below: tuple[str, ...] = (),
     *,
     may_skip: bool = False,
     linked: dict[tuple[int, int], str] | None = None,
@@ -37,52 +36,68 @@ def send_tree(
     describe: Callable[[int, int], Record] = lambda _fd, _mode: {},
 ) -> None:
     """Send a file, a link or a directory with its contents. Other files are reported as skipped,
-    but at the top they are refused unless `may_skip`. `below` has the names from the top on.
+    but at the top they are refused unless `may_skip`. `left_out` has paths from the top.
 
     With `linked`, which collects the first path of each inode, hard links and the setuid, setgid
     and sticky bits are sent too, as in a tar archive. `describe` adds to a file's record."""
-    with naming(path), ExitStack() as stack:
-        try:
-            fd = stack.enter_context(opened(name, os.O_PATH | os.O_NOFOLLOW, directory))
-        except FileNotFoundError:
-            if not below:
-                raise
-            records.send("skipped", path=path, reason="it was removed during the copy")
-            return
-        file_stat = os.fstat(fd)
-        kind = TYPES[stat.S_IFMT(file_stat.st_mode)]
-        if is_proc(fd):
-            kind = "part of /proc"
-        mode = file_stat.st_mode & (0o777 if linked is None else 0o7777)
-        about = {"name": name, "mode": mode, "mtime": file_stat.st_mtime_ns}
-        about |= {"uid": file_stat.st_uid, "gid": file_stat.st_gid}
-        about |= describe(fd, mode) if kind in ("file", "directory") else {}
-        inode = (file_stat.st_dev, file_stat.st_ino)
-        if kind == "file" and linked is not None and file_stat.st_nlink > 1:
-            if inode in linked:
-                records.send("hardlink", target=linked[inode], **about)
-                return
-            linked[inode] = "/".join(below)
-        if kind == "link":
-            records.send(kind, target=os.readlink("", dir_fd=fd), path=path, **about)
-        elif kind == "directory":
-            records.send(kind, **about)
-            send = partial(send_tree, linked=linked, left_out=left_out, describe=describe)
-            for child in children(fd, path, len(below)):
-                names = (*below, child)
-                if "/".join(names) not in left_out:
-                    send(records, fd, child, joined(path, child), names)
+    begun = list[int]()  # the depths of the directories that have not ended
+
+    def is_begun(found: Found) -> bool:
+        return begun[-1:] == [found.depth]
+
+    def end(found: Found) -> None:
+        if is_begun(found):
+            begun.pop()
             records.send("end")
-        elif kind == "file":
-            file = stack.enter_context(opened(f"/proc/self/fd/{fd}", os.O_RDONLY | os.O_NONBLOCK))
-            holes = {"sparse": True} if used_bytes(file_stat) < file_stat.st_size else {}
-            records.send(kind, size=file_stat.st_size, **holes, **about)
-            left = file_stat.st_size  # A file that keeps growing must not make the copy endless.
-            while data := os.read(file, min(left, CHUNK_BYTES)):
-                records.send_data(data)
-                left -= len(data)
-            records.send("end")
-        elif below or may_skip:
-            records.send("skipped", path=path, reason=f"it is a {kind}")
-        else:
-            raise Refused(f"{path} is a {kind}, not a file or a directory")
+
+    for found in walk(directory, name, path, enters=is_begun, leave=end, crosses_mounts=True):
+        inner = found.path.removeprefix(joined(path, "")) if found.depth else ""
+        if found.depth and inner in left_out:
+            continue
+        limit.check(inner)
+        kind = "part of /proc" if is_proc(found.fd) else TYPES[stat.S_IFMT(found.status.st_mode)]
+        if kind not in ("file", "directory", "link"):
+            if not (found.depth or may_skip):
+                raise Refused(f"{path} is a {kind}, not a file or a directory")
+            records.send("skipped", path=found.path, reason=f"it is a {kind}")
+            continue
+        with naming(found.path):
+            about = _about(found, 0o777 if linked is None else 0o7777)
+            if kind == "link":
+                target = os.readlink("", dir_fd=found.fd)
+                records.send(kind, target=target, path=found.path, **about)
+                continue
+            about |= describe(found.fd, about["mode"])
+            first = inner
+            if kind == "file" and linked is not None and found.status.st_nlink > 1:
+                first = linked.setdefault((found.status.st_dev, found.status.st_ino), inner)
+            if kind == "directory":
+                records.send(kind, **about)
+                begun.append(found.depth)
+            elif first != inner:
+                records.send("hardlink", target=first, **about)
+            else:
+                _send_file(records, found, about)
+
+
+def _about(found: Found, mode_bits: int) -> Record:
+    """Return the fields that the records of all kinds of files have."""
+    status = found.status
+    return {
+        "name": found.name,
+        "mode": status.st_mode & mode_bits,
+        "mtime": status.st_mtime_ns,
+        "uid": status.st_uid,
+        "gid": status.st_gid,
+    }
+
+
+def _send_file(records: Records, found: Found, about: Record) -> None:
+    left = found.status.st_size  # A file that keeps growing must not make the copy endless.
+    with opened(f"/proc/self/fd/{found.fd}", os.O_RDONLY | os.O_NONBLOCK) as file:
+        holes = {"sparse": True} if used_bytes(found.status) < left else {}
+        records.send("file", size=left, **holes, **about)
+        while data := os.read(file, min(left, CHUNK_BYTES)):
+            records.send_data(data)
+            left -= len(data)
+    records.send("end")

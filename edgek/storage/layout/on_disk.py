@@ -2,7 +2,8 @@
 
 It is run like `as_root.py`, so it may use only the standard library, and it sees the same mounts as
 containers do. Because it is a separate process, it can be killed when a file server stops
-responding. Every operation can be repeated after a crash.
+responding. Every operation can be repeated after a crash. Those that walk a tree import
+`storage/trees` themselves, so that the others start faster.
 """
 
 from __future__ import annotations
@@ -331,36 +332,35 @@ def is_empty(path: str) -> bool:
 def has_files(path: str) -> bool:
     """Return whether a path is or holds anything but directories and the files that keep an empty
     directory in git. What cannot be read counts as having files."""
+    from edgek.storage.trees.by_descriptor import Found, survey
+
+    def counts(found: Found) -> bool:
+        return found.name not in ("lost+found", ".gitkeep", ".gitignore")
+
     try:
-        with os.scandir(path) as entries:
-            counted = (e for e in entries if e.name not in ("lost+found", ".gitkeep", ".gitignore"))
-            return any(not e.is_dir(follow_symlinks=False) or has_files(e.path) for e in counted)
+        every = filter(counts, survey(path, enters=counts, skips_denied=False))
+        return any(not stat.S_ISDIR(found.status.st_mode) for found in every)
     except OSError as error:
         return error.errno != errno.ENOENT
 
 
 def written_at(path: str) -> float:
-    """Return the newest modification time in a tree."""
-    newest = os.stat(path).st_mtime
-    for _, folders, files, parent in os.fwalk(path):
-        for name in (*folders, *files):
-            with contextlib.suppress(FileNotFoundError):
-                newest = max(newest, os.lstat(name, dir_fd=parent).st_mtime)
-    return newest
+    """Return the newest modification time in a tree, or that of a single file."""
+    from edgek.storage.trees.by_descriptor import survey
+
+    if not os.path.isdir(path):
+        return os.stat(path).st_mtime
+    return max(found.status.st_mtime for found in survey(path))
 
 
 def shares_files(path: str) -> bool:
     """Return whether a file in a tree has a hard link outside of that tree."""
+    from edgek.storage.trees.by_descriptor import survey
+
     unseen = dict[int, int]()  # the number of a file's names that the walk has not met, by inode
-    waiting = [path]
-    while waiting:
-        with os.scandir(waiting.pop()) as entries:
-            for entry in entries:
-                status = entry.stat(follow_symlinks=False)
-                if stat.S_ISDIR(status.st_mode):
-                    waiting.append(entry.path)
-                elif status.st_nlink > 1:
-                    unseen[status.st_ino] = unseen.get(status.st_ino, status.st_nlink) - 1
+    for status in (found.status for found in survey(path, skips_denied=False)):
+        if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
+            unseen[status.st_ino] = unseen.get(status.st_ino, status.st_nlink) - 1
     return any(unseen.values())
 
 
@@ -378,33 +378,30 @@ def give(path: str, uid: int) -> None:
 def apply_group(path: str, gid: int, always: bool) -> None:
     """Give a pod's fsGroup access to a whole tree. The root is changed last, so that an interrupted
     walk is repeated."""
+    from edgek.storage.trees.by_descriptor import opened, walk
+
     root = os.stat(path)
     if not always and (root.st_gid, stat.S_IMODE(root.st_mode)) == (gid, _group_mode(root)):
         return
-    for _, folders, files, parent in os.fwalk(path, topdown=False):
-        for name in (*folders, *files):
-            with contextlib.suppress(FileNotFoundError):  # another pod is using the volume
-                _set_group(name, parent, gid)
-    _set_group(os.path.realpath(path), None, gid)
+    with opened(path, os.O_PATH) as top:
+        if stat.S_ISDIR(root.st_mode):
+            for found in walk(top, ".", ".", crosses_mounts=True, skips_denied=True):
+                if found.depth:
+                    _set_group(found.fd, found.status, gid)
+        _set_group(top, os.fstat(top), gid)
 
 
-def _set_group(name: str, parent: int | None, gid: int) -> None:
+def _set_group(fd: int, status: os.stat_result, gid: int) -> None:
     """Give a file to the group `gid`, with access for that group. This works by descriptor, because
     a container can replace the file with a symlink at any time."""
-    fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=parent)
-    try:
-        status = os.fstat(fd)
-        if stat.S_ISLNK(status.st_mode):
-            return
-        try:
-            if status.st_gid != gid:
-                os.chown(f"/proc/self/fd/{fd}", -1, gid)
-            if status.st_gid != gid or stat.S_IMODE(status.st_mode) != _group_mode(status):
-                os.chmod(f"/proc/self/fd/{fd}", _group_mode(status))
-        except PermissionError:
-            pass  # It belongs to another user of the host, as lost+found does.
-    finally:
-        os.close(fd)
+    if stat.S_ISLNK(status.st_mode):
+        return
+    # It may belong to another user of the host, as lost+found does, or a pod may have removed it.
+    with contextlib.suppress(PermissionError, FileNotFoundError):
+        if status.st_gid != gid:
+            os.chown(f"/proc/self/fd/{fd}", -1, gid)
+        if status.st_gid != gid or stat.S_IMODE(status.st_mode) != _group_mode(status):
+            os.chmod(f"/proc/self/fd/{fd}", _group_mode(status))
 
 
 def _group_mode(status: os.stat_result) -> int:
@@ -558,5 +555,6 @@ def answer(request: Mapping[str, Any]) -> dict[str, Any]:
 
 
 if __name__ == "__main__":
+    sys.path.append(__file__.rsplit("/", 4)[0])
     os.umask(0)
     json.dump([answer(request) for request in json.load(sys.stdin)], sys.stdout)

@@ -12,6 +12,7 @@ import itertools
 import json
 import os
 import shutil
+import stat
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,10 +26,13 @@ from edgek.storage.offsite import layout, remarks, restic, sample, saving, set_a
 from edgek.storage.offsite.capture import Capture
 from edgek.storage.offsite.restic import Failure, Restic
 from edgek.storage.offsite.unpacking import Unpacking
+from edgek.storage.trees.by_descriptor import survey
+from edgek.storage.trees.errors import shortened
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import Failed
 
 _COMMON_FIELDS = ("do", "access", "source", "aside", "only")  # of the jobs for a volume
+_TARGET = "restored"  # the name in SCRATCH of the directory that a restore fills
 _MEMORY = "/dev/shm"  # gets a private tmpfs for a temporary cache
 _CACHE_ROOM_BYTES = 128 << 20  # restic 0.18 fails if its cache's disk is full.
 
@@ -55,7 +59,9 @@ def main() -> None:
         with _ending_if_stalled(place, access["stall_s"]):
             access["cache"] = _cache(place, access["cache"])
             if do in layout.CONFINED:
-                _confine(job["source"], job["aside"], access)
+                _confine(_trees_of_volume(job["source"], job["aside"]), access)
+            elif do == "restore" and not _is_missing(place):
+                job |= _confine_target(job["disk"], job["args"], access)
             elif job["args"][0] == "init" and place.startswith("/") and not os.path.isdir(place):
                 raise Failed(f"there is no directory {place}", "mount its disk, or create it")
         with restic.opened(**access) as program:
@@ -74,7 +80,7 @@ def main() -> None:
     except Failed as error:
         sys.exit("; ".join(filter(None, error.args)))
     except OSError as error:
-        sys.exit(f"{os.fsdecode(error.filename or 'restic')}: {error.strerror}")
+        sys.exit(f"{shortened(os.fsdecode(error.filename or 'restic'))}: {error.strerror}")
 
 
 @contextmanager
@@ -130,24 +136,42 @@ def _restore(
         return {"error": failure.message, "reason": failure.reason}
 
 
-def _confine(source: str, aside: str, access: dict[str, Any]) -> None:
-    """Mount the volume, the directory `aside`, the cache and a local repository in SCRATCH, and
-    point `access` there.
-
-    SCRATCH then holds restic's temporary files in memory, and hides what the host has there.
-    """
+def _trees_of_volume(source: str, aside: str) -> dict[str, str]:
+    """Return the volume and the directory `aside`, under their names in SCRATCH."""
     trees = {layout.DATA: source}
     with suppress(OSError):  # It may exist, be "", or be on a full disk. A pass does without.
         os.mkdir(aside)
     if os.path.isdir(aside):
         trees[set_aside.NAME] = aside
+    return trees
+
+
+def _confine_target(disk: str, args: Sequence[str], access: dict[str, Any]) -> dict[str, Any]:
+    """Mount a restore's target where the longest path fits below it. Return the job's changes."""
+    os.makedirs(disk, exist_ok=True)
+    _confine({_TARGET: disk}, access)
+    short = f"{host.SCRATCH}/{_TARGET}"
+    args = [f"--target={short}" if arg == f"--target={disk}" else arg for arg in args]
+    return {"disk": short, "args": args}
+
+
+def _is_missing(repository: str) -> bool:
+    """Return whether a repository on a disk is not there."""
+    return repository.startswith("/") and not os.path.isfile(f"{repository}/config")
+
+
+def _confine(trees: dict[str, str], access: dict[str, Any]) -> None:
+    """Mount the trees, the cache and a local repository in SCRATCH, and point `access` there.
+
+    SCRATCH then holds restic's temporary files in memory, and hides what the host has there.
+    """
     cache = access["cache"]
     repository = access["repository"]
     if cache:
         trees["cache"] = cache
         access["cache"] = f"{host.SCRATCH}/cache"
     if repository.startswith("/"):
-        if not os.path.isfile(f"{repository}/config"):
+        if _is_missing(repository):
             hint = "every host must reach it, so use SFTP for a disk that only one host has"
             raise Failed(f"{repository} {restic.MISSING} on this host", hint)
         trees["repository"] = repository
@@ -179,7 +203,8 @@ def _path(
 ) -> dict[str, Any]:
     """Back up a path of the host without the `excluded` paths, and return the snapshot's id.
     `places` has the way from `source` to each place with data, by its path on the host."""
-    has_files = os.path.isfile(source) or any(files for _, _, files in os.walk(source))
+    found = survey(source) if os.path.isdir(source) else ()
+    has_files = os.path.isfile(source) or any(not stat.S_ISDIR(it.status.st_mode) for it in found)
     patterns = [f"--exclude={layout.escaped(path)}" for path in excluded]
     tags = f"--tag={','.join(_check_places(source, excluded, places))}"
     backup = saving.save(program, [*args, tags, *patterns], source, has_files, had_files)

@@ -29,7 +29,7 @@ from edgek.storage.volumes.volumes import NodeVolumes
 from edgek.util.classes import frozen
 
 FREEZE_S, FREEZE_S_MAX = 30, 3600
-ARCHIVE = (*programs.PYTHON, archive.__file__)
+ARCHIVE = tuple(programs.python_module(archive.__name__))
 T = TypeVar("T")
 
 

@@ -1,16 +1,228 @@
-"""Walks a tree by the descriptors of its directories."""
+"""Walks a tree by the descriptors of its directories, so that no change can lead the walk out.
+
+Order   A directory comes directly before its contents, and names are sorted.
+Links   None is followed.
+Mounts  A directory on another file system is left out, unless the walk `crosses_mounts`.
+Depth   Any depth and any length of path work, with at most OPEN_MAX open directories. A path of
+        more than twice the kernel's limit is reported with "..." in the place of some names.
+Errors  Below the top, a file that is gone is left out. So is what may not be read, if the walk
+        `skips_denied`. Every other error is raised as a FileError that names the place.
+"""
 
 from __future__ import annotations
 
+import errno
 import os
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
 
-from edgek.storage.trees.errors import Refused, naming
+from edgek.storage.trees.errors import FileError, Refused, named, naming, shortened
 
-DEPTH_MAX = 200  # Each level of a copy takes descriptors and stack frames.
+OPEN_MAX = 64
+_EXACT_CHARS_MAX = 8192  # Whole paths would take memory with the square of the depth.
+
+
+class Found(NamedTuple):
+    """A file of a walk. Its descriptors are valid until the walk goes on."""
+
+    directory: int
+    name: str
+    path: str
+    status: os.stat_result
+    depth: int  # The top has 0.
+    fd: int  # opened with O_PATH, or -1
+
+
+def walk(
+    directory: int,
+    name: str,
+    path: str,
+    *,
+    enters: Callable[[Found], bool] = lambda _found: True,
+    leave: Callable[[Found], None] = lambda _found: None,
+    opens_files: bool = True,
+    crosses_mounts: bool = False,
+    skips_denied: bool = False,
+) -> Iterator[Found]:
+    """Yield the file `name` in `directory`, which the user knows as `path`, and all below it.
+
+    `enters` is asked about each directory after it was yielded. `leave` gets each file after its
+    contents, without its `fd`, and also gets the mounts that are left out. Unless the walk
+    `opens_files`, only directories have an `fd`, and the others take one system call each."""
+    levels = list[_Level]()
+    ignored = (FileNotFoundError, PermissionError) if skips_denied else FileNotFoundError
+    with closing(Directories(directory)) as directories:
+        while name:
+            fd = -1
+            try:
+                try:
+                    fd, status = _look(directories.innermost, name, opens_files)
+                except ignored:
+                    if not levels:
+                        raise
+                else:
+                    found = Found(directories.innermost, name, path, status, len(levels), fd)
+                    is_directory = stat.S_ISDIR(status.st_mode)
+                    is_mount = bool(is_directory and levels) and _is_mount(found, levels[0].found)
+                    is_walked = crosses_mounts or not is_mount
+                    if is_walked:
+                        yield found
+                    if is_directory and is_walked and enters(found):
+                        levels.append(_level(found, levels, skips_denied))
+                        directories.push(os.dup(fd))
+                    else:
+                        leave(found._replace(fd=-1))
+            except OSError as error:
+                raise named(error, path) from None
+            finally:
+                if fd != -1:
+                    os.close(fd)
+            name, path = _advance(levels, directories, leave)
+
+
+class _Level(NamedTuple):
+    """A directory that a walk is in."""
+
+    found: Found  # Below the top, its path is left empty.
+    prefix: str  # of the paths of its files
+    names: Iterator[str]  # that are yet to be visited
+
+
+def _look(directory: int, name: str, opens_files: bool) -> tuple[int, os.stat_result]:
+    """Return a file's descriptor, or -1 if it needs none, and its status."""
+    if not opens_files:
+        status = os.lstat(name, dir_fd=directory)
+        if not stat.S_ISDIR(status.st_mode):
+            return -1, status
+    fd = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)
+    try:
+        return fd, os.fstat(fd)
+    except OSError:
+        os.close(fd)
+        raise
+
+
+def _is_mount(directory: Found, top: Found) -> bool:
+    return directory.status.st_dev != top.status.st_dev
+
+
+def _level(found: Found, above: list[_Level], skips_denied: bool) -> _Level:
+    """List a directory that is entered."""
+    names = list[str]()
+    try:
+        names = children(found.fd)
+    except FileNotFoundError:
+        pass
+    except PermissionError:
+        if not (skips_denied and above):
+            raise
+    if not above or len(found.path) <= _EXACT_CHARS_MAX:
+        prefix = joined(found.path, "")
+    elif len(above[-1].prefix) > _EXACT_CHARS_MAX + 1:
+        prefix = above[-1].prefix
+    else:
+        prefix = f"{found.path}/.../"
+    return _Level(found._replace(path="") if above else found, prefix, iter(names))
+
+
+def _advance(
+    levels: list[_Level], directories: Directories, leave: Callable[[Found], None]
+) -> tuple[str, str]:
+    """Leave the finished directories. Return the next name and its path, or "" at the end."""
+    while levels:
+        if name := next(levels[-1].names, ""):
+            return name, levels[-1].prefix + name
+        done = levels.pop().found
+        path = levels[-1].prefix + done.name if levels else done.path
+        with naming(path):
+            os.close(directories.pop())
+            leave(done._replace(directory=directories.innermost, path=path, fd=-1))
+    return "", ""
+
+
+class Directories:
+    """The directories that a walk or a copy is in. Only the innermost OPEN_MAX of them stay open.
+    The others are opened again by "..", which is proven to lead back."""
+
+    def __init__(self, start: int) -> None:
+        self._start = start  # It stays the caller's.
+        self._open = list[int]()
+        self._closed = list[os.stat_result]()
+
+    @property
+    def innermost(self) -> int:
+        return self._open[-1] if self._open else self._start
+
+    def push(self, fd: int) -> None:
+        """Enter a directory, whose descriptor is taken over."""
+        self._open.append(fd)
+        if len(self._open) > OPEN_MAX:
+            self._closed.append(os.fstat(self._open[0]))
+            os.close(self._open.pop(0))
+
+    def pop(self) -> int:
+        """Leave the innermost directory, and hand over its descriptor."""
+        if self._closed and len(self._open) == 1:
+            self._open.insert(0, os.open("..", os.O_RDONLY, dir_fd=self._open[0]))
+            if not os.path.samestat(os.fstat(self._open[0]), self._closed.pop()):
+                raise OSError(errno.ESTALE, "it was moved meanwhile; try again")
+        return self._open.pop()
+
+    def close(self) -> None:
+        """Leave all directories."""
+        self._closed.clear()
+        while self._open:
+            os.close(self._open.pop())
+
+
+def remove_tree(directory: int, name: str, path: str) -> None:
+    """Remove a file, a link or a directory with its contents. Raises Refused at a directory that is
+    on another file system."""
+    device = os.fstat(directory).st_dev
+
+    def check(found: Found) -> None:
+        if stat.S_ISDIR(found.status.st_mode) and found.status.st_dev != device:
+            raise Refused(f"{shortened(found.path)} is another file system, so it is not removed")
+
+    def remove(found: Found) -> None:
+        check(found)
+        with suppress(FileNotFoundError):  # A pod has just removed it.
+            if stat.S_ISDIR(found.status.st_mode):
+                os.rmdir(found.name, dir_fd=found.directory)
+            else:
+                os.unlink(found.name, dir_fd=found.directory)
+
+    for found in walk(directory, name, path, leave=remove, opens_files=False):
+        check(found)
+
+
+def remove_path(path: str) -> None:
+    """Like `remove_tree`, for a path whose parents can be trusted. It raises only OSError."""
+    parent, name = os.path.split(path.rstrip("/"))
+    try:
+        with opened(parent or ".", os.O_PATH | os.O_DIRECTORY) as directory:
+            remove_tree(directory, name, path)
+    except Refused as refused:
+        raise FileError(errno.EBUSY, str(refused), shortened(path)) from None
+
+
+def survey(
+    path: str, *, enters: Callable[[Found], bool] = lambda _found: True, skips_denied: bool = True
+) -> Iterator[Found]:
+    """Yield the directory at a trusted path and all below it, for their names and statuses alone.
+    The paths are relative to it, and mounts are entered."""
+    with opened(path, os.O_RDONLY | os.O_DIRECTORY) as top:
+        yield from walk(
+            top,
+            ".",
+            ".",
+            enters=enters,
+            opens_files=False,
+            crosses_mounts=True,
+            skips_denied=skips_denied,
+        )
 
 
 @contextmanager
@@ -21,109 +233,6 @@ def opened(name: str, flags: int, directory: int | None = None) -> Iterator[int]
         yield fd
     finally:
         os.close(fd)
-
-
-class _Level(NamedTuple):
-    """A directory that a walk is in."""
-
-    name: str
-    path: str
-    file_stat: os.stat_result
-    children: Iterator[str]
-
-
-class _DirectoryStack:
-    """The directories that a walk is in, outermost first, with their open descriptors."""
-
-    def __init__(self, directory: int) -> None:
-        self.levels: list[_Level] = []
-        self._fds = [directory]  # The first descriptor is the caller's.
-
-    @property
-    def innermost_fd(self) -> int:
-        return self._fds[-1]
-
-    def is_other_file_system(self, file_stat: os.stat_result) -> bool:
-        """Return whether a file is on another file system than the top of the walk."""
-        return bool(self.levels) and file_stat.st_dev != self.levels[0].file_stat.st_dev
-
-    def push(self, fd: int, name: str, path: str, file_stat: os.stat_result) -> None:
-        """Enter a directory and list it. Below DEPTH_MAX levels, close its parent."""
-        self.levels.append(_Level(name, path, file_stat, iter(children(fd, path))))
-        self._fds.append(os.dup(fd))
-        if len(self.levels) > DEPTH_MAX + 1:
-            os.close(self._fds.pop(-2))
-
-    def _pop(self) -> None:
-        """Leave the innermost directory, and open its parent again if `push` has closed it."""
-        done = self.levels.pop()
-        if len(self.levels) > DEPTH_MAX:
-            parent = os.open("..", os.O_PATH, dir_fd=self.innermost_fd)
-            self._fds.insert(-1, parent)
-            if not os.path.samestat(os.fstat(parent), self.levels[-1].file_stat):
-                raise Refused(f"{done.path} was moved meanwhile; try again")
-        os.close(self._fds.pop())
-
-    def advance(self, leave: Callable[[int, str, str, os.stat_result], None]) -> str:
-        """Return the next name to visit, or "" at the end. Finished directories are left on the
-        way, and passed to `leave`."""
-        while self.levels:
-            level = self.levels[-1]
-            if name := next(level.children, ""):
-                return name
-            with naming(level.path):
-                self._pop()
-                leave(self.innermost_fd, level.name, level.path, level.file_stat)
-        return ""
-
-    def path_of(self, name: str) -> str:
-        """Return the path of a name in the innermost directory, shortened below DEPTH_MAX."""
-        if len(self.levels) > DEPTH_MAX + 1:
-            return joined(f"{self.levels[DEPTH_MAX].path}/...", name)
-        return joined(self.levels[-1].path, name)
-
-    def close(self) -> None:
-        """Close the descriptors that the walk has opened."""
-        for fd in self._fds[1:]:
-            os.close(fd)
-
-
-def walk(
-    directory: int,
-    name: str,
-    path: str,
-    leave: Callable[[int, str, str, os.stat_result], None] = lambda *_: None,
-) -> Iterator[tuple[int, os.stat_result, str]]:
-    """Yield an O_PATH descriptor, the status and the path of a file and of everything below it.
-    Like `du -x`, it enters no other file system. `leave` gets each file's directory, name, path
-    and status after the file's contents.
-
-    Any depth works. Below DEPTH_MAX levels, paths are shortened, and only the innermost directory
-    stays open.
-    """
-    with closing(_DirectoryStack(directory)) as directories:
-        while True:
-            parent = directories.innermost_fd
-            with naming(path), ExitStack() as stack:
-                try:
-                    fd = stack.enter_context(opened(name, os.O_PATH | os.O_NOFOLLOW, parent))
-                except FileNotFoundError:  # Below the top, a pod has just removed it.
-                    if not directories.levels:
-                        raise
-                else:
-                    file_stat = os.fstat(fd)
-                    is_directory = stat.S_ISDIR(file_stat.st_mode)
-                    is_mount = is_directory and directories.is_other_file_system(file_stat)
-                    if not is_mount:
-                        yield fd, file_stat, path
-                    if is_mount or not is_directory:
-                        leave(parent, name, path, file_stat)
-                    else:
-                        directories.push(fd, name, path, file_stat)
-            name = directories.advance(leave)
-            if not name:
-                return
-            path = directories.path_of(name)
 
 
 def joined(path: str, name: str) -> str:
@@ -139,35 +248,7 @@ def status_of(directory: int, name: str) -> os.stat_result | None:
         return None
 
 
-def children(directory: int, path: str, depth: int = 0) -> list[str]:
-    """Return the sorted names in a directory. Raises Refused if it is nested too deep."""
-    check_depth(path, depth)
+def children(directory: int) -> list[str]:
+    """Return the sorted names in a directory."""
     with opened(".", os.O_RDONLY | os.O_DIRECTORY, directory) as fd:
         return sorted(os.listdir(fd))
-
-
-def check_depth(path: str, depth: int) -> None:
-    """Raise Refused if directories are nested more than DEPTH_MAX deep."""
-    if depth > DEPTH_MAX:
-        raise Refused(f"{path}: directories are nested more than {DEPTH_MAX} deep")
-
-
-def remove_tree(directory: int, name: str, path: str) -> None:
-    """Remove a file, a link or a directory with its contents. It enters no other file system."""
-    device = os.fstat(directory).st_dev
-
-    def check(place: str, file_stat: os.stat_result) -> None:
-        """Raise Refused for a directory on another file system."""
-        if stat.S_ISDIR(file_stat.st_mode) and file_stat.st_dev != device:
-            raise Refused(f"{place} is another file system, so it is not removed")
-
-    def remove(parent: int, child: str, place: str, file_stat: os.stat_result) -> None:
-        check(place, file_stat)
-        with suppress(FileNotFoundError):  # A pod has just removed it.
-            if stat.S_ISDIR(file_stat.st_mode):
-                os.rmdir(child, dir_fd=parent)
-            else:
-                os.unlink(child, dir_fd=parent)
-
-    for _, file_stat, place in walk(directory, name, path, remove):
-        check(place, file_stat)

@@ -9,6 +9,7 @@ import os
 import re
 from collections.abc import Mapping
 
+from edgek.storage.trees.by_path import short_path
 from edgek.storage.worker import attributes, host, listing
 
 _REFUSAL = re.compile(
@@ -30,3 +31,10 @@ def archive(copies: Mapping[str, str], *arguments: str) -> None:
             status = listing.lstat(copy)
             if status and wanted != attributes.extended(copy):
                 attributes.apply(copy, listing.entry(copy, status), wanted)
+
+
+def duplicate(source: str, copy: str) -> None:
+    """Copy a directory to the new path `copy`, however long the two paths are."""
+    os.mkdir(copy, 0o700)
+    with short_path(source) as top, short_path(copy) as copied_top:
+        archive({top: copied_top}, "--", top, copied_top)

@@ -9,12 +9,10 @@ Listings are streamed in the order of the walk, so their size does not matter.
 
 from __future__ import annotations
 
-import errno
 import gzip
 import heapq
 import io
 import os
-import shutil
 import stat
 import struct
 import time
@@ -22,13 +20,14 @@ import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import IO, NamedTuple
 
-from edgek.storage.worker import host
+from edgek.storage.trees import by_descriptor, by_path, limit
+from edgek.storage.trees.by_path import is_gone as is_gone
+from edgek.storage.trees.errors import shortened
 from edgek.storage.worker.wire import Failed
 from edgek.storage.worker.writers import Writers
 
 ROOT = b"data"  # the first part of every path
 SNAPSHOTS = ".edgek-snapshots"  # At the top of a folder that is a whole disk, it has the copies.
-PATH_BYTES_MAX = 4060  # below ROOT; the rest of PATH_MAX is for the generation's directory
 HEAD = struct.Struct(">HIIIQqqQ??Q")
 _SECOND_NS = 10**9
 _TICK_NS = _SECOND_NS // 20
@@ -87,26 +86,10 @@ class Walker:
 
     def walk(self, top: bytes, visit: Callable[[bytes], None] | None = None) -> Iterator[Entry]:
         """List `top` and all that is below it. `visit` gets each path before it is read."""
-        root = self._root
         long_ago = self._began - _TICK_NS - _ROUNDING_NS_MAX
         in_use = self.writers.inodes
-        waiting = [top]
-        while waiting:
-            path = waiting.pop()
-            if path in self._skipped:
-                continue
-            if visit:
-                visit(path)
-            try:
-                status = os.lstat(path)
-                if stat.S_ISDIR(status.st_mode):
-                    names = [self._only] if self._only and path == root else os.listdir(path)
-                    prefix = path + b"/"
-                    waiting += [prefix + name for name in sorted(names, reverse=True)]
-            except OSError as error:
-                if path != root and (is_gone(error) or path == root + b"/lost+found"):
-                    continue
-                raise
+        found = by_path.walk(top, self._root, only=self._only, left_out=self._skipped, visit=visit)
+        for path, status in found:
             is_in_doubt = status.st_ctime_ns >= long_ago or status.st_ino in in_use
             yield entry(path, status, is_in_doubt and self._is_unstable(path, status))
 
@@ -162,15 +145,13 @@ def path_of(name: str) -> bytes:
 
 
 def check(path: bytes) -> None:
-    """Refuse a path from the other side that could leave the tree, or that is too long for later
-    passes."""
+    """Refuse a path from the other side that could leave the tree, or that exceeds the limit."""
     first, *parts = path.split(b"/")
     if first != ROOT or b"\0" in path or not {b"", b".", b".."}.isdisjoint(parts):
         raise Failed(f"the other side named the invalid path {path!r}", "")
-    inner = path.removeprefix(ROOT)
-    if len(inner) > PATH_BYTES_MAX:
-        what = f"a path that starts with {os.fsdecode(inner[:100])!r}"
-        raise Failed(f"{what} is longer than {PATH_BYTES_MAX:,} bytes", "shorten or remove it")
+    inner = path.removeprefix(ROOT + b"/")
+    if not limit.fits(inner):
+        raise Failed(f"{shortened(os.fsdecode(inner))!r}: {limit.PROBLEM}", limit.REMEDY)
 
 
 def lstat(path: bytes | str) -> os.stat_result | None:
@@ -184,31 +165,17 @@ def lstat(path: bytes | str) -> os.stat_result | None:
 
 
 def tree(top: bytes | str) -> Iterator[tuple[bytes, os.stat_result]]:
-    """Yield the path and status of a file, and of all that is below it, in no particular order."""
-    waiting = [os.fsencode(top)]
-    while waiting:
-        path = waiting.pop()
-        if status := lstat(path):
-            yield path, status
-            if stat.S_ISDIR(status.st_mode):
-                waiting += (path + b"/" + name for name in os.listdir(path))
+    """Yield the path and status of a file, if it exists, and of all that is below it."""
+    return by_path.walk(os.fsencode(top))
 
 
 def delete(path: bytes) -> None:
     """Remove a file or a whole tree, if it exists."""
     if status := lstat(path):
-        try:
-            if stat.S_ISDIR(status.st_mode):
-                shutil.rmtree(path)
-            else:
-                os.unlink(path)
-        except RecursionError:
-            host.remove(os.fsdecode(path))
-
-
-def is_gone(error: OSError) -> bool:
-    """Return whether the path is missing, or a part of it has become a file or a symlink."""
-    return error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
+        if stat.S_ISDIR(status.st_mode):
+            by_descriptor.remove_path(os.fsdecode(path))
+        else:
+            os.unlink(path)
 
 
 def write(entries: Iterable[Entry], path: str) -> None:

@@ -11,6 +11,7 @@ import os
 import sys
 from typing import Any
 
+from edgek.storage.trees.errors import shortened
 from edgek.storage.worker import host, jobs
 from edgek.storage.worker.wire import Denied, Failed, Wire
 
@@ -43,7 +44,7 @@ def _run(job: jobs.Job[..., Any], arguments: dict[str, Any], wire: Wire) -> None
 
 def _report(name: str, error: Failed | OSError, wire: Wire) -> None:
     if isinstance(error, OSError):
-        place = f"{os.fsdecode(error.filename)!r}: " if error.filename else ""
+        place = f"{shortened(os.fsdecode(error.filename))!r}: " if error.filename else ""
         message = f"{place}{error.strerror or error}"
         hint = ""
         reads_volume = name == jobs.REWIND.name or jobs.named(name).kind is jobs.Kind.QUERY

@@ -29,15 +29,16 @@ from typing import IO
 
 from edgek.storage.files.lookup import located
 from edgek.storage.files.records import Record
+from edgek.storage.files.sending import used_bytes
 from edgek.storage.layout.on_disk import FREE_SPACE, INCOMING, SPARE_BYTES
-from edgek.storage.trees.by_descriptor import opened, remove_tree, status_of, walk
-from edgek.storage.trees.errors import Refused
+from edgek.storage.trees import limit
+from edgek.storage.trees.by_descriptor import Found, opened, remove_tree, status_of, walk
+from edgek.storage.trees.errors import Refused, shortened
 from edgek.storage.worker import host
 from edgek.storage.worker.wire import CHUNK_BYTES, Failed, Wire
 from edgek.util import atomic
 from edgek.util.humanize import binary_size, first_few
 
-DEPTH_MAX = 100  # of folders, so that `volume cp` can read all that arrives
 ENTRY_BYTES = 4096  # the room that a name and the end of its last block take
 REPORT_EVERY = 256  # entries or blocks
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -53,6 +54,13 @@ class Full(Failed):
 
 def _digest(block: bytes) -> str:
     return hashlib.sha256(block).hexdigest()[:32]
+
+
+def _check_length(path: str) -> None:
+    """Raise Failed for a path that would stop the claim's copies. The pod keeps its results."""
+    if not limit.fits(path):
+        remedy = "fetch what you need with `edgek cp`, and then delete the pod"
+        raise Failed(f"{shortened(path)!r}: {limit.PROBLEM}; {remedy}", "")
 
 
 def _is_inside(path: str, target: str) -> bool:
@@ -72,8 +80,8 @@ def send(wire: Wire, source: str) -> None:
         texts[f"{message['container']}.log"] = b"".join(wire.chunks())
     skipped = list[str]()
     size = 0
-    for count, (_, status, _) in enumerate(_entries(source, skipped), 1):
-        size += min(status.st_size, status.st_blocks * 512) + ENTRY_BYTES
+    for count, found in enumerate(_entries(source, skipped), 1):
+        size += used_bytes(found.status) + ENTRY_BYTES
         if not count % REPORT_EVERY:
             wire.send("progress")
     if skipped:
@@ -98,33 +106,34 @@ def send(wire: Wire, source: str) -> None:
         wire.receive()
 
 
-def _entries(source: str, skipped: list[str]) -> Iterator[tuple[int, os.stat_result, str]]:
+def _entries(source: str, skipped: list[str]) -> Iterator[Found]:
     """Like `walk`, for what is copied. All else is named in `skipped`."""
 
-    def leave(parent: int, _: str, path: str, status: os.stat_result) -> None:
-        if stat.S_ISDIR(status.st_mode) and status.st_dev != os.fstat(parent).st_dev:
-            skipped.append(f"{path!r} is another file system")
+    def leave(found: Found) -> None:
+        status = found.status
+        if stat.S_ISDIR(status.st_mode) and status.st_dev != os.fstat(found.directory).st_dev:
+            skipped.append(f"{found.path!r} is another file system")
 
     if not source:
         return
     with opened(source, _DIRECTORY) as top:
-        for fd, status, path in walk(top, ".", ".", leave):
-            kind = stat.S_IFMT(status.st_mode)
-            if path == "." or path.count("/") > DEPTH_MAX:
-                continue
-            if path.count("/") == DEPTH_MAX:
-                skipped.append(f"{path!r} is nested too deep")
-            elif kind == stat.S_IFLNK and not _is_inside(path, to := os.readlink("", dir_fd=fd)):
+        for found in itertools.islice(walk(top, ".", ".", leave=leave), 1, None):
+            kind, path = stat.S_IFMT(found.status.st_mode), found.path
+            _check_length(path)
+            if kind == stat.S_IFLNK and not _is_inside(
+                path, to := os.readlink("", dir_fd=found.fd)
+            ):
                 skipped.append(f"{path!r} is a link to {to!r}, which may lead outside")
             elif kind in _TYPES.values():
-                yield fd, status, path
+                yield found
             else:
                 skipped.append(f"{path!r} is a device, a pipe or a socket")
 
 
 def _pieces(source: str, texts: dict[str, bytes], have: dict[str, list[str]]) -> Iterator[Piece]:
     """Yield the records of the results, and those of the texts under names that no result has."""
-    for fd, status, path in _entries(source, []):
+    for found in _entries(source, []):
+        fd, status, path = found.fd, found.status, found.path
         if stat.S_ISDIR(status.st_mode):
             yield {"op": "directory", "path": path}, b""
         elif stat.S_ISLNK(status.st_mode):
@@ -197,7 +206,8 @@ class Receiver:
         """Return the room that an earlier attempt has taken."""
         with suppress(FileNotFoundError), opened(INCOMING, _DIRECTORY, self._top) as incoming:
             if status_of(incoming, self._job["uid"]):
-                return sum(s.st_blocks * 512 for _, s, _ in walk(incoming, self._job["uid"], "."))
+                held = walk(incoming, self._job["uid"], ".", opens_files=False)
+                return sum(found.status.st_blocks * 512 for found in held)
         return 0
 
     def _require_room(self, needed: int, promised: int = 0) -> None:
@@ -247,6 +257,8 @@ class Receiver:
         sent = hash((".", stat.S_IFDIR, 0))  # a sum, so that many files need no memory
         for record, _ in pieces:
             sent += hash((record["path"], _TYPES[record["op"]], record.get("size", 0)))
+            for place in (self._job["folder"], f"{INCOMING}/{self._job['uid']}"):
+                _check_length(f"{place}/{record['path']}")
             folder, name = os.path.split(record["path"])
             with located(f"/proc/self/fd/{hidden}", folder, follow=False) as (parent, last):
                 if last != "." or name in ("", ".", ".."):
@@ -256,16 +268,17 @@ class Receiver:
         atomic.sync_file_system(Path(f"/proc/self/fd/{hidden}"))
         self._wire.send("next")
         self._wire.receive()
-        for _, status, path in walk(incoming, self._job["uid"], "."):
-            kind = stat.S_IFMT(status.st_mode)
-            sent -= hash((path, kind, status.st_size if kind == stat.S_IFREG else 0))
+        for found in walk(incoming, self._job["uid"], ".", opens_files=False):
+            kind = stat.S_IFMT(found.status.st_mode)
+            sent -= hash((found.path, kind, found.status.st_size if kind == stat.S_IFREG else 0))
         if sent:
             discard(self._top, self._job["uid"])
             raise Failed(_CHANGED, "")
 
     def _list(self, hidden: int) -> None:
         """Send the digests of what is there. Sizes and times prove nothing after a power cut."""
-        for fd, status, path in walk(hidden, ".", "."):
+        for found in walk(hidden, ".", "."):
+            fd, status, path = found.fd, found.status, found.path
             if stat.S_ISREG(status.st_mode) and status.st_nlink == 1:
                 self._kept[path] = status
                 with open(f"/proc/self/fd/{fd}", "rb") as file:
@@ -346,7 +359,7 @@ def work(wire: Wire, job: Record) -> Record | None:
         place = f"{error.filename!r}: " if error.filename else ""
         return {
             "message": f"{place}{error.strerror}",
-            "hint": FREE_SPACE * is_full,
+            "hint": FREE_SPACE if is_full else "",
             "full": is_full,
         }
     return None

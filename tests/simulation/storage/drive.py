@@ -208,7 +208,7 @@ class Drive:
         elif program == "cp" and not self.free:
             raise host.Failed("No space left on device", "")
         elif program == "cp":
-            shutil.copytree(*map(self.real, paths))
+            shutil.copytree(*map(os.path.realpath, paths), dirs_exist_ok=True)
         elif program != "sync":
             raise NotImplementedError(f"the simulation does not know the program {program}")
 

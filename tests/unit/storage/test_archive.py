@@ -6,7 +6,6 @@ import os
 import shutil
 import stat
 import subprocess
-import sys
 import tarfile
 import time
 from contextlib import suppress
@@ -16,6 +15,7 @@ import pytest
 
 from edgek.storage import archive
 from edgek.storage.archive import Refused, pack, unpack
+from edgek.storage.programs import python_module
 
 needs_tar = pytest.mark.skipif(not shutil.which("tar"), reason="tar is not installed")
 
@@ -108,7 +108,7 @@ def test_an_attribute_with_an_equals_sign_in_its_name_survives(tree, tmp_path, k
 
 
 def test_packing_resumes_at_an_offset(tree):
-    argv = [sys.executable, "-I", "-S", archive.__file__, "pack", tree, "3001"]
+    argv = [*python_module(archive.__name__), "pack", tree, "3001"]
     assert subprocess.check_output(argv) == b"".join(pack(str(tree)))[3001:]
 
 

@@ -202,12 +202,12 @@ def test_du_and_rm_work_deeper_than_the_limits_of_paths_descriptors_and_the_stac
 
 def test_a_walk_does_not_follow_a_deep_directory_out_of_its_tree(places, monkeypatch):
     source, _, outside = places
-    monkeypatch.setattr(by_descriptor, "DEPTH_MAX", 1)
+    monkeypatch.setattr(by_descriptor, "OPEN_MAX", 1)
     nest(source, 5)
     with opened(str(source), os.O_PATH) as directory:
         walked = walk(directory, ".", ".")
         inner = (source / "down/down/down/a").stat()
-        next(path for _, found, path in walked if os.path.samestat(found, inner))
+        next(found for found in walked if os.path.samestat(found.status, inner))
         (source / "down/down/down").rename(outside / "moved")
-        with pytest.raises(Refused, match="was moved meanwhile"):
+        with pytest.raises(OSError, match="was moved meanwhile"):
             list(walked)

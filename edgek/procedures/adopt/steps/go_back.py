@@ -442,7 +442,7 @@ def _replace_directory(directory: Path, claim: FilesAddress, console: Console) -
     Only root can reach the directory above, and the archive's links are created last."""
     new = directory.with_name(f"{directory.name}.edgek-partial")
     remove(new)
-    argv = [*programs.PYTHON, archive.__file__, "unpack", str(new)]
+    argv = [*programs.python_module(archive.__name__), "unpack", str(new)]
     try:
         with (
             tempfile.TemporaryFile() as log,

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import re
 import stat
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import suppress
 from pathlib import PurePosixPath
 from typing import TypedDict
 
-DEPTH_MAX = 4  # Deeper folders only count towards those above them.
+from edgek.storage.trees.by_descriptor import Found, survey
+
+LEVELS_MAX = 4  # Deeper folders only count towards those above them.
 FOLDERS_MAX = 200
 
 # A directory with such a file belongs to a database server, with everything below it.
@@ -33,16 +33,25 @@ def measure(folder: str, left_out: Sequence[str]) -> list[Folder]:
     sizes = Counter[PurePosixPath]()
     servers = set[PurePosixPath]()
     databases = set[PurePosixPath]()
-    for directory, children, files, fd in os.fwalk(f"{folder}/"):
-        path = PurePosixPath(directory).relative_to(folder)
-        if str(path) in left_out or path.name.startswith(".edgek"):
-            children.clear()
+    holders = list[PurePosixPath]()  # the folders that the walk is in, down to LEVELS_MAX
+
+    def counts(found: Found) -> bool:
+        return not (found.path in left_out or found.name.startswith(".edgek"))
+
+    for found in survey(folder, enters=counts):
+        del holders[found.depth :]
+        if stat.S_ISDIR(found.status.st_mode):
+            if found.depth <= LEVELS_MAX and counts(found):
+                holders.append(PurePosixPath(found.path))
+                sizes[holders[-1]] = 0
             continue
-        holders = [it for it in (path, *path.parents) if len(it.parts) <= DEPTH_MAX]
-        sizes.update(dict.fromkeys(holders, _size_of(files, fd)))
-        if any(map(_SERVER_FILE.fullmatch, files)):
-            servers.add(path)
-        if path in servers or any(map(_DATABASE_FILE.fullmatch, files)):
+        if stat.S_ISREG(found.status.st_mode):
+            for holder in holders:
+                sizes[holder] += found.status.st_blocks * 512
+        is_of_server = _SERVER_FILE.fullmatch(found.name)
+        if is_of_server:
+            servers.add(PurePosixPath(found.path).parent)
+        if is_of_server or _DATABASE_FILE.fullmatch(found.name):
             databases.update(holders)
     return [
         Folder(
@@ -53,14 +62,3 @@ def measure(folder: str, left_out: Sequence[str]) -> list[Folder]:
         for path, size in sizes.most_common(FOLDERS_MAX)
         if str(path).isprintable()
     ]
-
-
-def _size_of(names: Sequence[str], directory: int) -> int:
-    """Return the bytes that the regular files among these names take on the disk."""
-    total = 0
-    for name in names:
-        with suppress(FileNotFoundError):
-            status = os.lstat(name, dir_fd=directory)
-            if stat.S_ISREG(status.st_mode):
-                total += status.st_blocks * 512
-    return total

@@ -170,7 +170,7 @@ def duplicate(source: str, draft: str) -> None:
     """Replace `draft` with a synced copy of a tree. A failure leaves no draft."""
     host.remove(draft)
     try:
-        cp.archive({source: draft}, "--", source, draft)
+        cp.duplicate(source, draft)
         host.sync_file_system(draft)
     except Failed, OSError:
         host.remove(draft)

@@ -16,6 +16,7 @@ from edgek.controllers.storage import switch
 from edgek.errors import Unavailable
 from edgek.storage import archive
 from edgek.storage.copies.interface import copy_name
+from edgek.storage.programs import python_module
 from edgek.storage.worker import attributes, jobs, listing
 from edgek.storage.worker.attributes import ACL, DEVICE, OWNER
 from edgek.storage.worker.transfer.damage import Damage
@@ -272,7 +273,7 @@ async def test_an_unreadable_attribute_and_an_owner_that_a_host_lacks(pair):  # 
 def test_an_archive_with_an_acl_that_cannot_be_set_is_unpacked(tmp_path):
     (tmp_path / "tree").mkdir()
     mark(tmp_path / "tree")
-    argv = ["unshare", "--map-root-user", sys.executable, "-I", "-S", archive.__file__]
+    argv = ["unshare", "--map-root-user", *python_module(archive.__name__)]
     packed = subprocess.run([*argv, "pack", tmp_path / "tree"], capture_output=True, check=True)
     subprocess.run([*argv, "unpack", tmp_path / "out"], input=packed.stdout, check=True)
     assert (tmp_path / "out/share/private").read_text() == "one"

@@ -1,7 +1,9 @@
 """What a replica's pass sends and writes, and that no crash harms its complete generation."""
 
 import io
+import json
 import os
+import re
 import shutil
 import socket
 import struct
@@ -18,6 +20,7 @@ from edgek.storage.worker import listing, wire
 from tests.integration.storage.copies.copying import MIB, disk, put, tree
 from tests.support import privileges
 from tests.support.paths import FIXTURES
+from tests.support.storage import deep_trees
 from tests.support.storage.copy_workers import NAME, Broken, Replica, frames, mounted
 
 pytestmark = pytest.mark.skipif(bool(privileges.lacking()), reason=privileges.lacking())
@@ -250,13 +253,23 @@ def test_a_version_with_another_name_is_not_written(replica, tmp_path):
     assert (tmp_path / "elsewhere").read_bytes()[:4] == b"onex"
 
 
-def test_a_path_that_is_too_long_for_the_spare_fails_only_while_it_exists(replica):
+def test_a_path_that_is_too_long_is_named_and_fails_only_while_it_exists(replica, capfd):
     with chdir(replica.source):
         os.makedirs("/".join(["x" * 203] * 20))
-    with pytest.raises(Broken, match="longer than 4,060 bytes"):
+    with pytest.raises(Broken):
         replica.renew()
+    failure = json.loads(capfd.readouterr().err.splitlines()[-1])
+    assert re.fullmatch(r"'x{200}\.\.\.x{100}': .* than 4,060 bytes.* rm -r.*", failure["message"])
     subprocess.run(["rm", "-r", "x" * 203], cwd=replica.source, check=True)
     renewed(replica)
+
+
+def test_the_longest_and_deepest_path_is_copied(replica):
+    for text in ("first", "second", "third"):  # The third pass uses the spare tree.
+        deep_trees.put(replica.source, deep_trees.DEEPEST, text)
+        replica.renew()
+        assert deep_trees.read(replica.data(), deep_trees.DEEPEST) == text
+    deep_trees.remove(replica.source / "d", replica.place)
 
 
 def test_a_tree_that_is_deeper_than_the_stack_is_deleted(tmp_path):

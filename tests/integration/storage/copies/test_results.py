@@ -11,10 +11,11 @@ from random import Random
 import pytest
 
 from edgek.storage.copies.results import VERSION
+from edgek.storage.trees.limit import PATH_BYTES_MAX
 from edgek.storage.worker import results, wire
 from tests.support import release
 from tests.support.paths import ROOT
-from tests.support.storage import disks
+from tests.support.storage import deep_trees, disks
 from tests.support.storage.copy_workers import frames
 from tests.support.storage.result_workers import LOGS, Copy, Cut
 
@@ -109,12 +110,21 @@ def test_what_could_lead_outside_is_skipped_and_named(copy, monkeypatch):
     assert copy.offer["skipped"].endswith(" and 3 more")
 
 
-def test_a_tree_that_is_too_deep_is_cut_off_and_named(copy):
-    write(copy, "d/" * (results.DEPTH_MAX + 3) + "file", 1)
+def test_a_deep_tree_arrives_whole(copy):
+    write(copy, "d/" * 300 + "file", 1)
 
     assert copy.run()
 
-    assert copy.offer["skipped"].endswith("is nested too deep")
+    expect_whole(copy)
+
+
+def test_a_path_that_would_stop_the_claims_copies_fails_the_copy(copy):
+    deep_trees.put(copy.source, deep_trees.path_of(PATH_BYTES_MAX - len("fit/0/")))
+
+    assert not copy.run()
+
+    assert "is longer than 4,060 bytes" in copy.failure["message"]
+    assert not copy.folder.exists()
 
 
 def test_a_result_keeps_the_name_of_the_log(copy):

@@ -5,7 +5,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 from functools import partial
 
 import pytest
@@ -21,6 +20,7 @@ from edgek.errors import NotFound, Unavailable
 from edgek.storage import archive
 from edgek.storage.copies import workers
 from edgek.storage.layout import on_disk
+from edgek.storage.programs import python_module
 from tests.integration.storage.copies.copying import disks, fill, pair, pytestmark, successor  # noqa: F401
 from tests.support.paths import FIXTURES
 from tests.support.pods.podman_rig import NODE
@@ -310,7 +310,7 @@ def test_an_import_stops_before_the_file_that_has_no_room(tmp_path):
     (tmp_path / "source/rows").write_bytes(b"x" * 1000)
     data = b"".join(archive.pack(str(tmp_path / "source")))
     for limit, code in ((999, errno.ENOSPC), (1000, 0)):
-        argv = [sys.executable, "-I", archive.__file__, "unpack", tmp_path / str(limit), str(limit)]
+        argv = [*python_module(archive.__name__), "unpack", tmp_path / str(limit), str(limit)]
         done = subprocess.run(argv, input=data, capture_output=True, check=False)
         assert (done.returncode, b"No space left" in done.stderr) == (code, bool(code))
         assert (tmp_path / str(limit) / "rows").exists() != code
