@@ -27,6 +27,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from typing import Any
 
+from edgek.storage.offsite import saved_attributes
 from edgek.storage.offsite.sizes import Tally
 from edgek.storage.worker import attributes, blocks, host, listing
 from edgek.storage.worker.attributes import Extended
@@ -158,8 +159,11 @@ class Recorder:
         return self._extras.get(entry.path, (b"", {}))
 
     def attributes(self) -> dict[bytes, Extended]:
-        """Return the ACLs and extended attributes of each file that has some."""
-        return {path: extended for path, (_, extended) in self._extras.items() if extended}
+        """Return the backup's record of attributes, for each file that needs one."""
+        every = (
+            (path, saved_attributes.to_record(*extras)) for path, extras in self._extras.items()
+        )
+        return {path: extended for path, extended in every if extended}
 
     def end_watch(self) -> None:
         """Free the kernel's memory for the watch. That takes too long for a freeze."""

@@ -113,6 +113,16 @@ def test_a_record_of_attributes_is_read_whole():
     assert found == {b"data/scan\xff": {b"security.NTACL": b"\0\1", b"user.unreadable": None}}
 
 
+def test_a_record_with_a_links_target_mends_only_the_link_that_restic_garbled(tmp_path):
+    shutil.copy(FIXTURES / "backup/attributes-with-links.gz", tmp_path / layout.ATTRIBUTES)
+    (data := tmp_path / "data").mkdir()
+    (data / "garbled").symlink_to("caf\ufffd")
+    (data / "changed").symlink_to("tea")
+    saved_attributes.complete(os.fsencode(tmp_path), skipped := {})
+    targets = [os.readlink(os.fsencode(data / name)) for name in ("garbled", "changed")]
+    assert (targets, skipped) == ([b"caf\xe9", b"tea"], {})
+
+
 def test_a_garbled_record_of_attributes_is_refused():
     def read(content):
         try:

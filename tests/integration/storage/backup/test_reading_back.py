@@ -19,6 +19,8 @@ from edgek.storage.copies import ledger
 from edgek.storage.offsite import layout, reader, remarks, restoring, saved_attributes, sender
 from edgek.storage.offsite.sender import Access
 from edgek.storage.offsite.sizes import Size
+from edgek.storage.trees.limit import PATH_BYTES_MAX
+from edgek.storage.worker.host import SCRATCH
 from edgek.util import progress
 from tests.integration.storage.backup import stored_repository
 from tests.integration.storage.backup.backup_node import (
@@ -31,6 +33,7 @@ from tests.integration.storage.backup.backup_node import (
 )
 from tests.support import clients
 from tests.support.paths import FIXTURES
+from tests.support.storage import deep_trees
 
 __all__ = ["empty", "node", "pytestmark", "repository"]
 
@@ -122,6 +125,23 @@ def damage_largest_pack(node):
 
 
 @BOTH
+async def test_a_link_target_that_is_not_utf_8_and_the_longest_path_come_back(node, restic):
+    longest = deep_trees.path_of(PATH_BYTES_MAX - 1)
+    deep_trees.put(node.source, longest)
+    (folder := node.source / "folder").mkdir()
+    (folder / "link").symlink_to(target := os.fsdecode(b"caf\xe9\xe2\x82 \xc3\xa9"))
+    os.utime(folder / "link", (5, 5), follow_symlinks=False)
+    os.utime(folder, (7, 7))
+    data, told = await restore(node, await back_up(node))
+    assert (os.readlink(data / "folder/link"), told) == (target, "")
+    assert [(data / name).lstat().st_mtime for name in ("folder/link", "folder")] == [5, 7]
+    assert deep_trees.read(data, longest) == "deep"
+    deep_trees.put(node.source, f"{longest}f")
+    with pytest.raises(Unavailable, match=r"longer than 4,060 bytes.*volume rm -r"):
+        await back_up(node)
+
+
+@BOTH
 async def test_metadata_is_skipped_and_named_but_a_damaged_pack_beside_it_fails(node, restic):
     mark_unusually(node.source)
     (node.source / "photo").write_bytes(photo := os.urandom(300_000))
@@ -166,8 +186,11 @@ async def test_a_resumed_restore_is_verified_although_metadata_is_skipped(node, 
     (data.parent / "complete").unlink()
     (data / "scan").write_bytes(bytes(4))
     program = node.repository.with_name("restic")
-    real, calls = program.rename(program.with_name("real")), program.with_name("calls")
-    program.write_text(f'#!/bin/sh\n{real} "$@"; code=$?; echo $code "$@" >> {calls}; exit $code\n')
+    program.rename(node.repository / "real")  # A restore sees only this folder of the test.
+    calls = node.repository / "calls"
+    enter = f"cd {node.repository} 2>/dev/null || cd {SCRATCH}/repository"
+    run_real = './real "$@"; code=$?; echo $code "$@" >> calls; exit $code'
+    program.write_text(f"#!/bin/sh\n{enter}\n{run_real}\n")
     program.chmod(0o755)
     _, told = await restore(node, id_)
     last = calls.read_text().splitlines()[-1].split()
